@@ -45,9 +45,9 @@ class JobSpec(NamedTuple):
     confidence: float | None = None
 
 
-def _build_refund(order: str, total_usd: float, why: str, confidence: float = 0.9) -> JobSpec:
+def _build_refund(order: str, total_usd: float, reason: str, confidence: float = 0.9) -> JobSpec:
     payload = {"order": {"id": order, "total_usd": total_usd, "age_days": 9}, "customer": {"id": "c-1042"}}
-    return JobSpec("supporter", office_scenes.REFUND, payload, {"why": why}, confidence)
+    return JobSpec("supporter", office_scenes.REFUND, payload, {"why": reason}, confidence)
 
 
 APPROVED_JOBS: Final = (

@@ -122,18 +122,18 @@ def collect_member_rights(tenant: str, login: str, pools: tuple[str, ...]) -> se
 
 
 def _expand_topic_names(spec: TopicSpec, pools: tuple[str, ...]) -> list[str]:
-    if not spec.per:
+    if not spec.one_per:
         return [spec.name]
-    return [f"{spec.name}.{member}" for member in (pools if spec.per == "pool" else TIMER_OWNERS)]
+    return [f"{spec.name}.{member}" for member in (pools if spec.one_per == "pool" else TIMER_OWNERS)]
 
 
 def _can_read_topic(spec: TopicSpec, name: str, login: str) -> bool:
     """Check access to a per-pool or per-owner topic: workers read their pool's, steps their own timers, others all."""
     suffix = name.removeprefix(f"{spec.name}.")
-    if spec.per == "pool" and login.startswith(WORKER):
+    if spec.one_per == "pool" and login.startswith(WORKER):
         return login == WORKER + suffix
-    if spec.per == "pool" and login == API_LOGIN:
+    if spec.one_per == "pool" and login == API_LOGIN:
         return suffix == AGENT_POOL
-    if spec.per == "owner" and login in TIMER_OWNERS:
+    if spec.one_per == "owner" and login in TIMER_OWNERS:
         return login == suffix
     return True

@@ -102,14 +102,14 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
             f" and write their passwords to `{settings.logins_path}`"
         )
     stored_passwords = load_logins(settings.logins_path)
-    wanted = [resolve_login(settings, user) for user in users]
-    new_passwords = {login: generate_password() for login in wanted if login not in stored_passwords}
+    desired = [resolve_login(settings, user) for user in users]
+    new_passwords = {login: generate_password() for login in desired if login not in stored_passwords}
     if new_passwords:
         # Save them first: a crash then leaves an unused password in the file, never a login without one.
         save_logins(settings.logins_path, {**stored_passwords, **new_passwords})
     future: Any = client.describe_user_scram_credentials(request_timeout=REQUEST_TIMEOUT_SEC)
     existing = _await_result(future, "list logins")
-    missing = [login for login in wanted if login in new_passwords or login not in existing]
+    missing = [login for login in desired if login in new_passwords or login not in existing]
     if not missing:
         return
     info = ScramCredentialInfo(mechanism, SCRAM_ITERATIONS)
@@ -124,18 +124,18 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
 
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
     """Create all missing topics of the table, with those of each pool, and the changelogs of the engines."""
-    client, wanted = _ensure_client(client, settings), plan_topics(settings)
+    client, desired = _ensure_client(client, settings), plan_topics(settings)
     existing = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
     missing = [
         NewTopic(name, partitions, replicas, config=dict(config))
-        for name, (partitions, replicas, config) in wanted.items()
+        for name, (partitions, replicas, config) in desired.items()
         if name not in existing
     ]
     if missing:
         _await_all(
             client.create_topics(missing, operation_timeout=REQUEST_TIMEOUT_SEC), "make topics", ignored_codes={_EXISTS}
         )
-        _wait_until(lambda: wanted.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
+        _wait_until(lambda: desired.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
         if len(client.list_topics(timeout=REQUEST_TIMEOUT_SEC).brokers) > 1:
             _wait_until(lambda: _are_leaders_ready(client, missing), "topics")
 
@@ -152,8 +152,8 @@ def ensure_acls(settings: Settings, agents: Iterable[str] = (), client: AdminCli
 
     Rights of all other logins, also of other agents, are not changed.
     """
-    wanted = set(acls.list_rights(settings.tenant, agents, settings.pools))
-    _ensure_rights(wanted, _ensure_client(client, settings))
+    desired = set(acls.list_rights(settings.tenant, agents, settings.pools))
+    _ensure_rights(desired, _ensure_client(client, settings))
 
 
 def add_agent_login(settings: Settings, agent_id: str) -> None:
@@ -207,19 +207,19 @@ def list_pools(settings: Settings, client: AdminClient) -> list[str]:
     return sorted(name.removeprefix(prefix) for name in topics if name.startswith(prefix))
 
 
-def _ensure_rights(wanted: set[acls.Right], client: AdminClient) -> None:
+def _ensure_rights(desired: set[acls.Right], client: AdminClient) -> None:
     """Create these rights, remove all others of the same logins, and wait until both take effect."""
-    managed_logins = {right.login for right in wanted} - set(SUPER_USERS)
+    managed_logins = {right.login for right in desired} - set(SUPER_USERS)
     existing = {_to_right(binding): binding for binding in _fetch_bindings(client, managed_logins)}
-    missing = [_to_binding(right) for right in wanted if right not in existing]
-    surplus = [binding for right, binding in existing.items() if right not in wanted]
+    missing = [_to_binding(right) for right in desired if right not in existing]
+    surplus = [binding for right, binding in existing.items() if right not in desired]
     if missing:
         _await_all(client.create_acls(missing, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
     if surplus:
         filters = [_to_filter(binding) for binding in surplus]
         _await_all(client.delete_acls(filters, request_timeout=REQUEST_TIMEOUT_SEC), "remove access rules")
     if missing or surplus:
-        _wait_until(lambda: set(map(_to_right, _fetch_bindings(client, managed_logins))) == wanted, "rights")
+        _wait_until(lambda: set(map(_to_right, _fetch_bindings(client, managed_logins))) == desired, "rights")
 
 
 def _fetch_bindings(client: AdminClient, logins: Iterable[str]) -> list[AclBinding]:
@@ -273,15 +273,15 @@ def find_drift(settings: Settings, client: AdminClient | None = None) -> list[To
     A shorter retention is not a difference if the archive has all records that Kafka may delete.
     """
     client = _ensure_client(client, settings)
-    wanted = plan_topics(settings)
+    desired = plan_topics(settings)
     existing = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
-    differences = [TopicDifference(name, "topic", "to exist", "none") for name in wanted if name not in existing]
-    present = [name for name in wanted if name in existing]
+    differences = [TopicDifference(name, "topic", "to exist", "none") for name in desired if name not in existing]
+    present = [name for name in desired if name in existing]
     resources = [ConfigResource(ConfigResource.Type.TOPIC, name) for name in present]
     futures = client.describe_configs(resources, request_timeout=REQUEST_TIMEOUT_SEC) if resources else {}
     for resource, future in futures.items():
         name = resource.name
-        partitions, replicas, config = wanted[name]
+        partitions, replicas, config = desired[name]
         if (count := len(existing[name].partitions)) != partitions:
             differences.append(TopicDifference(name, "partitions", str(partitions), str(count)))
         entries = _await_result(future, "read topic settings", ignored_codes={KafkaError.TOPIC_AUTHORIZATION_FAILED})
@@ -301,12 +301,12 @@ def find_drift(settings: Settings, client: AdminClient | None = None) -> list[To
 
 
 def find_durability_drift(
-    topic: str, wanted: int, replicas: int, values: Mapping[str, str]
+    topic: str, desired: int, replicas: int, values: Mapping[str, str]
 ) -> Iterator[TopicDifference]:
     """Yield the settings that could make a topic lose an acknowledged record. Extra replicas are fine."""
-    if replicas < wanted:
-        yield TopicDifference(topic, "replicas", f"at least {wanted}", str(replicas))
-    needed, in_sync = compute_min_isr(max(wanted, replicas)), values.get(MIN_ISR_SETTING, "1")
+    if replicas < desired:
+        yield TopicDifference(topic, "replicas", f"at least {desired}", str(replicas))
+    needed, in_sync = compute_min_isr(max(desired, replicas)), values.get(MIN_ISR_SETTING, "1")
     if int(in_sync) < needed:
         yield TopicDifference(topic, MIN_ISR_SETTING, f"at least {needed}", in_sync)
     if values.get(UNCLEAN_ELECTION) == "true":

@@ -413,9 +413,9 @@ def _is_free(port: int) -> bool:
         return True
 
 
-def find_free_port(*taken: int) -> int:
+def find_free_port(*taken_port: int) -> int:
     """Pick a free port from `PORTS`. Raises Unavailable."""
     for port in random.SystemRandom().sample(PORTS, 200):
-        if port not in taken and _is_free(port):
+        if port not in taken_port and _is_free(port):
             return port
     raise Unavailable(f"no free port between {PORTS.start} and {PORTS.stop} on {HOST}")

@@ -34,9 +34,9 @@ def ensure_quotas(settings: Settings, users: Iterable[str]) -> None:
 
     Raises Unavailable if Kafka does not answer or refuses it, BadInput if aiokafka is not installed.
     """
-    wanted = {resolve_login(settings, user): plan_quotas(settings, user) for user in users}
-    if wanted:
-        _run_with_client(settings, lambda client: _apply_quotas(client, wanted))
+    desired = {resolve_login(settings, user): plan_quotas(settings, user) for user in users}
+    if desired:
+        _run_with_client(settings, lambda client: _apply_quotas(client, desired))
 
 
 def fetch_quotas(settings: Settings) -> dict[str, dict[str, float]]:
@@ -76,25 +76,25 @@ def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) 
         raise Unavailable(f"Kafka did not accept the quotas: {error}; check that it is running") from None
 
 
-async def _find_outdated(client: Any, wanted: dict[str, dict[str, int]]) -> list[str]:
+async def _find_outdated(client: Any, desired: dict[str, dict[str, int]]) -> list[str]:
     existing = await _describe_quotas(client)
-    return [login for login, limits in wanted.items() if not limits.items() <= existing.get(login, {}).items()]
+    return [login for login, limits in desired.items() if not limits.items() <= existing.get(login, {}).items()]
 
 
-async def _apply_quotas(client: Any, wanted: dict[str, dict[str, int]]) -> None:
-    missing = await _find_outdated(client, wanted)
+async def _apply_quotas(client: Any, desired: dict[str, dict[str, int]]) -> None:
+    missing = await _find_outdated(client, desired)
     if not missing:
         return
     from sluicegate.infra.quota_requests import AlterClientQuotas
 
     entries = [
-        ([(USER, login)], [(name, float(limit), False) for name, limit in wanted[login].items()]) for login in missing
+        ([(USER, login)], [(name, float(limit), False) for name, limit in desired[login].items()]) for login in missing
     ]
     response = await client.send(client.get_random_node(), AlterClientQuotas(entries))
     for code, message, _ in response.entries:
         _check_response(code, message)
     deadline = time.monotonic() + PROPAGATION_SEC_MAX
-    while await _find_outdated(client, wanted):
+    while await _find_outdated(client, desired):
         if time.monotonic() > deadline:
             raise Unavailable(
                 f"Kafka accepted the quotas, but they have no effect after {PROPAGATION_SEC_MAX:g} s; try again"

@@ -27,7 +27,7 @@ from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, Slui
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.engine import EngineStatus, Out, Record
+from sluicegate.streams.contract.engine import EngineStatus, OutputRecord, Record
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.services import SERVICES, list_holders
@@ -241,15 +241,15 @@ SEALING: Final = list_holders("payload_keys")
 """The steps that open and seal envelopes."""
 DRAWS: Final = list_holders("epoch_keys")
 """Who draws samples, and so needs the keys of the epochs."""
-KNOWS_AGENTS: Final = list_holders("agent_master")
+AGENT_MASTER_HOLDERS: Final = list_holders("agent_master")
 """Who checks what agents sign, and so derives their keys from the master secret."""
-KNOWS_LOGINS: Final = ("web", "keys", "oversight")
+LOGIN_READERS: Final = ("web", "keys", "oversight")
 """Who learns from the desk which people have logged in."""
-KNOWS_NAMES: Final = list_holders("names_key")
+NAMES_KEY_HOLDERS: Final = list_holders("names_key")
 """Who decrypts the names and addresses of those people."""
 SIGNERS: Final = list_holders("signing_key")
 """What lets a job run is signed by its writer."""
-SUBMITS: Final = "workflows"
+SUBMITTING_SERVICE: Final = "workflows"
 """Who submits jobs of its own, and so begins units of keys."""
 
 
@@ -267,20 +267,20 @@ class StepControl:
     ) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         check_trust(settings)
-        self._master = load_master(settings) if name in KNOWS_AGENTS else None
+        self._master = load_master(settings) if name in AGENT_MASTER_HOLDERS else None
         self._signer = load_service_signer(settings, name) if name in SIGNERS else None
         self._keys: SeedKeyring | None = None
         self.key_probe = Probe(None)
         if name in SEALING and settings.sealing != NONE:
             client = create_key_client(settings, load_service_signer(settings, name), STEP_TIMEOUT_SEC)
-            self._keys = SeedKeyring(make_seed_source(client), settings.tenant, creates=name == SUBMITS)
+            self._keys = SeedKeyring(make_seed_source(client), settings.tenant, creates=name == SUBMITTING_SERVICE)
             self.key_probe = Probe(client.status)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
-        self._names_key = load_names_key(settings) if name in KNOWS_NAMES else None
+        self._names_key = load_names_key(settings) if name in NAMES_KEY_HOLDERS else None
         self._operators = load_trusted_operators(settings)
-        self._others = {**load_trusted_monitors(settings), **load_trusted_services(settings)}
+        self._monitor_and_service_keys = {**load_trusted_monitors(settings), **load_trusted_services(settings)}
         folding = CheckpointedFold(
-            settings, name, codec, load_snapshot_terms, logins=name in KNOWS_LOGINS, history=history
+            settings, name, codec, load_snapshot_terms, logins=name in LOGIN_READERS, history=history
         )
         config = ControlConfig(
             connection=build_kafka_config(settings, name),
@@ -298,7 +298,7 @@ class StepControl:
             acknowledge=self._acknowledge if name == "gate" else None,
             checkpoints=folding,
         )
-        self._known: tuple[ControlState, Control] | None = None
+        self._cached: tuple[ControlState, Control] | None = None
 
     def start(self) -> None:
         self.reader.start()
@@ -319,10 +319,10 @@ class StepControl:
         return self.current().get_verifier(key_id) or self._compiled(self.reader.refresh()).get_verifier(key_id)
 
     def _compiled(self, state: ControlState) -> Control:
-        if self._known is None or self._known[0] is not state:
+        if self._cached is None or self._cached[0] is not state:
             if self._keys is not None:
                 self._keys.forget()  # the command may be an erasure
-            keys = {**self._operators, **self._others}
+            keys = {**self._operators, **self._monitor_and_service_keys}
             control = Control(
                 state,
                 self._tenant,
@@ -333,11 +333,11 @@ class StepControl:
                 self._epoch_keys,
                 names_key=self._names_key,
             )
-            self._known = state, control
-        return self._known[1]
+            self._cached = state, control
+        return self._cached[1]
 
-    def _acknowledge(self, state: ControlState, record: Record) -> Out | None:
-        last = state.last if record.topic == COMMANDS else state.last_snapshot
+    def _acknowledge(self, state: ControlState, record: Record) -> OutputRecord | None:
+        last = state.last_result if record.topic == COMMANDS else state.last_snapshot
         if last is None:
             return None
         # What is active while a snapshot is folded depends on how this process read two topics: it is not said.
@@ -355,7 +355,7 @@ class StepControl:
         headers = (("ce_specversion", b"1.0"), ("ce_id", ack_id.encode()))
         kind = ("ce_type", b"sluicegate.Acknowledged.v1")
         key = f"gate/{self._instance}".encode()
-        return Out("job.decisions", key, self.codec.encode(event), (*headers, kind))
+        return OutputRecord("job.decisions", key, self.codec.encode(event), (*headers, kind))
 
 
 def _start_control(name: str, settings: Settings, instance: str, stack: ExitStack) -> StepControl:
@@ -386,12 +386,12 @@ def _run_step(
     engine: QuixEngine[Control] = QuixEngine(config, step, control)
 
     def status() -> EngineStatus:
-        found = engine.status
+        status = engine.status
         reaches_all = control.is_fresh() and control.key_probe.is_healthy
-        return found if reaches_all else msgspec.structs.replace(found, ready=False)
+        return status if reaches_all else msgspec.structs.replace(status, ready=False)
 
     control.current()  # it takes no partitions before it can decide, however long the control log is
-    WATCHDOG.turn_sec = lambda: engine.turn_sec
+    WATCHDOG.iteration_sec = lambda: engine.iteration_sec
     announce(status)
     engine.run()
 

@@ -36,6 +36,7 @@ from sluicegate.schemas.records import (
     RequestId,
     RequestKind,
     ResolutionOutcome,
+    RiskTier,
     RuleRef,
     RunId,
     Sealed,
@@ -43,11 +44,10 @@ from sluicegate.schemas.records import (
     SubmissionSeq,
     Tenant,
     Threshold,
-    TierWord,
-    TimeoutWord,
+    TimeoutAction,
     VerdictId,
+    VerdictKind,
     VerdictRef,
-    VerdictWord,
 )
 
 Approver = Annotated[str, "the reviewer; must be the signer"]
@@ -108,8 +108,8 @@ class ApprovalRequest(Event, kw_only=True):
     escalates_to: Annotated[str | None, "queue that gets the request at its deadline; without one it expires"] = None
     domain: Annotated[str | None, "for a level: the domain of topics it would apply to; null for topics of none"] = None
     category: Annotated[str | None, "category of the action, which chose the queue"] = None
-    tier: Annotated[TierWord | None, "how risky the request is; null counts as high"] = None
-    on_timeout: Annotated[TimeoutWord | None, "what happens if nobody decides in time; null: it expires"] = None
+    tier: Annotated[RiskTier | None, "how risky the request is; null counts as high"] = None
+    on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; null: it expires"] = None
     thresholds: Annotated[list[Threshold], "how many people each rule asks for; a rule not listed asks for one"] = []
     extension_sec: Annotated[int, "by how much the deadline may be extended in total, in seconds"] = 0
     permit: Annotated[Permit | None, "the most that an approval may permit for later jobs; null: nothing"] = None
@@ -130,7 +130,7 @@ class Verdict(Event, kw_only=True):
     verdict_id: VerdictId
     request_id: RequestId
     desk: DeskName
-    verdict: VerdictWord
+    verdict: VerdictKind
     approver_id: Approver | None = None
     policy_snapshot: Annotated[str | None, "name of the policy snapshot shown with the request"] = None
     job_hash: Annotated[str | None, "hash of the job shown with the request"] = None
@@ -169,7 +169,7 @@ class RequestOpened(Journal, kw_only=True):
     title: JobTitle | None = None
     reason: Annotated[str, "why a person is asked"]
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
-    tier: TierWord | None = None
+    tier: RiskTier | None = None
     escalates_at_ms: EscalatesAt | None = None
 
 
@@ -196,7 +196,7 @@ class VerdictAccepted(Journal, kw_only=True):
     job_id: JobId
     verdict_id: VerdictId
     approver_id: Annotated[str, "the reviewer, from the verified signature"]
-    verdict: VerdictWord
+    verdict: VerdictKind
     reason: Reason | None = None
     choice: Choice | None = None
     edited: Edited = []
@@ -228,7 +228,7 @@ class Resolved(Journal, kw_only=True):
     choice: Choice | None = None
     kind: RequestKind | None = None
     queue: Queue | None = None
-    tier: TierWord | None = None
+    tier: RiskTier | None = None
     waited_ms: Annotated[int, "time from the request to its end, in milliseconds"] = 0
     open_since_ms: Annotated[int, "no open request, break or delegation began before this time, ms since the epoch"] = 0
 

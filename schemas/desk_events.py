@@ -7,24 +7,24 @@ from sluicegate.schemas.records import (
     Attempt,
     Cause,
     DeskName,
-    DutyWord,
+    DutyAction,
     Event,
-    HandlingWord,
+    HandlingAction,
     JobId,
     JobOutcome,
     JobTitle,
     Journal,
-    NoticeWord,
+    NoticeStatus,
     Probability,
     QuestionId,
     Queue,
     Reason,
     RequestId,
+    RiskTier,
     SameAction,
     Sealed,
     Share,
     SubmissionEvent,
-    TierWord,
     Total,
 )
 
@@ -34,7 +34,7 @@ AlarmText = Annotated[str, "the alarm, for people"]
 ComparedSeq = Annotated[int, "seq of the gate's `Compared` event"]
 DutyQueues = Annotated[list[str], "queues that it applies to; empty: all of the person's"]
 DutyUntil = Annotated[int, "until when, ms since the epoch"]
-Measured = Annotated[int, "measured time, in seconds"]
+MeasuredSec = Annotated[int, "measured time, in seconds"]
 Person = Annotated[str, "the person concerned"]
 Shares = Annotated[list[Share], "what the job adds to sums over the jobs of many agents"]
 StandIn = Annotated[str, "the person who stands in"]
@@ -48,7 +48,7 @@ class Handling(Event, kw_only=True):
     handling_id: Annotated[str, "id, chosen by the writer"]
     request_id: RequestId
     desk: DeskName
-    word: HandlingWord
+    word: HandlingAction
     to: Annotated[str | None, "for hand_over: a person; for move: a queue"] = None
     note: Annotated[str | None, "a note for the next reader, the question, or the recommendation"] = None
     until_ms: Annotated[int | None, "for snooze and extend: until when, ms since the epoch"] = None
@@ -62,7 +62,7 @@ class Handled(Journal, kw_only=True):
     request_id: RequestId
     job_id: JobId
     handling_id: Annotated[str, "id of the `Handling` event"]
-    word: HandlingWord
+    word: HandlingAction
     by: Annotated[str, "verified key id of the person"]
     to: Annotated[str | None, "the person or the queue that has it now"] = None
     note: Annotated[str | None, "their words"] = None
@@ -77,7 +77,7 @@ class Duty(Event, kw_only=True):
 
     duty_id: Annotated[str, "id, chosen by the writer"]
     desk: DeskName
-    word: DutyWord
+    word: DutyAction
     person: Person
     to: StandIn | None = None
     queues: DutyQueues = []
@@ -89,7 +89,7 @@ class DutyChanged(Journal, kw_only=True):
     """The desk accepted a change of duty."""
 
     duty_id: Annotated[str, "id of the `Duty` event; empty if the desk itself took the person off duty"]
-    word: DutyWord
+    word: DutyAction
     person: Person
     by: Annotated[str | None, "key id of the person who asked; null if the desk did it"] = None
     to: StandIn | None = None
@@ -142,7 +142,7 @@ class Alarm(Event, kw_only=True):
     message: AlarmText
     queue: Queue | None = None
     person: Person | None = None
-    measured_sec: Measured | None = None
+    measured_sec: MeasuredSec | None = None
     target_sec: Target | None = None
 
 
@@ -155,7 +155,7 @@ class Alarmed(Journal, kw_only=True):
     job_id: JobId | None = None
     queue: Queue | None = None
     person: Person | None = None
-    measured_sec: Measured | None = None
+    measured_sec: MeasuredSec | None = None
     target_sec: Target | None = None
 
 
@@ -171,7 +171,7 @@ class SecondReviewDrawn(Journal, kw_only=True):
     before_grant: Annotated[bool, "whether the second person decides before anything runs"]
     second_request_id: Annotated[str | None, "the second request; null if there is none or it is the same"] = None
     queue: Queue | None = None
-    tier: TierWord | None = None
+    tier: RiskTier | None = None
     expires_at_ms: Annotated[int | None, "until when the second review counts, ms since the epoch"] = None
 
 
@@ -276,7 +276,7 @@ class Notice(Event, kw_only=True):
     notice_id: Annotated[str, "id, the same for all stages of one notification"]
     channel: Annotated[str, "name of the channel"]
     subject: Annotated[str, "what it is about, one word"]
-    word: NoticeWord
+    word: NoticeStatus
     attempt: Attempt
     cause: Annotated[Cause, "the event that it is about"]
     request_id: RequestId | None = None

@@ -10,6 +10,6 @@ def is_light_install() -> bool:
     return not all(map(find_spec, ("confluent_kafka", "ahocorasick_rs", "msgspec", "rfc8785", "typer")))
 
 
-def format_missing_extra(what: str, extra: str = "kafka") -> str:
+def format_missing_extra(feature: str, extra: str = "kafka") -> str:
     """Return the message for something that a light install cannot do."""
-    return f"`{what}` is not part of the light install; run `pip install 'sluicegate[{extra}]'`"
+    return f"`{feature}` is not part of the light install; run `pip install 'sluicegate[{extra}]'`"

@@ -8,14 +8,14 @@ from sluicegate.schemas.records import (
     ApiReview,
     Ask,
     Attempt,
-    AttemptWord,
+    AttemptOutcome,
     Choice,
     CommandId,
     Context,
     ControlOffset,
     CorrelationId,
-    DecisionWord,
-    EndWord,
+    DecisionKind,
+    EndKind,
     Event,
     Fact,
     GrantedSeq,
@@ -46,10 +46,10 @@ from sluicegate.schemas.records import (
     RuleError,
     RuleRef,
     RunId,
-    SafetyWord,
+    SafetyDecision,
     Sealed,
     StartByMs,
-    StopWord,
+    StopAnswer,
     SubmissionEvent,
     SubmissionSeq,
     SubmittedHash,
@@ -115,7 +115,7 @@ class Decision(SubmissionEvent, kw_only=True):
     topic: JobTopic
     risk_tags: JudgedTags = []
     job_hash: JobHash
-    decision: DecisionWord
+    decision: DecisionKind
     rules: Annotated[list[RuleRef], "the rules that determined the decision"] = []
     facts: Annotated[list[Fact], "the facts that the decision used"] = []
     missing: Annotated[list[str], "names of facts that a rule needed and that were absent"] = []
@@ -172,7 +172,7 @@ class Granted(SubmissionEvent, kw_only=True):
 class Repeated(SubmissionEvent, kw_only=True):
     """The same intent was submitted again: it gets the same answer and no second grant."""
 
-    decision: Annotated[DecisionWord | None, "the decision; null if the job is on hold and not judged yet"] = None
+    decision: Annotated[DecisionKind | None, "the decision; null if the job is on hold and not judged yet"] = None
     decision_seq: Annotated[int, "seq of the decision; 0 without one"]
     state: JobState
     attempt: Annotated[int, "the attempt that is granted; 0 if none is"] = 0
@@ -351,7 +351,7 @@ class Progressed(WorkerEvent, kw_only=True):
 class Ended(WorkerEvent, kw_only=True):
     """How an attempt ended, as its worker reports."""
 
-    outcome: EndWord
+    outcome: EndKind
     detail: Detail | None = None
 
 
@@ -367,7 +367,7 @@ class StopAnswered(WorkerEvent, kw_only=True):
     """A worker's answer to a command to stop running jobs. What a job already did is not undone."""
 
     command_id: CommandId
-    answer: StopWord
+    answer: StopAnswer
     detail: Detail | None = None
 
 
@@ -425,7 +425,7 @@ class AttemptEnded(SubmissionEvent, kw_only=True):
 
     grant_id: GrantId
     attempt: Attempt
-    outcome: AttemptWord
+    outcome: AttemptOutcome
     has_started: Annotated[bool, "whether a worker's start was accepted"] = False
     worker_id: WorkerId | None = None
     detail: Detail | None = None
@@ -438,7 +438,7 @@ class Quarantined(SubmissionEvent, kw_only=True):
     attempt: Attempt
     topic: JobTopic
     succeeded: Succeeded
-    output_safety_decision: SafetyWord
+    output_safety_decision: SafetyDecision
     rule: ReviewRule
     original_fields_redacted: Annotated[int, "number of redaction details"]
     redaction_details: Annotated[list[RedactionDetail], "what would be removed, and why"] = []
@@ -461,7 +461,7 @@ class Result(SubmissionEvent, kw_only=True):
     attempt: Attempt
     topic: JobTopic
     succeeded: Succeeded
-    output_safety_decision: SafetyWord
+    output_safety_decision: SafetyDecision
     rule: ReviewRule
     original_fields_redacted: Annotated[int, "number of redaction details"]
     redaction_details: Annotated[list[RedactionDetail], "what was removed, and why"] = []
@@ -479,7 +479,7 @@ class Result(SubmissionEvent, kw_only=True):
     by: Annotated[str | None, "the reviewer who chose"] = None
     interrupted: Interrupted = False
     mark_contexts: MarkContexts = []
-    observed_decision: Annotated[SafetyWord | None, "in observe mode: what review would have decided"] = None
+    observed_decision: Annotated[SafetyDecision | None, "in observe mode: what review would have decided"] = None
     observed_details: Annotated[list[RedactionDetail], "in observe mode: what it would have removed or held"] = []
 
 

@@ -30,8 +30,8 @@ _STEPS: Final = {digit: b"sluicegate.tree.v1" + bytes([number]) for number, digi
 class Puncture(msgspec.Struct, frozen=True):
     """How erasing one key changes the nodes: which one to delete and which ones to add."""
 
-    gone: str
-    stay: dict[str, bytes]
+    deleted_prefix: str
+    added_nodes: dict[str, bytes]
 
 
 def prefixes(digits: str) -> tuple[str, ...]:

@@ -14,7 +14,7 @@ PATH_CHARS_MAX: Final = 200
 STEPS_MAX: Final = 16
 """How many steps a path may have."""
 COUNT: Final = "#"
-EVERY: Final = "[*]"
+ALL_ENTRIES: Final = "[*]"
 """The step to all entries of a list. No key contains a bracket."""
 MISSING: Final = object()
 """The result of `read_path` when the path leads nowhere."""
@@ -34,7 +34,7 @@ def check_path(path: str, *, many: bool = False) -> tuple[str, str] | None:
         return f"`{path}` is not a valid path", fix
     if len(steps) > STEPS_MAX:
         return f"the path has more than {STEPS_MAX} steps", "shorten it"
-    if EVERY in steps and not many:
+    if ALL_ENTRIES in steps and not many:
         return f"`{path}` finds many values", "write `{ path: ..., of_many: sum }`, or `max`, as a fact in actions.yaml"
     return None
 
@@ -63,9 +63,9 @@ def read_path(payload: Any, steps: Sequence[str | int]) -> Any:
 
 def read_all(payload: Any, steps: Sequence[str | int]) -> list[Any]:
     """Return the values at a path with `[*]`. An absent value is `MISSING`, and so is a non-list at `[*]`."""
-    if EVERY not in steps:
+    if ALL_ENTRIES not in steps:
         return [read_path(payload, steps)]
-    index = steps.index(EVERY)
+    index = steps.index(ALL_ENTRIES)
     entries = read_path(payload, steps[:index])
     if not isinstance(entries, list):
         return [MISSING]
@@ -126,6 +126,6 @@ def _parse_steps(path: str) -> tuple[str | int, ...] | None:
         if match is None:
             return None
         index = match["index"]
-        steps.append((match["key"] or COUNT) if index is None else EVERY if index == "*" else int(index))
+        steps.append((match["key"] or COUNT) if index is None else ALL_ENTRIES if index == "*" else int(index))
         position = match.end()
     return tuple(steps) or None

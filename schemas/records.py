@@ -8,11 +8,11 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-DecisionWord = Annotated[
+DecisionKind = Annotated[
     Literal["ALLOW", "ALLOW_WITH_CONSTRAINTS", "REQUIRE_APPROVAL", "DENY"],
     "what policy says, from loosest to strictest",
 ]
-SafetyWord = Annotated[Literal["ALLOW", "REDACT", "QUARANTINE"], "what output review says"]
+SafetyDecision = Annotated[Literal["ALLOW", "REDACT", "QUARANTINE"], "what output review says"]
 RequestKind = Annotated[
     Literal["intent", "lost_attempt", "break_glass", "output", "level", "audit", "second_review", "step"],
     "what a person must decide",
@@ -28,15 +28,17 @@ JobState = Annotated[
     ],
     "where the job stands, or how it ended",
 ]  # fmt: skip
-VerdictWord = Annotated[Literal["approve", "deny"], "what the reviewer said"]
-TierWord = Annotated[Literal["high", "medium", "low"], "how risky the request is"]
-TimeoutWord = Annotated[Literal["deny", "escalate", "approve"], "what happens to a request that nobody decides in time"]
-HandlingWord = Annotated[
+VerdictKind = Annotated[Literal["approve", "deny"], "what the reviewer said"]
+RiskTier = Annotated[Literal["high", "medium", "low"], "how risky the request is"]
+TimeoutAction = Annotated[
+    Literal["deny", "escalate", "approve"], "what happens to a request that nobody decides in time"
+]
+HandlingAction = Annotated[
     Literal["claim", "release", "hand_over", "snooze", "look", "extend", "escalate", "ask", "move", "recommend"],
     "what somebody does with a request without deciding it",
 ]
-DutyWord = Annotated[Literal["rest", "back", "delegate", "undelegate"], "how a person's duty changes"]
-NoticeWord = Annotated[Literal["intended", "sent", "refused", "unknown"], "what became of the notification"]
+DutyAction = Annotated[Literal["rest", "back", "delegate", "undelegate"], "how a person's duty changes"]
+NoticeStatus = Annotated[Literal["intended", "sent", "refused", "unknown"], "what became of the notification"]
 CommandKind = Annotated[
     Literal[
         "activate",
@@ -53,26 +55,28 @@ CommandKind = Annotated[
     ],
     "what every process is told to do",
 ]
-EndWord = Annotated[
+EndKind = Annotated[
     Literal["finished", "failed", "lapsed", "stopped", "overran"], "how the attempt ended in its worker"
 ]
-AttemptWord = Annotated[
+AttemptOutcome = Annotated[
     Literal["lapsed", "lost", "revoked", "overran", "exceeded"], "how the attempt ended without an output"
 ]
-LevelWord = Annotated[
+LevelChangeType = Annotated[
     Literal["requested", "promoted", "demoted", "set", "anew"],
     "what happened to the level; `anew` for a new version of the agent",
 ]
-FindingWord = Annotated[Literal["correct", "wrong", "harmful"], "what the auditor found the job to be"]
+FindingKind = Annotated[Literal["correct", "wrong", "harmful"], "what the auditor found the job to be"]
 Severity = Annotated[Literal["low", "medium", "high", "critical"], "how bad the error is; null where there is none"]
-StepWord = Annotated[
+StepEventKind = Annotated[
     Literal["started", "completed", "failed", "requested", "approved", "denied", "escalated", "timed_out", "withdrawn"],
     "what happened to the step",
 ]
 RunOutcome = Annotated[Literal["completed", "denied", "expired", "failed", "cancelled"], "how the run ended"]
-RunWord = Annotated[Literal["cancel", "pause", "resume", "retry"], "what is done with the run"]
-SameWord = Annotated[Literal["running", "done", "unknown"], "what is known of the job; unknown: its worker was lost"]
-StopWord = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
+RunAction = Annotated[Literal["cancel", "pause", "resume", "retry"], "what is done with the run"]
+SameActionState = Annotated[
+    Literal["running", "done", "unknown"], "what is known of the job; unknown: its worker was lost"
+]
+StopAnswer = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
 
 AgentId = Annotated[str, "id of the agent"]
 AgentVersion = Annotated[str, "version of the agent, as it claims"]
@@ -173,7 +177,7 @@ class Ask(msgspec.Struct, kw_only=True):
 
     reason: Annotated[str, "why a person should look, in a workflow's words; an agent's are in its context"]
     timeout_sec: Annotated[int | None, "how long the request may stay open, in seconds"] = None
-    on_timeout: Annotated[TimeoutWord | None, "what happens if nobody decides in time; never an approval"] = None
+    on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; never an approval"] = None
     approvals: Annotated[int, "how many people must approve"] = 1
 
 
@@ -183,7 +187,7 @@ class RuleRef(msgspec.Struct, kw_only=True):
     layer: Annotated[str, "name of the policy layer: the rule's file name without its ending"]
     id: Annotated[str, "id of the rule within its layer"]
     content_hash: Annotated[str, "SHA-256 in hex of the RFC 8785 JSON of the rule"]
-    decision: Annotated[DecisionWord, "what the rule says"]
+    decision: Annotated[DecisionKind, "what the rule says"]
     reason: Annotated[str | None, "why, in the rule's own words"] = None
 
 
@@ -217,14 +221,14 @@ class SameAction(msgspec.Struct, kw_only=True):
 
     job_id: JobId
     agent_id: AgentId
-    word: SameWord
+    word: SameActionState
     at_ms: Annotated[int, "when it was submitted or ended, ms since the epoch"]
 
 
 class Observed(msgspec.Struct, kw_only=True):
     """What would have been decided if rules in observe mode were enforced."""
 
-    decision: DecisionWord
+    decision: DecisionKind
     rules: Annotated[list[RuleRef], "the rules that would have determined it"] = []
     constraints: Annotated[str, "the constraints it would have had, as canonical JSON"] = "{}"
     reason: Annotated[str, "why, in the rules' own words"]
@@ -261,7 +265,7 @@ class VerdictRef(msgspec.Struct, kw_only=True):
 
     verdict_id: VerdictId
     approver_id: Annotated[str, "the reviewer, from the verified signature"]
-    verdict: VerdictWord
+    verdict: VerdictKind
     decision_ts_ms: Annotated[int, "when the reviewer decided, as claimed, ms since the epoch"]
     policy_snapshot: Annotated[str, "name of the policy snapshot that the reviewer saw"]
     job_hash: Annotated[str, "hash of the job that the reviewer saw"]
@@ -302,7 +306,7 @@ class TrustScore(msgspec.Struct, kw_only=True):
 class ApiReview(msgspec.Struct, kw_only=True):
     """The agent API's review of an output whose text is too large for the log."""
 
-    decision: SafetyWord
+    decision: SafetyDecision
     rule: Annotated[str, "the output review rule that determined it"]
     details: Annotated[list[RedactionDetail], "what was removed or held, and why"] = []
     redacted_details: Annotated[list[RedactionDetail] | None, "of the redacted output; null if there is none"] = None

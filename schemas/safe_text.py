@@ -13,13 +13,13 @@ BLANK: Final = re.compile(
     "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]"
 )
 """Characters that look empty although Unicode counts them as letters or marks."""
-_TERMINAL: Final = re.compile(r"(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b[@-Z\\-_]")
-_HIDDEN: Final = frozenset(("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"))
+_TERMINAL_ESCAPE: Final = re.compile(r"(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b[@-Z\\-_]")
+_HIDDEN_CATEGORIES: Final = frozenset(("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"))
 """Unicode categories of control, format and unassigned characters."""
 
 
 def _is_hidden(character: str) -> bool:
-    return unicodedata.category(character) in _HIDDEN or BLANK.match(character) is not None
+    return unicodedata.category(character) in _HIDDEN_CATEGORIES or BLANK.match(character) is not None
 
 
 def escape_line(text: str, chars_max: int = LINE_CHARS_MAX) -> str:
@@ -45,6 +45,6 @@ def strip_to_line(text: str, chars_max: int) -> str:
 
     People read those in a hurry, so escapes would only be in the way. The web UI shows the exact text.
     """
-    spaced = _TERMINAL.sub("", text).translate({ord("\n"): " ", ord("\r"): " ", ord("\t"): " "})
+    spaced = _TERMINAL_ESCAPE.sub("", text).translate({ord("\n"): " ", ord("\r"): " ", ord("\t"): " "})
     line = " ".join("".join([char for char in spaced if not _is_hidden(char)]).split())
     return line if len(line) <= chars_max else line[: chars_max - len(ELLIPSIS)].rstrip() + ELLIPSIS

@@ -7,14 +7,14 @@ from sluicegate.schemas.records import (
     AgentVersion,
     Cause,
     ControlOffset,
-    DecisionWord,
+    DecisionKind,
     ErrorClass,
     Event,
-    FindingWord,
+    FindingKind,
     JobId,
     JobOutcome,
     JobTopic,
-    LevelWord,
+    LevelChangeType,
     PolicySnapshot,
     Probability,
     Queue,
@@ -41,7 +41,7 @@ class LevelChanged(TrustJournal, kw_only=True):
 
     agent_id: AgentId
     agent_version: AgentVersion
-    change: LevelWord
+    change: LevelChangeType
     level_before: Annotated[int, "the level before"]
     level: Annotated[int, "the level now; for `requested`, the level asked for"]
     reason: Reason
@@ -70,7 +70,7 @@ class AuditDrawn(TrustJournal, kw_only=True):
     drawn: Annotated[bool, "whether the job is audited"]
     epoch: Annotated[int, "sampling period whose key was used; 0 if there was none, then all are drawn"]
     confidence: Annotated[float | None, "the agent's own confidence"] = None
-    decision: DecisionWord | None = None
+    decision: DecisionKind | None = None
     approved_by: Annotated[list[str], "who approved the job or released its output"] = []
     queue: Queue | None = None
     request_id: RequestId | None = None
@@ -84,7 +84,7 @@ class Finding(TrustJournal, kw_only=True):
     job_id: JobId
     topic: JobTopic
     request_id: RequestId
-    finding: FindingWord
+    finding: FindingKind
     error_class: ErrorClass | None = None
     severity: Severity | None = None
     note: Annotated[str | None, "the auditor's words"] = None

@@ -16,11 +16,11 @@ from sluicegate.schemas.records import (
     PolicySnapshot,
     Reason,
     RequestId,
+    RunAction,
     RunId,
     RunOutcome,
-    RunWord,
     Sealed,
-    StepWord,
+    StepEventKind,
     Tenant,
 )
 
@@ -45,7 +45,7 @@ class RunCommand(Event, kw_only=True):
 
     run_id: RunId
     command_id: CommandId
-    word: RunWord
+    word: RunAction
     step: Annotated[str | None, "for retry: the step to continue from"] = None
     reason: Annotated[str | None, "why, in an operator's words; an agent's are in its context"] = None
     context: Context | None = None
@@ -72,7 +72,7 @@ class StepChanged(Journal, kw_only=True):
     run_id: RunId
     workflow: Workflow
     step: Annotated[str, "name of the step; empty for the whole run"]
-    word: StepWord
+    word: StepEventKind
     attempt: Attempt
     job_id: JobId | None = None
     request_id: RequestId | None = None
@@ -85,7 +85,7 @@ class RunChanged(Journal, kw_only=True):
 
     run_id: RunId
     workflow: Workflow
-    word: RunWord
+    word: RunAction
     by: Annotated[str, "verified key id of who did it"]
     step: Annotated[str | None, "for retry: the step that it continues from"] = None
     reason: Reason | None = None

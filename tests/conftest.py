@@ -9,28 +9,28 @@ from collections.abc import Iterator
 import effort
 import hypothesis
 import pytest
-from fixtures_api import site
-from fixtures_clickhouse import chdb_dsn, clickhouse_dsn, opened_room, prepared_database, room
-from fixtures_engine import kafka_site
-from fixtures_kafka import broker, kafka_dir, lasting_tenant, tenant
-from handler_world import either, inside, outside, run_dir
+from fixtures_api import api_tenant
+from fixtures_clickhouse import audit_store, chdb_dsn, clickhouse_dsn, prepared_database, shared_audit_store
+from fixtures_engine import kafka_tenant
+from fixtures_kafka import broker, kafka_dir, module_tenant, tenant
+from handler_world import any_isolation, run_dir, sandboxed, unsandboxed
 
 __all__ = [
+    "any_isolation",
+    "api_tenant",
+    "audit_store",
     "broker",
     "chdb_dsn",
     "clickhouse_dsn",
-    "either",
-    "inside",
     "kafka_dir",
-    "kafka_site",
-    "lasting_tenant",
-    "opened_room",
-    "outside",
+    "kafka_tenant",
+    "module_tenant",
     "prepared_database",
-    "room",
     "run_dir",
-    "site",
+    "sandboxed",
+    "shared_audit_store",
     "tenant",
+    "unsandboxed",
 ]
 
 CAMPAIGN_TEST_SEC_MAX = 4 * 3_600
@@ -77,10 +77,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if long:
         config.hook.pytest_deselected(items=long)
         items[:] = [item for item in items if not item.get_closest_marker("campaign")]
-    items[:] = in_turn(items)
+    items[:] = interleave_by_file(items)
 
 
-def in_turn(items: list[pytest.Item]) -> list[pytest.Item]:
+def interleave_by_file(items: list[pytest.Item]) -> list[pytest.Item]:
     """All tests of a file together; after each file that needs Kafka some that do not.
 
     Files with a `site` come late: it runs until the end, and costs a tenth of a core even while nobody uses it.
@@ -89,8 +89,8 @@ def in_turn(items: list[pytest.Item]) -> list[pytest.Item]:
     for _, group in itertools.groupby(items, lambda item: item.path):
         file = list(group)
         files[file[0].get_closest_marker("kafka") is not None].append(file)
-    files[True].sort(key=lambda file: any("site" in getattr(item, "fixturenames", ()) for item in file))
+    files[True].sort(key=lambda file: any("api_tenant" in getattr(item, "fixturenames", ()) for item in file))
     between = len(files[False]) // (len(files[True]) + 2)  # short files are left over, so all processes end together
     rest = iter(files[False])
-    mixed = [file for each in files[True] for file in (each, *itertools.islice(rest, between))]
+    mixed = [file for file_items in files[True] for file in (file_items, *itertools.islice(rest, between))]
     return [item for file in (*mixed, *rest) for item in file]

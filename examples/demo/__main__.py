@@ -28,7 +28,7 @@ from demo import (
     trust_scenes,
     workflow_scenes,
 )
-from demo.stage import EXPECT_SEC, DemoRunner
+from demo.runner import EXPECT_SEC, DemoRunner
 from sluicegate import Settings, Worker
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.infra.supervisor import PROCESSORS
@@ -125,7 +125,7 @@ def _play(options: argparse.Namespace) -> list[str]:
             reports.show_error_estimate(demo)
             reports.show_queries(demo, [job_id for job_id in jobs if job_id])
         reports.verify(demo, options.copy, forged=options.all)
-        return demo.missed
+        return demo.failures
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ import msgspec
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import Event, Grant, Output, Refused, Repeated, Started
 from sluicegate.schemas.payload import SALT_BYTES, seal
@@ -44,11 +44,11 @@ class Attacks:
         assert match is not None, f"`{granted_job_id}` has no grant to copy"
         self._grant = match[1]
 
-    def _expect_acl_denial(self, what: str, login: str, topic: str, attempt: Callable[[], object]) -> None:
+    def _expect_acl_denial(self, description: str, login: str, topic: str, attempt: Callable[[], object]) -> None:
         """Try it, and print the broker's own line about the refusal."""
         try:
             attempt()
-            self._demo.report_missing(f"the broker refuses it when {what}")
+            self._demo.report_missing(f"the broker refuses it when {description}")
         except (NotPermitted, KafkaException):
             pass
         deadline = time.monotonic() + LOG_SEC
@@ -58,7 +58,7 @@ class Attacks:
                 text = file.read().decode(errors="replace")
             for match in DENIED_PATTERN.finditer(text):
                 if match[1] == login and match[3].endswith(f":{topic}"):
-                    message = f"refused by the broker's ACL: {what} ({login} is denied {match[2]} on {topic})"
+                    message = f"refused by the broker's ACL: {description} ({login} is denied {match[2]} on {topic})"
                     self._demo.print_line("broker's authorizer log", message)
                     return
             time.sleep(0.1)
@@ -73,9 +73,9 @@ class Attacks:
     def write_a_grant(self) -> None:
         """An agent grants itself a job."""
         user, topic = f"agent.{ATTACKER}", "job.grants.default"
-        what = "the agent writes a grant itself"
+        description = "the agent writes a grant itself"
         self._expect_acl_denial(
-            what, user, topic, lambda: self._publish(user, topic, self._granted_job_id, self._grant)
+            description, user, topic, lambda: self._publish(user, topic, self._granted_job_id, self._grant)
         )
 
     def write_as_another(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate import Call, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.clients.pending import Pending

@@ -6,7 +6,7 @@ import threading
 from typing import Any, Final
 
 from demo.output_scenes import SSN
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate import Agent, Call, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Decision, Held, Result, Started
@@ -152,11 +152,11 @@ def _count_starts(demo: DemoRunner, paused: str, resumed: str, scope: str) -> No
         demo.find_all(Acknowledged, command_id=command_id)[0][0].timestamp_ms for command_id in (paused, resumed)
     )
     bound_ms = demo.settings.control_age_ms_max + TRANSACTION_TIMEOUT_MS
-    between = [start_ms - begin for start_ms in starts if begin < start_ms < end]
+    starts_in_pause = [start_ms - begin for start_ms in starts if begin < start_ms < end]
     demo.print_line("counted in the log", f"{held} of {READS_COUNT} reads were held, all {READS_COUNT} have ended")
-    last = f"the last one {max(between)} ms after the pause" if between else "none at all"
-    demo.print_line("counted in the log", f"{len(between)} reads started between pause and resume, {last}")
-    if any(delay_ms > bound_ms for delay_ms in between):
+    last = f"the last one {max(starts_in_pause)} ms after the pause" if starts_in_pause else "none at all"
+    demo.print_line("counted in the log", f"{len(starts_in_pause)} reads started between pause and resume, {last}")
+    if any(delay_ms > bound_ms for delay_ms in starts_in_pause):
         demo.report_missing(f"nothing starts later than {bound_ms} ms after the pause was acknowledged")
 
 

@@ -6,7 +6,7 @@ import time
 import urllib.request
 from typing import Any, Final
 
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate import Call, Worker
 from sluicegate.schemas.events import AttemptEnded, Breached, Closed, Quarantined, Result, ViewAccepted
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from demo import attacks, trust_scenes
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.admin.reporter import Reporter
 from sluicegate.admin.verify_log import verify_whole

@@ -6,7 +6,7 @@ import json
 import time
 from typing import Any, Final
 
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate import Call, Monitor, Worker
 from sluicegate.schemas.events import (
     ApprovalRequest,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from demo.stage import DemoRunner
+from demo.runner import DemoRunner
 from sluicegate import Call, Worker
 from sluicegate.clients.runs import Runs
 from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, StepChanged

@@ -55,7 +55,7 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
     topics = {}
     for name in list_topic_names(settings.pools):
         spec = get_topic_spec(name)
-        partitions = 1 if spec.single else settings.partitions
+        partitions = 1 if spec.single_partition else settings.partitions
         topics[to_kafka_name(settings.tenant, name)] = Topic(
             partitions, settings.replication, spec.config() | durability_config
         )

@@ -56,11 +56,11 @@ def find_login_gaps(
         raise Unavailable(f"Kafka did not say what the login `{login}` may do: {error}; try again") from None
     surplus_gaps = []
     for topic in topics:
-        wanted = {right.operation for right in rights if _is_for_topic(right, topic)}
+        desired = {right.operation for right in rights if _is_for_topic(right, topic)}
         granted = allowed.get(topic, set())
-        if missing := sorted(wanted - granted):
+        if missing := sorted(desired - granted):
             missing_rights.append(f"{', '.join(missing)} on topic `{topic}`")
-        if surplus := sorted(granted - wanted - _HARMLESS_OPERATIONS):
+        if surplus := sorted(granted - desired - _HARMLESS_OPERATIONS):
             surplus_gaps.append(
                 Gap(f"login `{login}` must not have {', '.join(surplus)} on topic `{topic}`", fatal=True)
             )

@@ -27,7 +27,7 @@ from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.files.faults import Fault
 from sluicegate.schemas.files.models import StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.records import DecisionWord
+from sluicegate.schemas.records import DecisionKind
 
 DEFAULT_AGENT_ID: Final = "someone"
 """The agent of a case that names none. It is not in agents.yaml, so it has the class `default` and level 0."""
@@ -43,11 +43,11 @@ class CaseIntent(IntentDocument):
 class Expected(StrictModel):
     """The expected judgement. ``observed`` is the decision in observe mode; null when there is none."""
 
-    decision: DecisionWord
+    decision: DecisionKind
     rules: list[Text] | None = None
     constraints: dict[str, Any] | None = None
     missing: list[Text] | None = None
-    observed: DecisionWord | None = None
+    observed: DecisionKind | None = None
 
 
 class CaseDocument(StrictModel):

@@ -27,7 +27,7 @@ from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.snapshot.subject import build_subject_from_file
 from sluicegate.schemas.files.faults import find_nearest
 from sluicegate.schemas.payload import job_hash
-from sluicegate.schemas.records import DecisionWord, RuleError
+from sluicegate.schemas.records import DecisionKind, RuleError
 
 _APPROVE: Final = RANKS["REQUIRE_APPROVAL"]
 _CONSTRAIN: Final = RANKS["ALLOW_WITH_CONSTRAINTS"]
@@ -55,7 +55,7 @@ class RuleStep(msgspec.Struct, frozen=True):
     """The result of one rule. ``effect`` is what an open rule did; None for other rules."""
 
     id: str
-    decision: DecisionWord
+    decision: DecisionKind
     outcome: Literal["matched", "open", "failed"]
     why: str
     effect: str | None = None
@@ -69,7 +69,7 @@ class LayerSteps(msgspec.Struct, frozen=True):
 
     layer: str
     mode: Literal["enforce", "observe"]
-    decision: DecisionWord | None
+    decision: DecisionKind | None
     rules: tuple[RuleStep, ...]
     unasked: int
 
@@ -77,7 +77,7 @@ class LayerSteps(msgspec.Struct, frozen=True):
 class JudgementView(msgspec.Struct, frozen=True):
     """A judgement for display."""
 
-    decision: DecisionWord
+    decision: DecisionKind
     rules: tuple[DecidingRule, ...]
     constraints: Constraints
     missing: tuple[str, ...]
@@ -229,8 +229,8 @@ def _trace_layer(
     steps: list[RuleStep] = []
     floor = -1
     for name, rule in rules:
-        outcome, why = _trace_rule(rule, subject)
-        steps.append(RuleStep(name, DECISIONS[rule.decision], outcome, why))
+        outcome, reason = _trace_rule(rule, subject)
+        steps.append(RuleStep(name, DECISIONS[rule.decision], outcome, reason))
         if outcome == "matched":
             floor = RANKS[DECISIONS[rule.decision]]
             break

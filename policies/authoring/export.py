@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 import yaml
 
-from sluicegate.policies.changes.wording import canonicalize
+from sluicegate.policies.changes.formatting import canonicalize
 from sluicegate.policies.snapshot.load import FILES_MAX, Bundle
 from sluicegate.schemas.files.reading import read_source
 

@@ -28,20 +28,20 @@ _ALWAYS_DECLARED: Final = frozenset({*COMPUTED_FACTS, CONFIDENCE, COUNT})
 class DeadRuleCause(msgspec.Struct, frozen=True):
     """Why a rule cannot decide: a fact that its topics lack, a tag that they always have, or a stricter rule."""
 
-    why: Literal["fact", "tag", "rule"]
+    kind: Literal["fact", "tag", "rule"]
     name: str
 
 
 class ListedRule(msgspec.Struct, kw_only=True):
-    """One rule. ``written`` is the rule as its document has it; the default has an empty match and no file."""
+    """One rule. ``source`` is the rule as its document has it; the default has an empty match and no file."""
 
     layer: str
     id: str
-    written: dict[str, Any]
+    source: dict[str, Any]
     file: str = ""
     level: int | None = None
     observed: bool = False
-    never: DeadRuleCause | None = None
+    dead_cause: DeadRuleCause | None = None
 
     @property
     def name(self) -> str:
@@ -51,13 +51,13 @@ class ListedRule(msgspec.Struct, kw_only=True):
     @property
     def rank(self) -> int:
         """How strict its decision is."""
-        return RANKS[DECISIONS[self.written["decision"]]]
+        return RANKS[DECISIONS[self.source["decision"]]]
 
     @property
     def tests(self) -> tuple[FactTest, ...]:
         """Its comparisons of facts."""
         return compile_fact_tests(
-            {key: value for key, value in self.written["match"].items() if key not in MATCH_FIELDS}
+            {key: value for key, value in self.source["match"].items() if key not in MATCH_FIELDS}
         )
 
 
@@ -66,12 +66,12 @@ def list_rules(bundle: Bundle) -> list[ListedRule]:
     layers = list(_iter_layers(bundle))
     rules = [rule for layer in layers for rule in layer]
     for rule in rules:
-        rule.never = _find_undeclared_fact(rule, bundle) or _find_excluding_tag(rule, bundle.actions.actions)
+        rule.dead_cause = _find_undeclared_fact(rule, bundle) or _find_excluding_tag(rule, bundle.actions.actions)
     for rank in RANKS.values():
         _mark_overruled(layers, rank)
     default: dict[str, Any] = {"match": {}, "decision": bundle.settings.default}
     observed = bundle.settings.mode == OBSERVE
-    return [*rules, ListedRule(layer=DEFAULT_LAYER, id=DEFAULT_LAYER, written=default, observed=observed)]
+    return [*rules, ListedRule(layer=DEFAULT_LAYER, id=DEFAULT_LAYER, source=default, observed=observed)]
 
 
 def _iter_layers(bundle: Bundle) -> Iterator[list[ListedRule]]:
@@ -81,8 +81,7 @@ def _iter_layers(bundle: Bundle) -> Iterator[list[ListedRule]]:
         observed = OBSERVE in (bundle.settings.mode, documents[file].get("mode"))
         shared: dict[str, Any] = {"layer": layer, "file": file, "level": level, "observed": observed}
         return [
-            ListedRule(id=rule.get("id") or f"{key}/{index}", written=rule, **shared)
-            for index, rule in enumerate(rules)
+            ListedRule(id=rule.get("id") or f"{key}/{index}", source=rule, **shared) for index, rule in enumerate(rules)
         ]
 
     for name, named in sorted(bundle.layers.items()):
@@ -94,7 +93,7 @@ def _iter_layers(bundle: Bundle) -> Iterator[list[ListedRule]]:
 
 
 def _get_topics(rule: ListedRule) -> list[str]:
-    return rule.written["match"].get("topics") or ["*"]
+    return rule.source["match"].get("topics") or ["*"]
 
 
 def _find_undeclared_fact(rule: ListedRule, bundle: Bundle) -> DeadRuleCause | None:
@@ -118,7 +117,7 @@ def _has_overlap(pattern: str, other: str) -> bool:
 
 
 def _find_excluding_tag(rule: ListedRule, actions: Sequence[ActionEntry]) -> DeadRuleCause | None:
-    allowed_tags = rule.written["match"].get("risk_tags_only")
+    allowed_tags = rule.source["match"].get("risk_tags_only")
     if allowed_tags is None:
         return None
     excluded = [
@@ -140,7 +139,10 @@ def _mark_overruled(layers: list[list[ListedRule]], rank: int) -> None:
     """Mark the rules of this rank that a stricter rule covers. Only a layer's leading rules are sure to apply."""
     leading = (rule for layer in layers for rule in takewhile(lambda candidate: candidate.rank > rank, layer))
     stricter = [rule for rule in leading if rule.level is None and not rule.observed]
-    combined = [*stricter, *(rule for layer in layers for rule in layer if rule.rank == rank and rule.never is None)]
-    for index, first in find_shadowed_rules([rule.written for rule in combined]) if stricter else ():
+    combined = [
+        *stricter,
+        *(rule for layer in layers for rule in layer if rule.rank == rank and rule.dead_cause is None),
+    ]
+    for index, first in find_shadowed_rules([rule.source for rule in combined]) if stricter else ():
         if first < len(stricter) <= index:
-            combined[index].never = DeadRuleCause("rule", combined[first].name)
+            combined[index].dead_cause = DeadRuleCause("rule", combined[first].name)

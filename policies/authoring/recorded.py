@@ -37,7 +37,7 @@ def read_recorded(file: str, text: str) -> list[RecordedIntent]:
     faults: list[Fault] = []
     lines: dict[tuple[str, str], int] = {}
     for source in _iter_list_entries(file, text) if is_list else read_lines(file, text):
-        line = source.above + source.get_line(())
+        line = source.lines_above + source.get_line(())
         intent = validate_source(source, RecordedIntent)
         if intent is not None:
             first_line = lines.setdefault((intent.agent_id, intent.job_id), line)

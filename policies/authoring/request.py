@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings
-from sluicegate.schemas.records import Permit, TierWord, TimeoutWord
+from sluicegate.schemas.records import Permit, RiskTier, TimeoutAction
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,8 +24,8 @@ class RequestPreview(msgspec.Struct, frozen=True):
     """
 
     queue: str
-    tier: TierWord
-    on_timeout: TimeoutWord
+    tier: RiskTier
+    on_timeout: TimeoutAction
     timeout_sec: int
     people: tuple[str, ...]
     escalates_to: str | None

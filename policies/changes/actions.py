@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from sluicegate.policies.changes.formatting import canonicalize, describe_list_change, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, build_widenings, diff_values, pair_entries
-from sluicegate.policies.changes.wording import canonicalize, describe_list_change, format_mapping, quote_value
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
@@ -30,11 +30,11 @@ class _RuleUsage:
     def __init__(self, rules: Iterable[Json]) -> None:
         self._tags: set[str] = set()
         self._facts: set[str] = set()
-        self._only: list[frozenset[str]] = []
+        self._only_tag_sets: list[frozenset[str]] = []
         for rule in rules:
             match = rule["match"]
             if "risk_tags_only" in match:
-                self._only.append(frozenset(match["risk_tags_only"]))
+                self._only_tag_sets.append(frozenset(match["risk_tags_only"]))
             if RANKS[DECISIONS[rule["decision"]]] == RANKS["DENY"]:
                 continue
             self._tags.update(match.get("risk_tags") or (), match.get("risk_tags_all") or ())
@@ -46,7 +46,7 @@ class _RuleUsage:
 
     def can_tag_widen(self, tag: str) -> bool:
         """Return whether one more tag may allow more."""
-        return tag in self._tags or any(tag not in only for only in self._only)
+        return tag in self._tags or any(tag not in only for only in self._only_tag_sets)
 
     def can_fact_widen(self, fact: str) -> bool:
         """Return whether one more declared fact may allow more."""
@@ -113,8 +113,8 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
             wider,
         )
     if _is_only_title(old) != _is_only_title(new):
-        how = "no longer" if _is_only_title(new) else "now"
-        yield Change(section, f"{subject}: its topics {how} have their own count of jobs", wider=True)
+        change_text = "no longer" if _is_only_title(new) else "now"
+        yield Change(section, f"{subject}: its topics {change_text} have their own count of jobs", wider=True)
     tags = [entry.get("risk_tags", []) for entry in (old, new)]
     if canonicalize(tags[0]) != canonicalize(tags[1]):
         wider = not {*tags[0]} <= {*tags[1]} or any(map(usage.can_tag_widen, {*tags[1]} - {*tags[0]}))

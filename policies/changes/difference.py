@@ -13,10 +13,10 @@ from typing import Any, Final
 from pydantic import BaseModel
 
 from sluicegate.policies.changes.actions import diff_actions
+from sluicegate.policies.changes.formatting import canonicalize, clip, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, Widenings, build_widenings, diff_values
 from sluicegate.policies.changes.rules import RuleDefaults, RuleList, can_list_widen, diff_rules
 from sluicegate.policies.changes.settings import diff_settings, make_mode_change
-from sluicegate.policies.changes.wording import canonicalize, clip, format_mapping, quote_value
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument

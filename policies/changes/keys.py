@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
-from sluicegate.policies.changes.wording import (
+from sluicegate.policies.changes.formatting import (
     canonicalize,
     describe_list_change,
     describe_value_change,

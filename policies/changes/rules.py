@@ -13,8 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.changes.keys import ABSENT, Change, pair_entries
-from sluicegate.policies.changes.wording import (
+from sluicegate.policies.changes.formatting import (
     DECISION_PHRASES,
     canonicalize,
     describe_list_change,
@@ -22,6 +21,7 @@ from sluicegate.policies.changes.wording import (
     describe_value_change,
     quote_value,
 )
+from sluicegate.policies.changes.keys import ABSENT, Change, pair_entries
 from sluicegate.policies.documents.models import REQUEST_KEYS
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.constraints import Constraints, ConstraintType, find_loosened_constraints
@@ -52,7 +52,7 @@ class RuleList(msgspec.Struct, frozen=True):
 
     layer: str
     rules: Sequence[Rule]
-    terms: RuleDefaults
+    defaults: RuleDefaults
 
     def format_label(self, index: int) -> str:
         """Return the id of the rule, else its layer and index as in decisions, in backticks."""
@@ -96,12 +96,12 @@ class _WideningCheck:
     """Decides whether a rule in its list may allow more if it matches more or less."""
 
     def __init__(self, rules: RuleList) -> None:
-        self.terms = rules.terms
-        self.strengths = [_compute_strictness(rule, rules.terms) for rule in rules.rules]
+        self.defaults = rules.defaults
+        self.strictness_by_rule = [_compute_strictness(rule, rules.defaults) for rule in rules.rules]
         self._label = rules.format_label
-        keys = [msgspec.json.encode(strength) for strength in self.strengths]
-        self._last = {key: index for index, key in enumerate(keys)}
-        self._default = _compute_strictness({"decision": rules.terms.default}, rules.terms)
+        keys = [msgspec.json.encode(strength) for strength in self.strictness_by_rule]
+        self._last_index_by_strictness = {key: index for index, key in enumerate(keys)}
+        self._default = _compute_strictness({"decision": rules.defaults.default}, rules.defaults)
 
     def can_widen_if_broadened(self, index: int) -> bool:
         """Return whether the list may allow more if the rule matches more."""
@@ -109,19 +109,19 @@ class _WideningCheck:
 
     def find_displaced(self, index: int) -> str | None:
         """Name a stricter or different decision that the rule may displace if it matches more, or return None."""
-        strictness = self.strengths[index]
+        strictness = self.strictness_by_rule[index]
         if strictness.rank == _DENY:
             return None
-        if len(self._last) > COMPARISONS_MAX:
+        if len(self._last_index_by_strictness) > COMPARISONS_MAX:
             return "the rules after it"
-        for last in sorted(self._last.values()):
-            if last > index and not strictness.is_as_strict_as(self.strengths[last], self.terms.types):
+        for last in sorted(self._last_index_by_strictness.values()):
+            if last > index and not strictness.is_as_strict_as(self.strictness_by_rule[last], self.defaults.types):
                 return f"{self._label(last)}, which has other settings"
-        return None if strictness.is_as_strict_as(self._default, self.terms.types) else "the default"
+        return None if strictness.is_as_strict_as(self._default, self.defaults.types) else "the default"
 
     def can_widen_if_narrowed(self, index: int) -> bool:
         """Return whether the list may allow more if the rule matches less. True unless it is a plain `allow`."""
-        return self.strengths[index].rank != _ALLOW
+        return self.strictness_by_rule[index].rank != _ALLOW
 
 
 def diff_rules(label: str, section: int, old: RuleList, new: RuleList, *, is_enforced: bool = True) -> Iterator[Change]:
@@ -182,10 +182,10 @@ def _describe_moves(
         return
     for position in moved:
         old_index, new_index = pairs[position]
-        moved_rule, types = check.strengths[new_index], check.terms.types
+        moved_rule, types = check.strictness_by_rule[new_index], check.defaults.types
         wider, passed = False, 0
         for other_old, other_new in pairs:
-            other = check.strengths[other_new]
+            other = check.strictness_by_rule[other_new]
             if other_old < old_index and other_new > new_index:
                 passed += 1
                 wider = wider or not moved_rule.is_as_strict_as(other, types)
@@ -224,11 +224,11 @@ def _diff_fields(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
         description = " to ".join(f"`{DECISION_PHRASES[rule['decision']]}`" for rule in (old, new))
         ranks = [RANKS[DECISIONS[rule["decision"]]] for rule in (old, new)]
         # If a fact is missing, an approval rule counts and weaker rules do not. This replaces a default to deny.
-        overrides_default_deny = ranks[0] < _APPROVE == ranks[1] and new_rules.terms.default == "deny"
+        overrides_default_deny = ranks[0] < _APPROVE == ranks[1] and new_rules.defaults.default == "deny"
         yield f"the decision from {description}", ranks[1] < ranks[0] or overrides_default_deny
     for name in sorted({*old["match"], *new["match"]}):
         yield from _diff_match_key(name, before, after)
-    yield from _diff_rule_constraints(old, new, old_rules.terms, new_rules.terms)
+    yield from _diff_rule_constraints(old, new, old_rules.defaults, new_rules.defaults)
     for key in sorted({*old, *new} - {"decision", "match", "constraints"}):
         old_value, new_value = old.get(key, ABSENT), new.get(key, ABSENT)
         if old_value is ABSENT:
@@ -285,9 +285,9 @@ def _diff_match_key(name: str, before: _Side, after: _Side) -> Iterator[tuple[st
         (True, True): ", so it matches other actions",
     }
     displaced = new_check.find_displaced(new_index) if matches_more else None
-    why = f", maybe some decided by {displaced}" if displaced else ""
+    reason = f", maybe some decided by {displaced}" if displaced else ""
     yield (
-        description + effects.get((matches_more, matches_less), "") + why,
+        description + effects.get((matches_more, matches_less), "") + reason,
         displaced is not None or (matches_less and old_check.can_widen_if_narrowed(old_index)),
     )
 

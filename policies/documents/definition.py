@@ -59,8 +59,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """One step. ``workflow`` is the workflow that signs for it, ``parent`` the subworkflow step that contains it.
 
     ``depends_on`` are steps of the same workflow. The fields depend on ``type``: ``branches`` of a condition, ``steps``
-    and ``wait_for`` (how many must succeed) of a parallel step, ``undoes`` of a `compensate` step. ``led_to`` means
-    that it starts only when a branch, a ``next`` or a parallel step leads to it.
+    and ``wait_for`` (how many must succeed) of a parallel step, ``undoes`` of a `compensate` step. ``is_successor``
+    means that it starts only when a branch, a ``next`` or a parallel step leads to it.
     """
 
     name: str
@@ -68,7 +68,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     workflow: str
     parent: str | None = None
     depends_on: tuple[str, ...] = ()
-    led_to: bool = False
+    is_successor: bool = False
     next: str | None = None
     timeout_sec: float | None = None
     on_timeout: StepTimeout | None = None

@@ -53,7 +53,7 @@ from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_
 from sluicegate.schemas.files.names import LEVEL
 from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.paths import EVERY, compile_path
+from sluicegate.schemas.paths import ALL_ENTRIES, compile_path
 
 THRESHOLDS_MAX: Final = 5
 """How many thresholds a rule may have."""
@@ -249,7 +249,7 @@ class FactEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_aggregate(self) -> Self:
-        if (EVERY in compile_path(self.path)) != (self.of_many is not None):
+        if (ALL_ENTRIES in compile_path(self.path)) != (self.of_many is not None):
             raise InvalidValue("a path with `[*]` and `of_many` belong together", "write both, or neither")
         return self
 

@@ -57,7 +57,18 @@ LINE_BYTES_MAX: Final = 4096
 class Layer:
     """A decoded text made of segments, each of which maps to the span of the parent layer that it came from."""
 
-    __slots__ = ("_exact", "_from", "_pieces", "_starts", "_to", "data", "depth", "kind", "parent", "steps")
+    __slots__ = (
+        "_is_exact",
+        "_parent_ends",
+        "_parent_starts",
+        "_pieces",
+        "_starts",
+        "data",
+        "depth",
+        "kind",
+        "parent",
+        "steps",
+    )
 
     def __init__(self, data: bytes, parent: Layer | None = None, kind: str = "") -> None:
         self.data = data
@@ -67,16 +78,16 @@ class Layer:
         self.depth: int = 0 if parent is None else parent.depth + (kind not in ("backslashes", "cells", "visible"))
         """How many of the steps decoded an encoding. Backslashes, as in a Windows path, do not count."""
         self._pieces: list[bytes] = []
-        self._starts, self._from, self._to = array("i", [0]), array("i"), array("i")
-        self._exact = bytearray()
+        self._starts, self._parent_starts, self._parent_ends = array("i", [0]), array("i"), array("i")
+        self._is_exact = bytearray()
 
     def add(self, piece: bytes, start: int, end: int, *, exact: bool) -> None:
         """Append a segment that came from this span of the parent; ``exact`` if it is an unchanged copy."""
         self._pieces.append(piece)
         self._starts.append(self._starts[-1] + len(piece))
-        self._from.append(start)
-        self._to.append(end)
-        self._exact.append(exact)
+        self._parent_starts.append(start)
+        self._parent_ends.append(end)
+        self._is_exact.append(exact)
 
     def add_edited(self, start: int, parts: list[bytes], decode: Callable[[bytes], bytes]) -> None:
         """Append an entry: the parent's text from ``start``, split so that every second part is to be decoded.
@@ -90,9 +101,9 @@ class Layer:
         bounds = array("i", accumulate(map(len, parts), initial=start))
         self._pieces.append(b"".join(edited))
         self._starts.extend(accumulate(map(len, edited), initial=self._starts.pop()))
-        self._from += bounds[:-1]
-        self._to += bounds[1:]
-        self._exact += b"\1\0" * (len(parts) // 2) + b"\1"
+        self._parent_starts += bounds[:-1]
+        self._parent_ends += bounds[1:]
+        self._is_exact += b"\1\0" * (len(parts) // 2) + b"\1"
         self.add(ENTRY_SEPARATOR, bounds[-1] - 1, bounds[-1], exact=True)
 
     def finish(self) -> Iterator[Layer]:
@@ -106,8 +117,12 @@ class Layer:
         if self.parent is None:
             return start, end
         first, last = bisect_right(self._starts, start) - 1, bisect_right(self._starts, end - 1) - 1
-        start = self._from[first] + (start - self._starts[first] if self._exact[first] else 0)
-        end = min(self._from[last] + end - self._starts[last], self._to[last]) if self._exact[last] else self._to[last]
+        start = self._parent_starts[first] + (start - self._starts[first] if self._is_exact[first] else 0)
+        end = (
+            min(self._parent_starts[last] + end - self._starts[last], self._parent_ends[last])
+            if self._is_exact[last]
+            else self._parent_ends[last]
+        )
         return self.parent.to_original_span(start, max(end, start + 1))
 
     def is_unchanged(self, start: int, end: int) -> bool:
@@ -115,7 +130,7 @@ class Layer:
         if self.parent is None:
             return False
         first = bisect_right(self._starts, max(start, 0)) - 1
-        return self._exact.find(0, first, bisect_right(self._starts, end - 1)) < 0
+        return self._is_exact.find(0, first, bisect_right(self._starts, end - 1)) < 0
 
 
 class _Memo(dict[bytes, bytes]):
@@ -284,10 +299,10 @@ def decode_layer(layer: Layer) -> Iterator[Layer]:
     return chain(_decode_visible(layer), _decode_escapes(layer), _decode_runs(layer))
 
 
-def find_entry_span(data: bytes, at: int) -> tuple[int, int]:
+def find_entry_span(data: bytes, position: int) -> tuple[int, int]:
     """Return the span of the entry at this position."""
-    end = data.find(ENTRY_SEPARATOR, at)
-    return data.rfind(ENTRY_SEPARATOR, 0, at) + 1, len(data) if end < 0 else end
+    end = data.find(ENTRY_SEPARATOR, position)
+    return data.rfind(ENTRY_SEPARATOR, 0, position) + 1, len(data) if end < 0 else end
 
 
 def _find_windows(data: bytes, prefilter: Any) -> Iterator[tuple[int, int]]:
@@ -389,20 +404,20 @@ def _find_text_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
 def _expand_matches(data: bytes, prefilter: Any, before: re.Pattern[bytes], after: re.Pattern[bytes]) -> dict[int, int]:
     """Expand each match of the prefilter pattern to the whole run around it; return {start: end}."""
     runs: dict[int, int] = {}
-    at = 0
-    while (match := prefilter.search(data, at)) is not None:
+    position = 0
+    while (match := prefilter.search(data, position)) is not None:
         start = match.start()
         # Look back in steps for the start of the run, so that a long run is not copied for each match.
-        while (length := _measure_match(before, data[max(at, start - 256) : start][::-1])) > 0:
+        while (length := _measure_match(before, data[max(position, start - 256) : start][::-1])) > 0:
             start -= length
-        at = max(match.end(), match.start() + _measure_match(after, data, match.start()))
-        runs[start] = at
+        position = max(match.end(), match.start() + _measure_match(after, data, match.start()))
+        runs[start] = position
     return runs
 
 
-def _measure_match(pattern: re.Pattern[bytes], data: bytes, at: int = 0) -> int:
-    match = pattern.match(data, at)
-    return match.end() - at if match else 0
+def _measure_match(pattern: re.Pattern[bytes], data: bytes, position: int = 0) -> int:
+    match = pattern.match(data, position)
+    return match.end() - position if match else 0
 
 
 def _decode_base64_run(

@@ -73,24 +73,26 @@ class Hit(msgspec.Struct, frozen=True):
 
 
 class _CompiledDetector:
-    __slots__ = ("excluded", "foreign", "group", "id", "klass", "pattern", "source", "validator")
+    __slots__ = ("excluded_value", "group", "id", "is_tenant_pattern", "klass", "pattern", "source", "validator")
 
-    def __init__(self, spec: DetectorSpec, foreign: bool = False) -> None:
+    def __init__(self, spec: DetectorSpec, is_tenant_pattern: bool = False) -> None:
         self.id = spec.id
         self.klass = spec.klass
         self.source = spec.pattern
         self.pattern: Any = _compile_pattern(spec.pattern)
         self.group = 1 if self.pattern.groups else 0
         self.validator: Validator | None = VALIDATORS[spec.validator] if spec.validator else None
-        self.excluded = _to_lower_bytes(spec.exclude_group_equal) if spec.exclude_group_equal is not None else None
-        self.foreign = foreign
+        self.excluded_value = (
+            _to_lower_bytes(spec.exclude_group_equal) if spec.exclude_group_equal is not None else None
+        )
+        self.is_tenant_pattern = is_tenant_pattern
 
     def validate(self, data: bytes, span: Span, tenant: bytes | None) -> Span | None:
         """Return the span of the finding; None when the match is not a finding."""
         text = data[span[0] : span[1]]
-        if not text or (self.excluded is not None and text.lower() == self.excluded):
+        if not text or (self.excluded_value is not None and text.lower() == self.excluded_value):
             return None
-        if self.foreign and tenant is not None and text.lower() == tenant:
+        if self.is_tenant_pattern and tenant is not None and text.lower() == tenant:
             return None
         return span if self.validator is None else self.validator(data, *span)
 
@@ -98,15 +100,16 @@ class _CompiledDetector:
 class Detectors:
     """A compiled set of detectors, made by ``build``. Threads may share it."""
 
-    def __init__(self, specs: Sequence[DetectorSpec], foreign: Sequence[str] = ()) -> None:
+    def __init__(self, specs: Sequence[DetectorSpec], tenant_patterns: Sequence[str] = ()) -> None:
         self.specs = tuple(specs)
         compile_lookalike_pattern()  # prepare what a scan needs before the first scan
         self._compiled_detectors = [_CompiledDetector(spec) for spec in specs]
         self._compiled_detectors += [
             _CompiledDetector(
-                DetectorSpec(id=f"foreign_tenant_{position}", klass="foreign_tenant", pattern=pattern), foreign=True
+                DetectorSpec(id=f"foreign_tenant_{position}", klass="foreign_tenant", pattern=pattern),
+                is_tenant_pattern=True,
             )
-            for position, pattern in enumerate(foreign, 1)
+            for position, pattern in enumerate(tenant_patterns, 1)
         ]
         self.classes = frozenset(detector.klass for detector in self._compiled_detectors)
         self.detects_by_name = any(spec.id == "password_by_key" for spec in specs)
@@ -138,11 +141,13 @@ class Detectors:
         self._automaton = ahocorasick_rs.BytesAhoCorasick(list(by_keyword)) if by_keyword else None
 
     @classmethod
-    def build(cls, builtin: bool = True, extra: Sequence[DetectorSpec] = (), foreign: Sequence[str] = ()) -> Detectors:
+    def build(
+        cls, builtin: bool = True, extra: Sequence[DetectorSpec] = (), tenant_patterns: Sequence[str] = ()
+    ) -> Detectors:
         """Compile the built-in detectors (if ``builtin``), custom detectors, and patterns for tenant identifiers.
 
-        The first group of a ``foreign`` pattern is the name of a tenant (`tenant[-_/:]([a-z0-9-]+)`). It is a finding
-        when it is not the tenant given to the scan. Raises BadInput.
+        The first group of each of ``tenant_patterns`` is the name of a tenant (`tenant[-_/:]([a-z0-9-]+)`). It is a
+        finding when it is not the tenant given to the scan. Raises BadInput.
         """
         specs = [*(load_builtin_specs() if builtin else ()), *extra]
         ids: set[str] = set()
@@ -153,10 +158,10 @@ class Detectors:
                 raise BadInput(f"the id `{spec.id}` is taken; choose another")
             ids.add(spec.id)
         patterns = [(spec.pattern, int(spec.exclude_group_equal is not None)) for spec in extra]
-        for pattern, groups_min in [*patterns, *((pattern, 1) for pattern in foreign)]:
+        for pattern, groups_min in [*patterns, *((pattern, 1) for pattern in tenant_patterns)]:
             if (problem := find_pattern_problem(pattern, groups_min)) is not None:
                 raise BadInput(problem)
-        return cls(specs, foreign)
+        return cls(specs, tenant_patterns)
 
     def find_hits(
         self, data: bytes, tenant: str | None, allowed: frozenset[str] = frozenset(), *, decoded: bool = False
@@ -195,12 +200,12 @@ class Detectors:
         by_entry: dict[Span, dict[int, list[int]]] = {}
         start, end, candidates = 0, -1, dict[int, list[int]]()
         matches = self._automaton.find_matches_as_indexes(data.lower(), overlapping=True) if self._automaton else ()
-        for keyword_index, at, _ in matches:
-            if not start <= at < end:
-                start, end = find_entry_span(data, at)
+        for keyword_index, position, _ in matches:
+            if not start <= position < end:
+                start, end = find_entry_span(data, position)
                 candidates = by_entry.setdefault((start, end), {})
             for index in self._detectors_by_keyword[keyword_index]:
-                candidates.setdefault(index, []).append(at)
+                candidates.setdefault(index, []).append(position)
         for prefilter in self._prefilters:
             for span in _find_matching_entries(prefilter.combined, data):
                 by_entry.setdefault(span, {}).update(
@@ -240,18 +245,18 @@ def _find_matching_entries(prefilter: Any, data: bytes) -> Iterator[Span]:
     Searches a few entries at a time. Otherwise a pattern that matches across entries would read the rest of the
     document once for each entry.
     """
-    at = 0
-    while at < len(data):
-        stop = data.find(ENTRY_SEPARATOR, at + CHUNK_BYTES)
+    position = 0
+    while position < len(data):
+        stop = data.find(ENTRY_SEPARATOR, position + CHUNK_BYTES)
         stop = len(data) if stop < 0 else stop
-        match = prefilter.search(data, at, stop)
+        match = prefilter.search(data, position, stop)
         if match is None:
-            at = stop + 1
+            position = stop + 1
             continue
         # A match across entries counts for the first one. The next entries are searched after it.
         span = find_entry_span(data, match.start())
         yield span
-        at = span[1] + 1
+        position = span[1] + 1
 
 
 def _find_keyword_regions(entry: bytes, offset: int, keywords: list[int]) -> list[Span]:
@@ -259,10 +264,14 @@ def _find_keyword_regions(entry: bytes, offset: int, keywords: list[int]) -> lis
     regions: list[Span] = []
     end = -1
     for keyword in keywords:
-        at = keyword - offset
-        if at + AROUND_KEYWORD_BYTES > end:
-            start = regions.pop()[0] if regions and at - AROUND_KEYWORD_BYTES <= end else at - AROUND_KEYWORD_BYTES
-            end = entry.find(b"\n", at + 2 * AROUND_KEYWORD_BYTES) + 1 or len(entry)
+        position = keyword - offset
+        if position + AROUND_KEYWORD_BYTES > end:
+            start = (
+                regions.pop()[0]
+                if regions and position - AROUND_KEYWORD_BYTES <= end
+                else position - AROUND_KEYWORD_BYTES
+            )
+            end = entry.find(b"\n", position + 2 * AROUND_KEYWORD_BYTES) + 1 or len(entry)
             regions.append((start, end))
     return regions[::-1]
 
@@ -270,31 +279,31 @@ def _find_keyword_regions(entry: bytes, offset: int, keywords: list[int]) -> lis
 def _run_detector(
     detector: _CompiledDetector, entry: bytes, offset: int, tenant: bytes | None, regions: list[Span]
 ) -> Iterator[Hit | int]:
-    at = 0
+    position = 0
     while regions:
         first, last = regions[-1]
-        match = detector.pattern.search(entry, max(at, first), last)
+        match = detector.pattern.search(entry, max(position, first), last)
         if match is None:
             regions.pop()
             continue
-        whole, span = match.span(), match.span(detector.group)
+        match_span, span = match.span(), match.span(detector.group)
         if span[0] < 0:
             # The group did not take part in the match, so the whole match counts.
-            span = whole
+            span = match_span
         accepted = detector.validate(entry, span, tenant)
         if accepted is None:
-            yield whole[1] - whole[0]
-            at = whole[0] + 1 if detector.validator is not None else max(whole[1], whole[0] + 1)
+            yield match_span[1] - match_span[0]
+            position = match_span[0] + 1 if detector.validator is not None else max(match_span[1], match_span[0] + 1)
             if detector.id == "email":
-                at = max(at, entry.find(b"@", *whole))  # every later start has the same domain
+                position = max(position, entry.find(b"@", *match_span))  # every later start has the same domain
         else:
             yield Hit(detector.id, detector.klass, offset + accepted[0], offset + accepted[1])
-            at = max(whole[0] + 1, accepted[1])
-            if whole[1] - at > READ_AHEAD_BYTES_MAX:
+            position = max(match_span[0] + 1, accepted[1])
+            if match_span[1] - position > READ_AHEAD_BYTES_MAX:
                 # It read far after its finding, and would do so again. The scan after redaction finds whatever else is
                 # here.
-                yield whole[1] - at
-                at = whole[1]
+                yield match_span[1] - position
+                position = match_span[1]
 
 
 def _to_lower_bytes(text: str) -> bytes:

@@ -185,10 +185,10 @@ def _check_phrases(source: Source, phrases: Mapping[str, Any]) -> None:
 def _check_tenants(source: Source, document: Mapping[str, Any], bodies: list[tuple[Path, Mapping[str, Any]]]) -> None:
     tenants = as_mapping(document.get("tenants"))
     patterns: list[tuple[Path, str, int]] = [
-        (("patterns", at), text, 1) for at, text in iter_strings(tenants.get("patterns"))
+        (("patterns", path), text, 1) for path, text in iter_strings(tenants.get("patterns"))
     ]
     for name, identifier_patterns in as_mapping(tenants.get("identifiers")).items():
-        patterns += [(("identifiers", name, at), text, 0) for at, text in iter_strings(identifier_patterns)]
+        patterns += [(("identifiers", name, path), text, 0) for path, text in iter_strings(identifier_patterns)]
     for subpath, pattern, groups_min in patterns:
         problem = find_pattern_problem(pattern, groups_min)
         if problem is not None:

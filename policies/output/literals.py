@@ -166,7 +166,7 @@ def _is_variable(name: bytes, operator: bytes, after: bytes) -> bool:
     return ends_statement or (compound and operator == b" = " and name[:1].islower())
 
 
-def is_source_code(text: bytes, at: int) -> bool:
+def is_source_code(text: bytes, position: int) -> bool:
     """Check whether the text around a position looks like source code rather than configuration or prose."""
-    before = text[max(0, at - CONTEXT_BYTES) : at].rpartition(b"\x00")[2]
-    return _SOURCE_CODE.search(before + text[at : at + CONTEXT_BYTES].partition(b"\x00")[0]) is not None
+    before = text[max(0, position - CONTEXT_BYTES) : position].rpartition(b"\x00")[2]
+    return _SOURCE_CODE.search(before + text[position : position + CONTEXT_BYTES].partition(b"\x00")[0]) is not None

@@ -23,7 +23,7 @@ NEAR_CHARS: Final = 400
 NAME_CHARS_MAX: Final = 80
 NEAR_WORDS: Final = 3
 NEAR_LINES: Final = 3
-_ALONE: Final = "mark alone"
+_STANDALONE_CONTEXT: Final = "mark alone"
 """The context of a mark with nothing but comments before it, as in a key file. It fits under any secret's name."""
 _GENERAL_WORDS: Final = frozenset(
     "redacted content data output result stdout text value the and for with was are this that from".split()
@@ -66,7 +66,7 @@ def has_mark(payload: Any, known_contexts: Callable[[], Collection[int]]) -> boo
 
     def is_near_redaction(mark: _Mark) -> bool:
         if mentions_secret(mark.assigned_to):
-            return not contexts.isdisjoint([*mark.words, *mark.lines, _hash(_ALONE)])
+            return not contexts.isdisjoint([*mark.words, *mark.lines, _hash(_STANDALONE_CONTEXT)])
         # Under a harmless name of its own, a common line such as `import os` above it proves nothing.
         return not contexts.isdisjoint(mark.words if mark.assigned_to else [*mark.words, *mark.lines])
 
@@ -92,26 +92,26 @@ def _decode_marks(text: str) -> str:
 
 def _find_marks(document: Any) -> Iterator[_Mark]:
     """Yield the first `CONTEXTS_MAX` redaction marks of a document."""
-    strings = [(place, _decode_marks(text)) for place, text in iter_strings(document)]
+    strings = [(path, _decode_marks(text)) for path, text in iter_strings(document)]
     if not any(REDACTED in text for _, text in strings):  # as in nearly every payload that the gate judges
         return
-    labels = {tuple(place[:-1]): text for place, text in strings if place and str(place[-1]).lower() in NAME_FIELDS}
-    matches = ((place, mark) for place, text in strings for mark in re.finditer(re.escape(REDACTED), text))
-    for _, (place, mark) in zip(range(CONTEXTS_MAX), matches, strict=False):
+    labels = {tuple(path[:-1]): text for path, text in strings if path and str(path[-1]).lower() in NAME_FIELDS}
+    matches = ((path, mark) for path, text in strings for mark in re.finditer(re.escape(REDACTED), text))
+    for _, (path, mark) in zip(range(CONTEXTS_MAX), matches, strict=False):
         *above, before = map(_extract_words, mark.string[max(0, mark.start() - NEAR_CHARS) : mark.start()].split("\n"))
         after, *below = map(_extract_words, mark.string[mark.end() : mark.end() + NEAR_CHARS].split("\n"))
         above, below = [line for line in above if line][-NEAR_LINES:], [line for line in below if line][:NEAR_LINES]
-        key = next((step for step in reversed(place) if isinstance(step, str)), "")
+        key = next((step for step in reversed(path) if isinstance(step, str)), "")
         name = before or (above[-1] if above else _extract_words(key))
         lines = ["line " + " ".join(line) for line in (*above, *below)]
         has_label = "value" in key.lower() or key.lower() in VALUE_FIELDS  # as in {"name": "API_TOKEN", "value": …}
-        label = _extract_words(labels.get(tuple(place[:-1]), "")[:NEAR_CHARS]) if has_label else []
+        label = _extract_words(labels.get(tuple(path[:-1]), "")[:NEAR_CHARS]) if has_label else []
         assignment = _ASSIGNMENT.search(mark.string[max(0, mark.start() - NAME_CHARS_MAX) : mark.start()])
         assigned = (
             _extract_words(assignment[1]) if assignment else _extract_words(key) if mark.string == REDACTED else []
         )
         names = [*(assigned or name)[-NEAR_WORDS:], *label[-NEAR_WORDS:]]
         is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
-        words = [*names, *[_ALONE] * is_alone, *after[:1]]
+        words = [*names, *[_STANDALONE_CONTEXT] * is_alone, *after[:1]]
         mark_line = " ".join([*name, REDACTED, *after])
         yield _Mark(_hash(mark_line), [*map(_hash, words)], [*map(_hash, lines)], " ".join([*assigned, *label]))

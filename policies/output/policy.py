@@ -100,7 +100,7 @@ class OutputPolicy:
         patterns = document.tenants.patterns
         self.owners: Mapping[str, str] = custom.owners
         """Detector id to the tenant whose identifiers it finds."""
-        self.detectors: Detectors = Detectors.build(extra=custom.specs, foreign=patterns)
+        self.detectors: Detectors = Detectors.build(extra=custom.specs, tenant_patterns=patterns)
         phrase_specs = [spec for spec in (*load_builtin_specs(), *custom.specs) if spec.klass in self._phrase_classes]
         self.phrase_detectors: Detectors = Detectors(phrase_specs)
 

@@ -41,27 +41,27 @@ class EditableDocument:
     """A document from which parts are removed. ``content`` must have passed `parse_strict`."""
 
     def __init__(self, content: bytes) -> None:
-        self._box: list[Any] = [_DECODER.decode(content.decode("utf-8"))]
+        self._root_holder: list[Any] = [_DECODER.decode(content.decode("utf-8"))]
         self._emptied: set[JsonPath] = set()
 
     @property
     def document(self) -> Any:
         """The current document. A removed list entry is still there, but empty."""
-        return self._box[0]
+        return self._root_holder[0]
 
-    def remove(self, place: JsonPath) -> None:
+    def remove(self, path: JsonPath) -> None:
         """Remove a key with its value, or a list entry. Does nothing when it is already removed."""
-        parent, step = self._find_parent(place)
+        parent, step = self._find_parent(path)
         if isinstance(parent, dict):
             parent.pop(step, None)
         elif isinstance(parent, list) and isinstance(step, int) and step < len(parent):
             parent[step] = None
-            if place:
-                self._emptied.add(place)
+            if path:
+                self._emptied.add(path)
 
-    def replace(self, place: JsonPath, spans: Sequence[Span] | None) -> None:
+    def replace(self, path: JsonPath, spans: Sequence[Span] | None) -> None:
         """Replace these characters with `[REDACTED]`, or the whole value when ``spans`` is None."""
-        parent, step = self._find_parent(place)
+        parent, step = self._find_parent(path)
         if not isinstance(parent, dict | list):
             return
         value = parent[step]
@@ -70,14 +70,14 @@ class EditableDocument:
     def to_json(self) -> bytes:
         """Serialize the document as compact JSON, keeping its key order and the original text of its numbers."""
         parts: list[str] = []
-        _write(_drop_entries(self._box[0], _build_path_tree(self._emptied)), parts)
+        _write(_drop_entries(self._root_holder[0], _build_path_tree(self._emptied)), parts)
         return "".join(parts).encode("utf-8")
 
-    def _find_parent(self, place: JsonPath) -> tuple[Any, Any]:
+    def _find_parent(self, path: JsonPath) -> tuple[Any, Any]:
         """Return the container at a path (None if the entry does not exist), and the last key or index."""
-        parent: Any = self._box
+        parent: Any = self._root_holder
         step: str | int = 0
-        for following in place:
+        for following in path:
             parent = _get_child(parent, step)
             step = following
         return (parent, step) if _get_child(parent, step, _SENTINEL) is not _SENTINEL else (None, step)
@@ -97,11 +97,11 @@ def _get_child(parent: Any, step: str | int, missing: Any = None) -> Any:
 def redact_spans(text: str, spans: Iterable[Span]) -> str:
     """Return the text with `[REDACTED]` for each span. Touching and overlapping spans are merged."""
     parts: list[str] = []
-    at = 0
+    position = 0
     for start, end in merge_spans(spans):
-        parts += (text[at:start], REDACTED)
-        at = end
-    return "".join([*parts, text[at:]])
+        parts += (text[position:start], REDACTED)
+        position = end
+    return "".join([*parts, text[position:]])
 
 
 def merge_spans(spans: Iterable[Span]) -> list[Span]:
@@ -118,9 +118,9 @@ def merge_spans(spans: Iterable[Span]) -> list[Span]:
 def _build_path_tree(places: Iterable[JsonPath]) -> dict[Any, Any]:
     """Convert paths to nested mappings; entries to drop are marked with `_SENTINEL`."""
     tree: dict[Any, Any] = {}
-    for place in places:
+    for path in places:
         node = tree
-        for step in place:
+        for step in path:
             node = node.setdefault(step, {})
         node[_SENTINEL] = None
     return tree

@@ -20,7 +20,7 @@ from sluicegate.policies.output.scan import Finding, scan
 from sluicegate.policies.parsing.json_paths import ROOT, JsonPath, format_json_path, iter_strings, normalize_key
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
-from sluicegate.schemas.records import RedactionDetail, SafetyWord
+from sluicegate.schemas.records import RedactionDetail, SafetyDecision
 
 FIELDS_MAX: Final = 1_000
 """How many fields may be redacted; an output with more is quarantined."""
@@ -53,7 +53,7 @@ class Review(msgspec.Struct, frozen=True):
     ALLOW, and ``observed`` is the review that would have applied.
     """
 
-    decision: SafetyWord
+    decision: SafetyDecision
     rule: str
     details: tuple[RedactionDetail, ...] = ()
     document: bytes | None = None
@@ -74,7 +74,7 @@ class _FieldAction(msgspec.Struct):
 
     removed: bool = False
     reasons: dict[str, None] = {}
-    held: dict[str, None] = {}
+    hold_reasons: dict[str, None] = {}
 
 
 def review(content: bytes, *, topic: str, audience: AudienceKind, tenant: str | None, policy: OutputPolicy) -> Review:
@@ -129,33 +129,35 @@ class _OutputReviewer:
         original = self._parse(self.content)
         editable: EditableDocument | None = None
         walker = self._walk_keys(original)
-        for place, reason in walker.removals:
+        for path, reason in walker.removals:
             editable = editable or EditableDocument(self.content)
-            editable.remove(place)
-            field = self._get_field_action(place)
+            editable.remove(path)
+            field = self._get_field_action(path)
             field.removed = True
             field.reasons[reason] = None
-        for place, text in iter_strings(original) if self.rule.quarantine_types else ():
+        for path, text in iter_strings(original) if self.rule.quarantine_types else ():
             media_type = detect_media_type(text)
             if matching_glob := next(
                 (glob for glob in self.rule.quarantine_types if media_type and glob.matches(media_type)), None
             ):
                 editable = editable or EditableDocument(self.content)
-                self._get_field_action(place).held[f"A part of type {matching_glob.pattern}"] = None
-                editable.replace(place, None)
-        foreign = [
+                self._get_field_action(path).hold_reasons[f"A part of type {matching_glob.pattern}"] = None
+                editable.replace(path, None)
+        foreign_tenant_findings = [
             finding
-            for finding in walker.foreign
+            for finding in walker.foreign_tenant_findings
             if finding.path not in self.fields and not self._is_inside_removed(finding.path)
         ]
         for _ in range(PASSES_MAX):
-            violations = self._find_violations(original if editable is None else editable.document, foreign)
+            violations = self._find_violations(
+                original if editable is None else editable.document, foreign_tenant_findings
+            )
             if not violations:
                 break
             editable = editable or EditableDocument(self.content)
-            for place, findings in violations.items():
-                self._redact_field(editable, place, findings)
-            foreign = []
+            for path, findings in violations.items():
+                self._redact_field(editable, path, findings)
+            foreign_tenant_findings = []
         else:
             raise _Unreviewable(NOT_CLEAN)
         if editable is None:
@@ -165,7 +167,7 @@ class _OutputReviewer:
         # A removed list entry was scanned as an empty one. Scan the document once more as it will be returned.
         reparsed = self._parse(redacted_json)
         walker = self._walk_keys(reparsed)
-        if walker.removals or self._find_violations(reparsed, walker.foreign):
+        if walker.removals or self._find_violations(reparsed, walker.foreign_tenant_findings):
             raise _Unreviewable(NOT_CLEAN)
         outcome = self._build_review(self._sort_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))
@@ -189,19 +191,19 @@ class _OutputReviewer:
         walker = _KeyWalker(self.rule, self.policy.tenant_keys if self.tenant else frozenset(), self.tenant or "")
         walker.visit(document, (), self.rule.limits.depth_max)
         for keys, reason in self.rule.paths:
-            walker.removals += [(place, reason) for place in _resolve_key_path(document, (), keys)]
+            walker.removals += [(path, reason) for path in _resolve_key_path(document, (), keys)]
         return walker
 
     # --- scanning
 
-    def _find_violations(self, document: Any, foreign: list[Finding]) -> dict[JsonPath, list[Finding]]:
+    def _find_violations(self, document: Any, foreign_tenant_findings: list[Finding]) -> dict[JsonPath, list[Finding]]:
         """Return the findings that are not allowed, by path. Raises `_Unreviewable` if the scan hits a limit."""
         allowed = frozenset(klass for klass, action in self.rule.actions.items() if action == "allow")
         result = scan(document, self.policy.detectors, tenant=self.tenant, allowed=allowed - {FOREIGN_TENANT})
         if result.exceeded is not None:
             raise _Unreviewable(f"Cannot be scanned: {result.exceeded}")
         violations: dict[JsonPath, list[Finding]] = {}
-        for finding in (*result.findings, *foreign):
+        for finding in (*result.findings, *foreign_tenant_findings):
             if self.tenant is not None and self.policy.owners.get(finding.detector) == self.tenant:
                 continue
             self.classes.add(finding.klass)
@@ -213,34 +215,34 @@ class _OutputReviewer:
 
     # --- redacting
 
-    def _get_field_action(self, place: JsonPath) -> _FieldAction:
-        field = self.fields.get(place)
+    def _get_field_action(self, path: JsonPath) -> _FieldAction:
+        field = self.fields.get(path)
         if field is None:
             if len(self.fields) >= FIELDS_MAX:
                 raise _Unreviewable(f"More than {FIELDS_MAX} fields to redact")
-            field = self.fields[place] = _FieldAction()
+            field = self.fields[path] = _FieldAction()
         return field
 
-    def _redact_field(self, editable: EditableDocument, place: JsonPath, findings: list[Finding]) -> None:
+    def _redact_field(self, editable: EditableDocument, path: JsonPath, findings: list[Finding]) -> None:
         """Redact or remove the findings in one field, and record the reasons."""
-        field = self._get_field_action(place)
+        field = self._get_field_action(path)
         spans: list[Span] = []
-        whole = False
+        whole_output = False
         for finding in findings:
             action = self.rule.get_action(finding.klass)
             reason = self.policy.get_reason(finding.klass)
-            (field.held if action == "quarantine" else field.reasons)[reason] = None
+            (field.hold_reasons if action == "quarantine" else field.reasons)[reason] = None
             field.removed |= finding.in_key or action == "remove"
             if finding.in_key:
                 continue
             if finding.start is None or finding.end is None:
-                whole = True
+                whole_output = True
             else:
                 spans.append((finding.start, finding.end))
         if field.removed:
-            editable.remove(place)
+            editable.remove(path)
         else:
-            editable.replace(place, None if whole else spans)
+            editable.replace(path, None if whole_output else spans)
 
     # --- reporting
 
@@ -266,22 +268,22 @@ class _OutputReviewer:
 
     def _build_review(self, fields: tuple[tuple[JsonPath, _FieldAction], ...], content: bytes) -> Review:
         held = [
-            RedactionDetail(field=self._format_path(place), reason="; ".join(field.held), action=HELD)
-            for place, field in fields
-            if field.held
+            RedactionDetail(field=self._format_path(path), reason="; ".join(field.hold_reasons), action=HELD)
+            for path, field in fields
+            if field.hold_reasons
         ]
         if self.rule.quarantine is not None:
             held.insert(0, RedactionDetail(field=ROOT, reason=self.rule.quarantine, action=HELD))
         details = tuple(
             RedactionDetail(
-                field=self._format_path(place),
-                reason="; ".join({**field.reasons, **field.held}),
+                field=self._format_path(path),
+                reason="; ".join({**field.reasons, **field.hold_reasons}),
                 action=REMOVED if field.removed else REPLACED,
             )
-            for place, field in fields
-            if not self._is_inside_removed(place)
+            for path, field in fields
+            if not self._is_inside_removed(path)
         )
-        decision: SafetyWord = "QUARANTINE" if held else "REDACT" if details else "ALLOW"
+        decision: SafetyDecision = "QUARANTINE" if held else "REDACT" if details else "ALLOW"
         reported = tuple(held) or details
         reasons = "; ".join(dict.fromkeys(reason for detail in reported for reason in detail.reason.split("; ")))
         return Review(
@@ -295,16 +297,16 @@ class _OutputReviewer:
             reason=reasons[:REASON_CHARS_MAX],
         )
 
-    def _is_inside_removed(self, place: JsonPath) -> bool:
+    def _is_inside_removed(self, path: JsonPath) -> bool:
         return any(
-            (above := self.fields.get(place[:length])) is not None and above.removed for length in range(len(place))
+            (above := self.fields.get(path[:length])) is not None and above.removed for length in range(len(path))
         )
 
-    def _format_path(self, place: JsonPath) -> str:
+    def _format_path(self, path: JsonPath) -> str:
         """Format a path, with the keys that contain findings redacted."""
-        steps = list(place)
-        for length in range(1, len(place) + 1):
-            if place[:length] in self.sensitive_keys:
+        steps = list(path)
+        for length in range(1, len(path) + 1):
+            if path[:length] in self.sensitive_keys:
                 steps[length - 1] = REDACTED
         return format_json_path(steps)
 
@@ -312,58 +314,58 @@ class _OutputReviewer:
 class _KeyWalker:
     """One walk over a document: finds names to remove, and values of tenant keys that name another tenant."""
 
-    __slots__ = ("_depth_max", "_known", "_names", "_tenant", "_tenant_keys", "foreign", "removals")
+    __slots__ = ("_depth_max", "_key_cache", "_names", "_tenant", "_tenant_keys", "foreign_tenant_findings", "removals")
 
     def __init__(self, rule: CompiledRule, tenant_keys: frozenset[str], tenant: str) -> None:
         self._depth_max = rule.limits.depth_max
         self._names = rule.names
         self._tenant_keys = tenant_keys
         self._tenant = tenant
-        self._known: dict[str, str | bool] = {}
+        self._key_cache: dict[str, str | bool] = {}
         """For each key: the reason to remove it, and whether it names a tenant."""
         self.removals: list[tuple[JsonPath, str]] = []
-        self.foreign: list[Finding] = []
+        self.foreign_tenant_findings: list[Finding] = []
 
-    def visit(self, value: Any, place: JsonPath, levels_left: int) -> None:
+    def visit(self, value: Any, path: JsonPath, levels_left: int) -> None:
         """Check a value and everything in it. Raises `_Unreviewable` when it is nested too deeply."""
         if levels_left < 2 and value and value.__class__ in (dict, list):
             raise _Unreviewable(f"Nested deeper than {self._depth_max}")
         if value.__class__ is list:
             for index, item in enumerate(value):
                 if item.__class__ is dict or item.__class__ is list:
-                    self.visit(item, (*place, index), levels_left - 1)
+                    self.visit(item, (*path, index), levels_left - 1)
         elif value.__class__ is dict:
-            key_cache = self._known
+            key_cache = self._key_cache
             for key, item in value.items():
                 mark = key_cache.get(key)
                 if mark is None:
                     normalized = normalize_key(key)
                     mark = key_cache[key] = self._names.get(normalized) or normalized in self._tenant_keys
                 if mark.__class__ is str:
-                    self.removals.append(((*place, key), str(mark)))
+                    self.removals.append(((*path, key), str(mark)))
                     continue
                 if item.__class__ is dict or item.__class__ is list:
-                    self.visit(item, (*place, key), levels_left - 1)
+                    self.visit(item, (*path, key), levels_left - 1)
                 if mark:
-                    self._check_tenant_value(item, (*place, key))
+                    self._check_tenant_value(item, (*path, key))
 
-    def _check_tenant_value(self, value: Any, place: JsonPath) -> None:
+    def _check_tenant_value(self, value: Any, path: JsonPath) -> None:
         """Check the value of a key that names a tenant: a name, or a list of names."""
         if isinstance(value, list):
             for index, item in enumerate(value):
-                self._check_tenant_value(item, (*place, index))
+                self._check_tenant_value(item, (*path, index))
         elif value.__class__ in (str, int) and str(value) not in (self._tenant, REDACTED):
-            self.foreign.append(Finding(place, False, TENANT_KEY, FOREIGN_TENANT, None, None))
+            self.foreign_tenant_findings.append(Finding(path, False, TENANT_KEY, FOREIGN_TENANT, None, None))
 
 
-def _resolve_key_path(value: Any, place: JsonPath, keys: tuple[str, ...]) -> Iterator[JsonPath]:
+def _resolve_key_path(value: Any, path: JsonPath, keys: tuple[str, ...]) -> Iterator[JsonPath]:
     """Yield the full paths that a path of keys matches, descending through lists."""
     if not keys:
-        yield place
+        yield path
     elif isinstance(value, dict):
         for key, item in value.items():
             if normalize_key(key) == keys[0]:
-                yield from _resolve_key_path(item, (*place, key), keys[1:])
+                yield from _resolve_key_path(item, (*path, key), keys[1:])
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            yield from _resolve_key_path(item, (*place, index), keys)
+            yield from _resolve_key_path(item, (*path, index), keys)

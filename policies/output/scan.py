@@ -124,7 +124,9 @@ def _add_named_secrets(document: Any, entries: _Entries, findings: dict[Finding,
     for path, start, end in find_named_secrets(document):
         if not entry_indices:
             entry_indices = {
-                (*above, step): at for at, (above, step, _, _) in enumerate(entries.origins) if step is not None
+                (*above, step): position
+                for position, (above, step, _, _) in enumerate(entries.origins)
+                if step is not None
             }
         findings.setdefault(Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end), entry_indices.get(path, 0))
         entries.check_findings(len(findings))
@@ -173,11 +175,13 @@ class _Entries:
         if count > (limit := self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)):
             raise _LimitExceeded(f"more than {limit} findings")
 
-    def _count_characters_before(self, at: int) -> int:
+    def _count_characters_before(self, position: int) -> int:
         if not self._block_characters:
             blocks = (self.data[start : start + BLOCK_BYTES] for start in range(0, len(self.data), BLOCK_BYTES))
             self._block_characters = list(accumulate(map(_count_characters, blocks), initial=0))
-        return self._block_characters[at // BLOCK_BYTES] + _count_characters(self.data[at - at % BLOCK_BYTES : at])
+        return self._block_characters[position // BLOCK_BYTES] + _count_characters(
+            self.data[position - position % BLOCK_BYTES : position]
+        )
 
     def read(self, document: Any) -> None:
         """Read the document. Raises `_LimitExceeded`."""

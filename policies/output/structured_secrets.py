@@ -172,13 +172,16 @@ def _find_in_json(text: str, depth: int) -> Iterator[Span]:
     except (ValueError, RecursionError):
         return
     for path, scalar in zip(paths, (match for match in _JSON_SCALAR.finditer(text) if not match[2]), strict=False):
-        whole, offsets = scalar.span(scalar.lastindex or 0), list[int]()
+        match_span, offsets = scalar.span(scalar.lastindex or 0), list[int]()
         for start, end in secrets.get(path, ()):
             if start is None or end is None:
-                yield whole
+                yield match_span
                 continue
-            offsets = offsets or [*(match.start() for match in _JSON_CHARACTER.finditer(text, *whole)), whole[1]]
-            yield (offsets[start], offsets[end]) if end < len(offsets) else whole
+            offsets = offsets or [
+                *(match.start() for match in _JSON_CHARACTER.finditer(text, *match_span)),
+                match_span[1],
+            ]
+            yield (offsets[start], offsets[end]) if end < len(offsets) else match_span
 
 
 def _iter_scalar_paths(value: Any, path: Path) -> Iterator[Path]:

@@ -58,36 +58,36 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
 
 def _find_sensitive_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
     """Yield the spans (column name, cell) for each cell in a sensitive column."""
-    at = 0
-    while (match := _HEADER.search(data, at)) is not None:
-        start, at = _find_line(data, match.start())
-        if at - start > HEADER_BYTES_MAX:
+    position = 0
+    while (match := _HEADER.search(data, position)) is not None:
+        start, position = _find_line(data, match.start())
+        if position - start > HEADER_BYTES_MAX:
             continue
-        delimiter = max(_CELLS, key=data[start:at].count)
-        names = _split_cells(data, start, at, delimiter)
+        delimiter = max(_CELLS, key=data[start:position].count)
+        names = _split_cells(data, start, position, delimiter)
         if len(names) < 2 or not all(_NAME.fullmatch(data, *name) for name in names):
             continue
         sensitive_columns = [column for column, name in enumerate(names) if _SENSITIVE_NAME.fullmatch(data, *name)]
-        while data[at : at + 1] == b"\n":
-            start, end = at + 1, _find_line_end(data, at + 1)
+        while data[position : position + 1] == b"\n":
+            start, end = position + 1, _find_line_end(data, position + 1)
             row = _split_cells(data, start, end, delimiter)
             if len(row) == len(names):
                 yield from ((names[column], row[column]) for column in sensitive_columns)
             elif data[start:end].strip(b" -+=:|\r"):
                 break  # the table ends; a rule under the header has only punctuation
-            at = end
+            position = end
 
 
-def _find_line(data: bytes, at: int) -> Span:
+def _find_line(data: bytes, position: int) -> Span:
     """Return the span of the line at a position, within its entry; of a line too long for a header, only a part."""
-    first = max(0, at - HEADER_BYTES_MAX - 1)
+    first = max(0, position - HEADER_BYTES_MAX - 1)
     return max(
-        first, *(data.rfind(separator, first, at) + 1 for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR))
-    ), _find_line_end(data, at)
+        first, *(data.rfind(separator, first, position) + 1 for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR))
+    ), _find_line_end(data, position)
 
 
-def _find_line_end(data: bytes, at: int) -> int:
-    end = _LINE_END.search(data, at)
+def _find_line_end(data: bytes, position: int) -> int:
+    end = _LINE_END.search(data, position)
     return len(data) if end is None else end.start()
 
 

@@ -98,15 +98,15 @@ def find_in_text(data: bytes) -> Iterator[Span]:
     return chain(_find_in_settings(data), _find_in_records(data), _find_in_tables(data), _find_in_commands(data))
 
 
-def _find_line_end(data: bytes, at: int) -> int:
-    return match.end() if (match := _LINE.match(data, at)) else at
+def _find_line_end(data: bytes, position: int) -> int:
+    return match.end() if (match := _LINE.match(data, position)) else position
 
 
-def _find_line_start(data: bytes, at: int, reach: int = NEAR_BYTES) -> int | None:
+def _find_line_start(data: bytes, position: int, reach: int = NEAR_BYTES) -> int | None:
     """Return where the line starts; None if that is more than ``reach`` bytes away."""
-    start = first = max(0, at - reach)
+    start = first = max(0, position - reach)
     for separator in b"\n\x00\x01":
-        start = max(start, data.rfind(separator, start, at) + 1)
+        start = max(start, data.rfind(separator, start, position) + 1)
     return None if 0 < first == start else start
 
 
@@ -188,16 +188,16 @@ def _check_field(data: bytes, line: _Line, validator: SecretValidator) -> tuple[
 
 def _find_in_settings(data: bytes) -> Iterator[Span]:
     """Find secrets in lines `name = value` and `name: value`, and in lines nested under a name without a value."""
-    at = read_to = 0
-    while (match := _SETTING.search(data, at)) is not None:
-        start, at = _find_line_start(data, match.end()), _find_line_end(data, match.end())
+    position = read_to = 0
+    while (match := _SETTING.search(data, position)) is not None:
+        start, position = _find_line_start(data, match.end()), _find_line_end(data, match.end())
         if start is None or (validator := choose_validator((line := _read_line(data, start)).name)) is None:
             continue
         # A block is read once, however many names in it open another.
         if start >= read_to or data[line.value : line.end].strip():
             spans, end = _check_field(data, line, validator)
             read_to = max(read_to, end)
-            at = end if data[line.value : line.end].strip() else at
+            position = end if data[line.value : line.end].strip() else position
             yield from spans
 
 
@@ -287,9 +287,9 @@ def _iter_sibling_fields(data: bytes, origin: _Line) -> Iterator[_Line]:
 
 def _find_in_tables(data: bytes) -> Iterator[Span]:
     """Find secrets in a printed table: the column under a secret's name, and the cell beside one."""
-    at = 0
-    while (match := _COLUMN.search(data, at)) is not None:
-        start, at = _find_line_start(data, match.start()), _find_line_end(data, match.end() - 1) + 1
+    position = 0
+    while (match := _COLUMN.search(data, position)) is not None:
+        start, position = _find_line_start(data, match.start()), _find_line_end(data, match.end() - 1) + 1
         if start is None:
             continue
         first = _read_line(data, start)
@@ -303,7 +303,7 @@ def _find_in_tables(data: bytes) -> Iterator[Span]:
                 continue
             if row.count(b"|") != bars or row.rstrip().endswith((b";", b"{", b",")):
                 break
-            at, cells = line.end, row.decode("utf-8", "surrogateescape").split("|")
+            position, cells = line.end, row.decode("utf-8", "surrogateescape").split("|")
             names = {
                 column: validator for column, cell in enumerate(cells) if (validator := _choose_cell_validator(cell))
             }

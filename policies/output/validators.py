@@ -232,20 +232,20 @@ def _trim_address(text: bytes, start: int, end: int) -> Span | None:
     """
     if text[start:end].isascii():
         return start, end
-    at = text.rfind(b"@", start, end)
-    local = text[max(start, at - ADDRESS_BYTES_MAX) : at].decode("utf-8", "replace")
+    at_sign = text.rfind(b"@", start, end)
+    local = text[max(start, at_sign - ADDRESS_BYTES_MAX) : at_sign].decode("utf-8", "replace")
     first = max((index + 1 for index, char in enumerate(local) if not _is_letter(char)), default=0)
     joined = _UNSPACED_BEFORE.match(local, first)
     first = first if joined is None else joined.end()
     if first:
-        start = at - len(local[first:].encode())
-    domain = text[at + 1 : min(end, at + ADDRESS_BYTES_MAX)].decode("utf-8", "replace")
+        start = at_sign - len(local[first:].encode())
+    domain = text[at_sign + 1 : min(end, at_sign + ADDRESS_BYTES_MAX)].decode("utf-8", "replace")
     stop = next((index for index, char in enumerate(domain) if not _is_letter(char)), len(domain))
     joined = _UNSPACED_AFTER.search(domain, 0, stop)
     domain = domain[: stop if joined is None else joined.end()].rstrip(".-")
-    if start >= at or len(domain.rpartition(".")[2]) < 2 or "." not in domain:
+    if start >= at_sign or len(domain.rpartition(".")[2]) < 2 or "." not in domain:
         return None
-    return start, at + 1 + len(domain.encode())
+    return start, at_sign + 1 + len(domain.encode())
 
 
 def _is_letter(char: str) -> bool:

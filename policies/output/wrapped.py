@@ -37,12 +37,14 @@ def _compile_detectors() -> tuple[Detectors, Any]:
         spec for spec in specs if not (spec.validator or "").startswith(("literal", "no_placeholder", "basic", "has_"))
     ]
     keywords = sorted({word.encode() for spec in specs for word in spec.keywords if _PART.fullmatch(word.encode())})
-    whole = b"|".join(map(re.escape, keywords))
+    alternation = b"|".join(map(re.escape, keywords))
     broken = [
-        re.escape(word[:at]) + rb"\r?\n" + re.escape(word[at:]) for word in keywords for at in range(1, len(word))
+        re.escape(word[:position]) + rb"\r?\n" + re.escape(word[position:])
+        for word in keywords
+        for position in range(1, len(word))
     ]
     numbers = [spec for spec in load_builtin_specs() if spec.klass in ("card", "iban")]
-    pattern = rb"(?i)\b(?:(?:%b)[\w.-]*%b[\w.-]|%b)" % (whole, _BREAK, b"|".join(broken))
+    pattern = rb"(?i)\b(?:(?:%b)[\w.-]*%b[\w.-]|%b)" % (alternation, _BREAK, b"|".join(broken))
     return Detectors(specs + numbers), re2.compile(pattern)
 
 
@@ -50,8 +52,8 @@ def find_wrapped(data: bytes) -> Iterator[Hit]:
     """Yield a hit for each line's part of a wrapped value."""
     if b"\n" not in data:
         return
-    at = 0
-    while (match := _compile_detectors()[1].search(data, at)) is not None:
+    position = 0
+    while (match := _compile_detectors()[1].search(data, position)) is not None:
         parts = [(_PART.match(data, match.start()) or match).span()]
         hits: list[Hit] = []
         complete = bool(_match_joined(data, parts, b""))
@@ -61,15 +63,15 @@ def find_wrapped(data: bytes) -> Iterator[Hit]:
                 break
             # After two full lines of a key, a lone token on the next line is the rest of it.
             full = len(parts) > 2 and len({end - start for start, end in parts[-2:]}) == 1
-            alone = data[following.end() : following.end() + 1] != b" "
-            if complete and not (full and alone) and not _is_key_continuation(following[1]):
+            is_alone = data[following.end() : following.end() + 1] != b" "
+            if complete and not (full and is_alone) and not _is_key_continuation(following[1]):
                 break
             parts.append(following.span(1))
             hits = _match_joined(data, parts, b"") or hits
             complete = complete or bool(hits)
         if not is_wordy(b"".join(data[hit.start : hit.end] for hit in hits)):
             yield from hits
-        at = hits[-1].end if hits else parts[0][1]
+        position = hits[-1].end if hits else parts[0][1]
     for match in _NUMBER.finditer(data):
         parts = [max(match.span(1), match.span(2)), match.span(3)]
         yield from _match_joined(data, parts, b" ") or _match_joined(data, parts, b"")

@@ -14,10 +14,10 @@ from sluicegate.policies.parsing.titles import STAKES_MAX, find_template_problem
 from sluicegate.schemas.files.models import InvalidValue, StrictModel
 from sluicegate.schemas.files.names import AGENT, FACT, NAME, PERSON, POOL, RULE_ID, TAG, VERSION
 from sluicegate.schemas.paths import check_path
-from sluicegate.schemas.records import DecisionWord
+from sluicegate.schemas.records import DecisionKind
 
 DecisionName = Literal["allow", "allow_with_constraints", "require_approval", "deny"]
-DECISIONS: Final[dict[str, DecisionWord]] = {
+DECISIONS: Final[dict[str, DecisionKind]] = {
     "allow": "ALLOW",
     "allow_with_constraints": "ALLOW_WITH_CONSTRAINTS",
     "require_approval": "REQUIRE_APPROVAL",

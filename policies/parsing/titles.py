@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sluicegate.schemas.paths import EVERY, MISSING, check_path, compile_path, read_path
+from sluicegate.schemas.paths import ALL_ENTRIES, MISSING, check_path, compile_path, read_path
 from sluicegate.schemas.titles import Title, TitlePart
 
 TEMPLATE_CHARS_MAX: Final = 200
@@ -58,7 +58,7 @@ def find_template_problem(template: str) -> tuple[str, str] | None:
 def _find_field_problem(path: str) -> tuple[str, str] | None:
     if ":" in path or "!" in path:
         return f"`{{{path}}}` has a format, and titles have none", "write only the path, like `{order.total}`"
-    if EVERY in path:
+    if ALL_ENTRIES in path:
         return f"`{path}` finds many values", "name one entry, like `{to[0]}`, or count them, like `{to.#}`"
     return check_path(path)
 

@@ -13,11 +13,11 @@ from sluicegate.schemas.files.names import PERSON
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):
-    """A person's latest OIDC claims, as of ``at_ms``. ``page_key`` is the public key of the reporting web UI."""
+    """A person's latest OIDC claims, as of ``at_ms``. ``web_public_key`` is the public key of the reporting web UI."""
 
     subject: str
     groups: Sequence[str]
-    page_key: str
+    web_public_key: str
     name: str = ""
     aliases: Sequence[str] = ()
     at_ms: int = 0
@@ -58,7 +58,7 @@ def merge_accounts(reviewers: ReviewersDocument, accounts: Mapping[str, Account]
         name = f"{account.name} ({person_id[-6:]})" if account.name else person_id
         person = people.get(person_id) or ReviewerEntry.model_construct(id=person_id, name=name)
         changes = {
-            "public_key": person.public_key or account.page_key,
+            "public_key": person.public_key or account.web_public_key,
             "roles": sorted({*person.roles, *(role for group in groups for role in group.roles)}),
             "skills": sorted({*person.skills, *(skill for group in groups for skill in group.skills)}),
         }

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from msgspec.structs import astuple
 
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
-from sluicegate.schemas.records import RuleRef, Threshold, TierWord, VerdictWord
+from sluicegate.schemas.records import RiskTier, RuleRef, Threshold, VerdictKind
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
 
-TIER_WEIGHTS: Final[Mapping[TierWord, int]] = {"high": 4, "medium": 2, "low": 1}
+TIER_WEIGHTS: Final[Mapping[RiskTier, int]] = {"high": 4, "medium": 2, "low": 1}
 """The weight of the remaining time by tier: a request of tier high comes first even with four times as much time left.
 """
 
@@ -38,7 +38,7 @@ class VoteLike(Protocol):
     @property
     def acting_for(self) -> str | None: ...
     @property
-    def verdict(self) -> VerdictWord: ...
+    def verdict(self) -> VerdictKind: ...
 
 
 class DelegationLike(Protocol):
@@ -73,7 +73,7 @@ class Offer(RequestParties, Protocol):
     @property
     def thresholds(self) -> Sequence[Threshold]: ...
     @property
-    def tier(self) -> TierWord: ...
+    def tier(self) -> RiskTier: ...
     @property
     def created_at_ms(self) -> int: ...
     @property

@@ -18,7 +18,7 @@ from sluicegate.policies.rules.evaluate import FactValue, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.schemas.ids import derive_id
-from sluicegate.schemas.records import Ask, Permit, RuleRef, Threshold, TierWord, TimeoutWord
+from sluicegate.schemas.records import Ask, Permit, RiskTier, RuleRef, Threshold, TimeoutAction
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ContractDocument
@@ -35,10 +35,14 @@ LOW_USD: Final = 100.0
 """An action of tier low has an amount below this."""
 LOW_TAGS: Final = frozenset({"read", "list", "public"})
 """An action of tier low has at least one of these tags, and no others."""
-TIERS: Final[tuple[TierWord, ...]] = ("low", "medium", "high")
-TIMEOUT_ACTIONS: Final[tuple[TimeoutWord, ...]] = ("approve", "escalate", "deny")
+TIERS: Final[tuple[RiskTier, ...]] = ("low", "medium", "high")
+TIMEOUT_ACTIONS: Final[tuple[TimeoutAction, ...]] = ("approve", "escalate", "deny")
 """What may happen after the deadline, from least to most strict."""
-TIMEOUT_ACTION_BY_TIER: Final[Mapping[TierWord, TimeoutWord]] = {"high": "deny", "medium": "escalate", "low": "approve"}
+TIMEOUT_ACTION_BY_TIER: Final[Mapping[RiskTier, TimeoutAction]] = {
+    "high": "deny",
+    "medium": "escalate",
+    "low": "approve",
+}
 AMOUNT: Final = "amount_usd"
 """The fact with the amount of money."""
 _RuleKey = tuple[str, str, str]
@@ -57,13 +61,13 @@ class RuleSettings(msgspec.Struct, frozen=True):
 
     route: str | None = None
     timeout_sec: int | None = None
-    on_timeout: TimeoutWord | None = None
-    tier: TierWord | None = None
+    on_timeout: TimeoutAction | None = None
+    tier: RiskTier | None = None
     any_of: tuple[Quorum, ...] = ()
     extension_sec: int = 0
     permit: Permit | None = None
 
-    def resolve_on_timeout(self, implied: TimeoutWord) -> TimeoutWord:
+    def resolve_on_timeout(self, implied: TimeoutAction) -> TimeoutAction:
         """Return what happens after the deadline. ``implied`` is the default that follows from the action's tier.
 
         A rule that names approvers or their number is not approved by a timeout unless it says so.
@@ -81,8 +85,8 @@ class RequestSettings(msgspec.Struct, frozen=True):
     """The settings of one request. ``timeout_sec`` is None when no rule sets it."""
 
     queue: str
-    tier: TierWord
-    on_timeout: TimeoutWord
+    tier: RiskTier
+    on_timeout: TimeoutAction
     timeout_sec: int | None
     thresholds: list[Threshold]
     extension_sec: int
@@ -143,7 +147,7 @@ class RequestPolicy:
         by_category = None if category is None else self._routing.get(category)
         return by_route or by_category or self._routing.get(DEFAULT_QUEUE, DEFAULT_QUEUE)
 
-    def choose_queue_and_tier(self, action: Action, requested: RequestedAction) -> tuple[str, TierWord]:
+    def choose_queue_and_tier(self, action: Action, requested: RequestedAction) -> tuple[str, RiskTier]:
         """Return the queue and the tier of a request that no rule has created."""
         return self.choose_queue(requested, action.category), compute_tier(action, requested)
 
@@ -179,7 +183,7 @@ class RequestPolicy:
         # A rule that sets a low tier does not allow approval by timeout; this needs its own setting.
         implied = TIMEOUT_ACTION_BY_TIER[max(tier, action_tier, key=TIERS.index)]
         timeout_actions = [settings.resolve_on_timeout(implied) for _, settings in rule_settings]
-        on_timeout: TimeoutWord = max(timeout_actions, key=TIMEOUT_ACTIONS.index, default="deny")
+        on_timeout: TimeoutAction = max(timeout_actions, key=TIMEOUT_ACTIONS.index, default="deny")
         if on_timeout == "approve" and (tier == "high" or not timeout_may_approve):
             on_timeout = "deny" if tier == "high" else "escalate"
         timeouts = [settings.timeout_sec for _, settings in rule_settings if settings.timeout_sec is not None]
@@ -218,7 +222,7 @@ def settings_from_ask(ask: Ask, *, by_policy: bool) -> RuleSettings:
 
     Only workflows may set a deadline, or escalate a request that would be denied after it.
     """
-    on_timeout: TimeoutWord | None = "escalate" if ask.on_timeout == "approve" else ask.on_timeout
+    on_timeout: TimeoutAction | None = "escalate" if ask.on_timeout == "approve" else ask.on_timeout
     if not by_policy and on_timeout == "escalate":
         on_timeout = None  # the default for the action; whether a timeout may approve is decided elsewhere
     return RuleSettings(
@@ -228,7 +232,7 @@ def settings_from_ask(ask: Ask, *, by_policy: bool) -> RuleSettings:
     )
 
 
-def compute_tier(action: Action, requested: RequestedAction) -> TierWord:
+def compute_tier(action: Action, requested: RequestedAction) -> RiskTier:
     """Return the risk tier of an action, by its tags, its amount and whether it is reversible.
 
     Tier low needs `reversible: true` in `actions.yaml`. A declared amount that is missing is never low.
@@ -236,9 +240,9 @@ def compute_tier(action: Action, requested: RequestedAction) -> TierWord:
     amount = requested.facts.get(AMOUNT, 0.0)
     if action.reversible is False or requested.tags & HIGH_TAGS or (amount is not None and amount >= HIGH_USD):
         return "high"
-    small = amount is not None and amount < LOW_USD
+    is_small = amount is not None and amount < LOW_USD
     harmless = bool(requested.tags) and requested.tags <= LOW_TAGS
-    return "low" if action.reversible and small and harmless else "medium"
+    return "low" if action.reversible and is_small and harmless else "medium"
 
 
 def merge_permits(permits: Iterable[Permit | None]) -> Permit | None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from sluicegate.schemas.records import RuleRef, Threshold, VerdictWord
+from sluicegate.schemas.records import RuleRef, Threshold, VerdictKind
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
@@ -21,7 +21,7 @@ class CountedVerdict(msgspec.Struct, frozen=True):
     """A verdict that counts. ``member`` is the person it counts for: the voter, or whom a deputy represents."""
 
     member: str
-    verdict: VerdictWord
+    verdict: VerdictKind
 
 
 class Thresholds:
@@ -66,7 +66,7 @@ class Thresholds:
             self._count(threshold.groups, votes, "deny") >= threshold.deny for threshold in alternatives
         )
 
-    def _count(self, groups: str, votes: Iterable[CountedVerdict], verdict: VerdictWord) -> int:
+    def _count(self, groups: str, votes: Iterable[CountedVerdict], verdict: VerdictKind) -> int:
         return len(
             {
                 vote.member

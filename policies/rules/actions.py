@@ -35,8 +35,8 @@ T = TypeVar("T")
 class Action(msgspec.Struct, frozen=True):
     """The settings of one topic: the tags of all matching entries, and other fields from the first that sets them.
 
-    ``groups`` maps a fact, and `count`, to the entry whose topics share one window. Topics that match no entry share
-    one group. A window per topic would limit nothing, because the agent chooses the topic.
+    ``window_groups`` maps a fact, and `count`, to the entry whose topics share one window. Topics that match no entry
+    share one group. A window per topic would limit nothing, because the agent chooses the topic.
     """
 
     risk_tags: tuple[str, ...] = ()
@@ -44,7 +44,7 @@ class Action(msgspec.Struct, frozen=True):
     retry_safe: bool = False
     category: str | None = None
     facts: Mapping[str, DeclaredFact] = {}
-    groups: Mapping[str, str] = {}
+    window_groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
     """Who reads the output. For a tool that the agent runs itself, the default is the agent's model, which cannot
@@ -141,7 +141,7 @@ class Actions:
             retry_safe=_get_first_value(matching, "retry") == "safe",
             category=_get_first_value(matching, "category"),
             facts=facts,
-            groups=groups,
+            window_groups=groups,
             reversible=_get_first_value(matching, "reversible"),
             audience=_get_first_value(matching, "audience") or ("agent" if pool == AGENT_POOL else None),
             phrases=any(entry.phrases for entry in matching),

@@ -142,33 +142,42 @@ class Sketch:
     format.
     """
 
-    __slots__ = ("_counts", "_feature_units", "_old", "_strange", "_strange_units", "_young", "_young_bits", "n")
+    __slots__ = (
+        "_counts",
+        "_current_bitmap",
+        "_current_bits",
+        "_feature_units",
+        "_previous_bitmap",
+        "_strangeness_counts",
+        "_strangeness_units",
+        "n",
+    )
 
     n: int
     _feature_units: int
-    _strange_units: int
-    _young_bits: int
+    _strangeness_units: int
+    _current_bits: int
 
     def __init__(self, content: bytes = _EMPTY) -> None:
         if len(content) != SKETCH_BYTES:
             raise ValueError(f"a sketch has {SKETCH_BYTES} bytes, this one `{len(content)}`")
         header = _HEADER.unpack_from(content)
-        version, self._young_bits, self.n, self._feature_units, self._strange_units = header
+        version, self._current_bits, self.n, self._feature_units, self._strangeness_units = header
         if version != FORMAT_VERSION:
             raise ValueError(f"the sketch is of format `{version}`, this version reads {FORMAT_VERSION}")
         counts = array("H")
         counts.frombytes(content[_HEADER.size : _BITMAPS_OFFSET])
         counts = _to_little_endian(counts)
-        self._counts, self._strange = counts[:_FEATURE_BINS], counts[_FEATURE_BINS:]
-        self._young = bytearray(content[_BITMAPS_OFFSET : _BITMAPS_OFFSET + _BITMAP_BYTES])
-        self._old = bytearray(content[_BITMAPS_OFFSET + _BITMAP_BYTES :])
+        self._counts, self._strangeness_counts = counts[:_FEATURE_BINS], counts[_FEATURE_BINS:]
+        self._current_bitmap = bytearray(content[_BITMAPS_OFFSET : _BITMAPS_OFFSET + _BITMAP_BYTES])
+        self._previous_bitmap = bytearray(content[_BITMAPS_OFFSET + _BITMAP_BYTES :])
 
     def has_seen_target(self, target_hash: int) -> bool:
         """Return whether the target was seen in this generation of the bitmap or in the one before."""
         first, second = target_hash & (_BITMAP_BITS - 1), target_hash >> _INDEX_BITS & (_BITMAP_BITS - 1)
         return any(
             bits[first >> 3] >> (first & 7) & 1 and bits[second >> 3] >> (second & 7) & 1
-            for bits in (self._young, self._old)
+            for bits in (self._current_bitmap, self._previous_bitmap)
         )
 
     def compute_strangeness(self, bins: Sequence[int]) -> int:
@@ -190,15 +199,15 @@ class Sketch:
 
     def compute_p_value(self, bins: Sequence[int]) -> float:
         """Return the share of past events that were at least as strange, including this one: above 0, at most 1."""
-        tail = sum(self._strange[_to_strangeness_bin(self.compute_strangeness(bins)) :])
-        return (_EVENT_WEIGHT + tail) / (_EVENT_WEIGHT + self._strange_units)
+        tail = sum(self._strangeness_counts[_to_strangeness_bin(self.compute_strangeness(bins)) :])
+        return (_EVENT_WEIGHT + tail) / (_EVENT_WEIGHT + self._strangeness_units)
 
     def add_event(self, bins: Sequence[int]) -> None:
         """Count an event: its strangeness first, then its bins and target. Raises ValueError for invalid bins."""
         strangeness = self.compute_strangeness(bins)
         if self.n >= BURN_IN_EVENTS:
-            self._strange[_to_strangeness_bin(strangeness)] += _EVENT_WEIGHT
-            self._strange_units += _EVENT_WEIGHT
+            self._strangeness_counts[_to_strangeness_bin(strangeness)] += _EVENT_WEIGHT
+            self._strangeness_units += _EVENT_WEIGHT
         counts = self._counts
         for neighbours, index in zip(_NEIGHBOURS, bins, strict=False):
             counts[neighbours[index][1]] += _EVENT_WEIGHT
@@ -209,29 +218,35 @@ class Sketch:
         if self._feature_units >= _FEATURE_EVENTS_MAX * _EVENT_WEIGHT:
             self._counts = array("H", [count >> 1 for count in counts])
             self._feature_units >>= 1
-        if self._strange_units >= _SCORE_EVENTS_MAX * _EVENT_WEIGHT:
+        if self._strangeness_units >= _SCORE_EVENTS_MAX * _EVENT_WEIGHT:
             # Rounded up, so that decay never makes new events look stranger.
-            self._strange = array("H", [(count + 1) >> 1 if count > 1 else 0 for count in self._strange])
-            self._strange_units = sum(self._strange)
+            self._strangeness_counts = array(
+                "H", [(count + 1) >> 1 if count > 1 else 0 for count in self._strangeness_counts]
+            )
+            self._strangeness_units = sum(self._strangeness_counts)
 
     def _add_target(self, target_hash: int) -> None:
         for bit in (target_hash & (_BITMAP_BITS - 1), target_hash >> _INDEX_BITS & (_BITMAP_BITS - 1)):
             mask = 1 << (bit & 7)
-            if not self._young[bit >> 3] & mask:
-                self._young[bit >> 3] |= mask
-                self._young_bits += 1
-        if self._young_bits >= _CURRENT_BITS_MAX:
-            self._old, self._young, self._young_bits = self._young, bytearray(_BITMAP_BYTES), 0
+            if not self._current_bitmap[bit >> 3] & mask:
+                self._current_bitmap[bit >> 3] |= mask
+                self._current_bits += 1
+        if self._current_bits >= _CURRENT_BITS_MAX:
+            self._previous_bitmap, self._current_bitmap, self._current_bits = (
+                self._current_bitmap,
+                bytearray(_BITMAP_BYTES),
+                0,
+            )
 
     def to_bytes(self) -> bytes:
         """Return the whole state in SKETCH_BYTES bytes, little-endian."""
-        header = _HEADER.pack(FORMAT_VERSION, self._young_bits, self.n, self._feature_units, self._strange_units)
-        counts = _to_little_endian(self._counts + self._strange).tobytes()
-        return b"".join((header, counts, self._young, self._old))
+        header = _HEADER.pack(FORMAT_VERSION, self._current_bits, self.n, self._feature_units, self._strangeness_units)
+        counts = _to_little_endian(self._counts + self._strangeness_counts).tobytes()
+        return b"".join((header, counts, self._current_bitmap, self._previous_bitmap))
 
     def check(self) -> None:
         """Raise ValueError when the counts are inconsistent. For sketches from files."""
-        if not (0 <= self._strange_units == sum(self._strange) < _SCORE_EVENTS_MAX * _EVENT_WEIGHT):
+        if not (0 <= self._strangeness_units == sum(self._strangeness_counts) < _SCORE_EVENTS_MAX * _EVENT_WEIGHT):
             raise ValueError("the counts of past strangeness do not add up; compute the sketch again from the log")
         offset = 0
         for name, width in zip(FEATURES, BIN_COUNTS, strict=True):

@@ -24,18 +24,18 @@ import msgspec
 
 from sluicegate.policies.rules.constraints import Constraints, ConstraintType, merge_all
 from sluicegate.policies.rules.facts import FactTest
-from sluicegate.schemas.records import DecisionWord, RuleError, RuleRef
+from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
 
 FactValue = float | bool | None
 
-RANKS: Final[Mapping[DecisionWord, int]] = {
+RANKS: Final[Mapping[DecisionKind, int]] = {
     "ALLOW": 0,
     "ALLOW_WITH_CONSTRAINTS": 1,
     "REQUIRE_APPROVAL": 2,
     "DENY": 3,
 }
 """How strict each decision is."""
-_WORDS: Final[tuple[DecisionWord, ...]] = tuple(RANKS)
+_WORDS: Final[tuple[DecisionKind, ...]] = tuple(RANKS)
 _ALLOW, _CONSTRAIN, _APPROVE, _DENY = range(4)
 _ABSTAINS: Final = -1
 
@@ -70,7 +70,7 @@ class Judgement(msgspec.Struct, frozen=True):
     if everything in observe mode were enforced; None when nothing relevant is in observe mode.
     """
 
-    decision: DecisionWord
+    decision: DecisionKind
     rules: tuple[RuleRef, ...]
     constraints: Constraints
     missing: tuple[str, ...]
@@ -101,21 +101,21 @@ class Residue(msgspec.Struct, frozen=True):
 class _Tally:
     """Accumulates the strictest rank, the deciding rules, constraints, missing facts and errors over all layers."""
 
-    __slots__ = ("added", "constraints", "counted", "errors", "missing", "rank")
+    __slots__ = ("constraining_rules", "constraints", "deciding_rules", "errors", "missing", "rank")
 
     def __init__(self) -> None:
         self.rank = _ABSTAINS
-        self.counted: list[RuleRef] = []
-        self.added: list[RuleRef] = []
+        self.deciding_rules: list[RuleRef] = []
+        self.constraining_rules: list[RuleRef] = []
         self.constraints: list[Constraints] = []
         self.missing: set[str] = set()
         self.errors: list[RuleError] = []
 
     def count(self, ref: RuleRef, rank: int, constraints: Constraints) -> None:
         if rank > self.rank:
-            self.rank, self.counted = rank, [ref]
+            self.rank, self.deciding_rules = rank, [ref]
         elif rank == self.rank:
-            self.counted.append(ref)
+            self.deciding_rules.append(ref)
         if constraints:
             self.constraints.append(constraints)
 
@@ -128,13 +128,13 @@ def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
     if tally.rank == _ABSTAINS:
         default = residue.default
         tally.count(default.ref, default.rank, default.constraints)
-    rules = tally.counted
-    if tally.added:
+    rules = tally.deciding_rules
+    if tally.constraining_rules:
         # An open rule adds constraints but no strictness, except that a plain ALLOW becomes ALLOW_WITH_CONSTRAINTS.
         if tally.rank == _ALLOW:
             tally.rank, rules = _CONSTRAIN, []
         if tally.rank == _CONSTRAIN:
-            rules = sorted(tally.added + rules, key=lambda ref: ref.layer)
+            rules = sorted(tally.constraining_rules + rules, key=lambda ref: ref.layer)
     has_constraints = tally.rank in (_CONSTRAIN, _APPROVE)
     return Judgement(
         decision=_WORDS[tally.rank],
@@ -175,7 +175,7 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
         if rule.rank >= _APPROVE and rule.rank > floor:
             tally.count(rule.ref, rule.rank, rule.constraints)
         elif rule.rank == _CONSTRAIN:
-            tally.added.append(rule.ref)
+            tally.constraining_rules.append(rule.ref)
             tally.constraints.append(rule.constraints)
         elif rule.rank >= _APPROVE and rule.rank == floor:
             tally.constraints.append(rule.constraints)

@@ -61,14 +61,14 @@ class PayloadSchema:
 class _Validation:
     """One validation of a payload, with its remaining budget of steps."""
 
-    __slots__ = ("left",)
+    __slots__ = ("steps_left",)
 
     def __init__(self) -> None:
-        self.left = STEPS_MAX
+        self.steps_left = STEPS_MAX
 
     def spend(self, steps: int) -> None:
-        self.left -= steps
-        if self.left < 0:
+        self.steps_left -= steps
+        if self.steps_left < 0:
             raise _OutOfStepsError
 
     def find_violation(self, node: _Node, value: Any) -> SchemaPath | None:
@@ -375,7 +375,7 @@ _KEYWORDS: Final[dict[str, tuple[_Applies, _Check, Callable[[Any], Any]]]] = {
     "if": (
         _always,
         _check_if,
-        lambda schema: tuple(_compile_node(schema.get(word, True)) for word in ("if", "then", "else")),
+        lambda schema: tuple(_compile_node(schema.get(keyword, True)) for keyword in ("if", "then", "else")),
     ),
 }
 """For each keyword, the values that it applies to, its check and what it is compiled to. Cheap checks come first."""

@@ -101,13 +101,13 @@ def inline_references(schema: Any) -> Any:
             return part
         inner = partial(inline, references=references, depth=depth + 1)
         tree = dict(part)
-        for word, value in part.items():
-            if word in _SCHEMA:
-                tree[word] = inner(value)
-            elif word in _SCHEMAS:
-                tree[word] = [inner(item) for item in value]
-            elif word in _NAMED_SCHEMAS and word != "$defs":
-                tree[word] = {name: inner(item) for name, item in value.items()}
+        for keyword, value in part.items():
+            if keyword in _SCHEMA:
+                tree[keyword] = inner(value)
+            elif keyword in _SCHEMAS:
+                tree[keyword] = [inner(item) for item in value]
+            elif keyword in _NAMED_SCHEMAS and keyword != "$defs":
+                tree[keyword] = {name: inner(item) for name, item in value.items()}
         if (reference := tree.pop("$ref", None)) is None:
             return tree
         if reference in references:

@@ -36,26 +36,26 @@ _Interval = tuple[float, float]
 
 
 class _MatchSpace(msgspec.Struct, frozen=True):
-    """What a rule can match: patterns, one tag of ``some``, all of ``every``, no tag outside ``only``, and facts."""
+    """What a rule can match: topic patterns, conditions on tags, and intervals and flags of facts."""
 
     patterns: frozenset[str]
-    some: frozenset[str]
-    every: frozenset[str]
-    only: frozenset[str] | None
-    bands: Mapping[str, _Interval]
+    any_tags: frozenset[str]
+    all_tags: frozenset[str]
+    only_tags: frozenset[str] | None
+    intervals: Mapping[str, _Interval]
     flags: Mapping[str, bool]
 
     def list_facts(self) -> tuple[str, ...]:
         """Return the facts that it compares."""
-        return tuple(sorted({*self.bands, *self.flags}))
+        return tuple(sorted({*self.intervals, *self.flags}))
 
     def iter_minimal_tag_sets(self) -> Iterator[frozenset[str]]:
         """Yield the smallest sets of tags that it matches."""
-        if not self.some or self.some & self.every:
-            yield self.every
+        if not self.any_tags or self.any_tags & self.all_tags:
+            yield self.all_tags
             return
-        for tag in sorted(self.some if self.only is None else self.some & self.only):
-            yield self.every | {tag}
+        for tag in sorted(self.any_tags if self.only_tags is None else self.any_tags & self.only_tags):
+            yield self.all_tags | {tag}
 
 
 def find_shadowed_rules(rules: Sequence[Any]) -> Iterator[tuple[int, int]]:
@@ -150,10 +150,10 @@ def _parse_match(match: Any) -> _MatchSpace | None:
         return None
     return _MatchSpace(
         patterns=sets.get("topics") or frozenset("*"),
-        some=sets.get("risk_tags") or frozenset(),
-        every=sets.get("risk_tags_all") or frozenset(),
-        only=sets.get("risk_tags_only"),
-        bands=bands,
+        any_tags=sets.get("risk_tags") or frozenset(),
+        all_tags=sets.get("risk_tags_all") or frozenset(),
+        only_tags=sets.get("risk_tags_only"),
+        intervals=bands,
         flags=flags,
     )
 
@@ -166,13 +166,13 @@ def _split_affixes(pattern: str) -> tuple[str, str]:
 class _RuleGroup:
     """Earlier rules that differ only in their thresholds, so that topics and tags are compared once."""
 
-    __slots__ = ("_band_fact", "_globs", "_highs", "_literals", "_lows", "_members", "_reach")
+    __slots__ = ("_globs", "_highs", "_interval_fact", "_literals", "_lows", "_members", "_space")
 
     def __init__(self, space: _MatchSpace) -> None:
-        self._reach = space
+        self._space = space
         self._literals = frozenset(pattern for pattern in space.patterns if "*" not in pattern)
         self._globs = [Glob(pattern) for pattern in sorted(space.patterns - self._literals)]
-        self._band_fact = next(iter(space.bands)) if len(space.bands) == 1 and not space.flags else None
+        self._interval_fact = next(iter(space.intervals)) if len(space.intervals) == 1 and not space.flags else None
         self._members: list[tuple[int, _MatchSpace]] = []
         # For each fact, the ranges that lie in no other range, by their lower end. Their upper ends rise too.
         self._lows: list[float] = []
@@ -181,9 +181,9 @@ class _RuleGroup:
     def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no rule of the group covers."""
         self._members.append((index, space))
-        if self._band_fact is None:
+        if self._interval_fact is None:
             return
-        low, high = space.bands[self._band_fact]
+        low, high = space.intervals[self._interval_fact]
         start = end = bisect_right(self._lows, low)
         if start and self._lows[start - 1] == low:
             start -= 1
@@ -194,11 +194,11 @@ class _RuleGroup:
 
     def find_first_covering(self, space: _MatchSpace, witnesses: Sequence[str]) -> int | None:
         """Return the index of the group's first rule that covers ``space``."""
-        fact = self._band_fact
+        fact = self._interval_fact
         if fact is not None:
-            if fact not in space.bands:
+            if fact not in space.intervals:
                 return None
-            low, high = space.bands[fact]
+            low, high = space.intervals[fact]
             position = bisect_right(self._lows, low) - 1
             if position < 0 or self._highs[position] < high:
                 return None
@@ -208,19 +208,21 @@ class _RuleGroup:
 
     def _covers(self, space: _MatchSpace, witnesses: Sequence[str]) -> bool:
         """Return whether the group covers the topics and tags of ``space``."""
-        group_space = self._reach
-        if group_space.only is not None and (space.only is None or not space.only <= group_space.only):
+        group_space = self._space
+        if group_space.only_tags is not None and (
+            space.only_tags is None or not space.only_tags <= group_space.only_tags
+        ):
             return False
-        for tags in space.iter_minimal_tag_sets() if group_space.some or group_space.every else ():
-            if (group_space.some and group_space.some.isdisjoint(tags)) or not group_space.every <= tags:
+        for tags in space.iter_minimal_tag_sets() if group_space.any_tags or group_space.all_tags else ():
+            if (group_space.any_tags and group_space.any_tags.isdisjoint(tags)) or not group_space.all_tags <= tags:
                 return False
         return all(text in self._literals or any(glob.matches(text) for glob in self._globs) for text in witnesses)
 
 
 def _is_implied_by(wide: _MatchSpace, narrow: _MatchSpace) -> bool:
     """Return whether every comparison in ``wide`` follows from those in ``narrow``."""
-    for fact, (low, high) in wide.bands.items():
-        band = narrow.bands.get(fact)
+    for fact, (low, high) in wide.intervals.items():
+        band = narrow.intervals.get(fact)
         if band is None or low > band[0] or high < band[1]:
             return False
     return all(narrow.flags.get(fact) is expected for fact, expected in wide.flags.items())
@@ -238,7 +240,7 @@ class _EarlierRules:
         patterns = [pattern for space in spaces for pattern in space.patterns]
         used_chars = set().union(*patterns) if patterns else set()
         self._unused_char = next(char for char in map(chr, range(0x110000)) if char not in used_chars and char != "*")
-        self._tag_counts = Counter(tag for space in spaces for tag in (*space.some, *space.every))
+        self._tag_counts = Counter(tag for space in spaces for tag in (*space.any_tags, *space.all_tags))
         self._fact_counts = Counter(fact for space in spaces for fact in space.list_facts())
         self._key_counts = Counter(key for pattern in patterns for key in _list_index_keys(pattern))
         self._groups: dict[Any, _RuleGroup] = {}
@@ -248,7 +250,7 @@ class _EarlierRules:
     def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no earlier rule covers."""
         facts = space.list_facts()
-        static = (space.patterns, space.some, space.every, space.only, facts, frozenset(space.flags))
+        static = (space.patterns, space.any_tags, space.all_tags, space.only_tags, facts, frozenset(space.flags))
         group = self._groups.get(static)
         if group is None:
             group = self._groups[static] = _RuleGroup(space)
@@ -257,10 +259,10 @@ class _EarlierRules:
 
     def _index_group(self, group: _RuleGroup, space: _MatchSpace, fact: str | None) -> None:
         tags: list[str | None] = [None]
-        if space.every:
-            tags = [min(sorted(space.every), key=self._tag_counts.__getitem__)]
-        elif space.some and len(space.some) * len(space.patterns) <= INDEX_ENTRIES_MAX:
-            tags = [*space.some]
+        if space.all_tags:
+            tags = [min(sorted(space.all_tags), key=self._tag_counts.__getitem__)]
+        elif space.any_tags and len(space.any_tags) * len(space.patterns) <= INDEX_ENTRIES_MAX:
+            tags = [*space.any_tags]
         for key in {min(_list_index_keys(pattern), key=self._key_counts.__getitem__) for pattern in space.patterns}:
             if key[0] in self._lengths:
                 self._lengths[key[0]].add(len(key[1]))

@@ -37,7 +37,7 @@ from sluicegate.policies.trust.autonomy import AutonomyTerms
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import WORKFLOW
-from sluicegate.schemas.records import DecisionWord, RuleError, RuleRef
+from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
 
 __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "content_hash"]
 
@@ -64,10 +64,10 @@ _CacheKey = tuple[str, tuple[str, ...], int, str]
 
 
 class _Residues(msgspec.Struct, frozen=True):
-    """The rules left for one cache key: all (``whole``), and enforced (``acting``; None if nothing is observed)."""
+    """The rules left for one cache key. ``enforced_rules`` is None if nothing is observed."""
 
-    whole: Residue
-    acting: Residue | None
+    all_rules: Residue
+    enforced_rules: Residue | None
 
 
 class _CompiledRule(msgspec.Struct, frozen=True):
@@ -172,7 +172,7 @@ class CompiledPolicy:
         residues = self._residue_cache.get(cache_key)
         if residues is None:
             residues = self._compute_residues(subject, level)
-            if not any(rule.tests for layer in residues.whole.layers for rule in layer):
+            if not any(rule.tests for layer in residues.all_rules.layers for rule in layer):
                 return put_in_cache(
                     self._judgement_cache, cache_key, self._evaluate(residues, subject), RULE_CACHE_SIZE
                 )
@@ -273,15 +273,15 @@ class CompiledPolicy:
 
     def compute_residue(self, subject: Subject) -> Residue:
         """Return the rules left for a subject's topic, tags and level, by layer, including observed ones."""
-        return self._compute_residues(subject, subject.level).whole
+        return self._compute_residues(subject, subject.level).all_rules
 
     # --- partial evaluation
 
     def _evaluate(self, residues: _Residues, subject: Subject) -> Judgement:
-        full_judgement = evaluate(residues.whole, subject.facts)
-        if residues.acting is None or self.is_only_observed(subject.agent_class):
+        full_judgement = evaluate(residues.all_rules, subject.facts)
+        if residues.enforced_rules is None or self.is_only_observed(subject.agent_class):
             return self._apply_observe_mode(subject, full_judgement)
-        enforced = evaluate(residues.acting, subject.facts)
+        enforced = evaluate(residues.enforced_rules, subject.facts)
         return msgspec.structs.replace(enforced, observed=full_judgement)
 
     def _apply_observe_mode(self, subject: Subject, full_judgement: Judgement) -> Judgement:
@@ -434,7 +434,7 @@ def content_hash(rule: Any) -> str:
 _UNDEFINED_LEVEL_REASON: Final = "the autonomy document does not define this level"
 
 
-def _make_built_in_rule(layer: str, name: str, decision: DecisionWord, reason: str) -> RuleRef:
+def _make_built_in_rule(layer: str, name: str, decision: DecisionKind, reason: str) -> RuleRef:
     """Build the reference to a built-in rule. Its content hash is derived from its name."""
     content = {layer: name} if layer != DEFAULT_LAYER else {"default": decision.lower()}
     return RuleRef(layer=layer, id=name, content_hash=content_hash(content), decision=decision, reason=reason)

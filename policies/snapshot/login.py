@@ -14,7 +14,7 @@ def assume_full_groups(reviewers: ReviewersDocument) -> ReviewersDocument:
     """Return a copy with placeholder members in every OIDC group, since only the provider knows the real ones."""
     if reviewers.oidc is None or not reviewers.oidc.groups:
         return reviewers
-    placeholder = Account(subject="", groups=list(reviewers.oidc.groups), page_key="-")
+    placeholder = Account(subject="", groups=list(reviewers.oidc.groups), web_public_key="-")
     return merge_accounts(reviewers, {f"member {number}": placeholder for number in range(APPROVALS_MAX)})
 
 

@@ -39,7 +39,7 @@ from sluicegate.policies.workflows.checks import check_workflow
 from sluicegate.schemas.files.faults import find_nearest, suggest
 from sluicegate.schemas.files.names import LEVEL
 from sluicegate.schemas.files.source import Source, as_mapping, iter_mappings, iter_strings
-from sluicegate.schemas.paths import EVERY
+from sluicegate.schemas.paths import ALL_ENTRIES
 
 Path = tuple[str | int, ...]
 
@@ -210,7 +210,7 @@ def _check_actions(source: Source, actions: Any) -> None:
             path = fact if isinstance(fact, str) else as_mapping(fact).get("path")
             if isinstance(path, str) and _LIST_INDEX.search(path):
                 message = f"`{path}` reads one entry of a list, so no rule sees what an agent puts into the others"
-                fix = f'write `{{ path: "{_LIST_INDEX.sub(EVERY, path)}", of_many: sum }}`, or `max`'
+                fix = f'write `{{ path: "{_LIST_INDEX.sub(ALL_ENTRIES, path)}", of_many: sum }}`, or `max`'
                 source.add_fault((*entry_path, "facts", name), message, fix, severity="warning")
         schema = entry.get("payload_schema")
         for schema_path, message, fix in find_schema_problems(schema) if isinstance(schema, dict) else ():

@@ -56,20 +56,20 @@ class TrustEvent(msgspec.Struct, frozen=True):
     """One event of an agent. ``at`` is in µs since the epoch; ``level`` is the level that a person sets."""
 
     at: int
-    word: TrustEventKind
+    kind: TrustEventKind
     level: int = 0
 
 
 class ScoredJob(msgspec.Struct, omit_defaults=True):
     """The scoring state of one job, kept for as long as the job can still get findings."""
 
-    standing: Literal["open", "succeeded", "erred"] = "open"
+    status: Literal["open", "succeeded", "erred"] = "open"
     slice_at: int = 0
     """The start of the slice that counts it as a success."""
-    begun: int = 0
-    """The counting period (`TrustScore.begun`) in which it was a success."""
-    labelled: int = -1
-    """The level (`TrustScore.moves`) at which it was found correct; -1 if it was not."""
+    success_period: int = 0
+    """The counting period (`TrustScore.period_number`) in which it was a success."""
+    labelled_at_change: int = -1
+    """The level (`TrustScore.level_changes`) at which it was found correct; -1 if it was not."""
 
 
 class TrustCounts(msgspec.Struct, frozen=True):
@@ -95,21 +95,21 @@ class TrustScore(msgspec.Struct, omit_defaults=True):
     """The score of an agent. ``slices`` are (start, successes, errors), the oldest first."""
 
     level: int = 0
-    asked: int | None = None
+    requested_level: int | None = None
     """The level that a person was asked to sign off."""
     slices: list[tuple[int, int, int]] = []
     successes: int = 0
     errors: int = 0
     """The sums over the slices."""
-    right: int = 0
+    labelled_correct: int = 0
     """Actions at this level that were labelled correct."""
-    wrong: int = 0
+    level_errors: int = 0
     """All errors at this level."""
     drift: int = 0
     """The sum of a sequential test for drift, in millionths of a nat."""
-    begun: int = 0
+    period_number: int = 0
     """How often counting has started again."""
-    moves: int = 0
+    level_changes: int = 0
     """How often the level has changed."""
 
 
@@ -209,10 +209,10 @@ class AutonomyTerms:
         config, evidence = criteria.evidence, self.evidence
         if config is None or evidence is None or score.level + 1 not in config.levels:
             return None
-        if evidence.is_sufficient(score.right, score.wrong):
+        if evidence.is_sufficient(score.labelled_correct, score.level_errors):
             return None
-        required = evidence.count_required_labels(score.wrong)
-        return f"{score.right} of {required} jobs labelled correct, with {score.wrong} labelled wrong"
+        required = evidence.count_required_labels(score.level_errors)
+        return f"{score.labelled_correct} of {required} jobs labelled correct, with {score.level_errors} labelled wrong"
 
     @property
     def slice_micros(self) -> int:
@@ -253,10 +253,10 @@ class AutonomyTerms:
         self.forget(score, event.at, slice_micros)
         job = ScoredJob() if job is None else job
         changes: list[LevelTransition] = []
-        kind = event.word
+        kind = event.kind
         if kind == "succeeded":
-            if job.standing == "open":
-                job.standing, job.begun = "succeeded", score.begun
+            if job.status == "open":
+                job.status, job.success_period = "succeeded", score.period_number
                 job.slice_at = _count_job(score, event.at, slice_micros, succeeded=1)
                 self._update_drift(score, wrong=False)
         elif kind == "found_correct":
@@ -272,11 +272,11 @@ class AutonomyTerms:
             if event.level != score.level:
                 changes.append(_change_level(score, "set", event.level, "set by a person"))
         elif kind == "signed_off":
-            requested_level, score.asked = score.asked, None
+            requested_level, score.requested_level = score.requested_level, None
             if requested_level is not None and self.find_unmet_criterion(score) is None:
                 changes.append(_change_level(score, "promoted", requested_level, "signed off"))
         elif kind == "sign_off_refused":
-            score.asked = None
+            score.requested_level = None
             _reset_counts(score)
         return changes + self._apply_criteria(score)
 
@@ -291,23 +291,23 @@ class AutonomyTerms:
         if score.level and self.drift is not None and score.drift >= self.drift[0].threshold:
             reason = f"drift: {score.errors} errors of {finished} finished, {score.drift / MICRONATS_PER_NAT:.2f} nats"
             return [_change_level(score, "demoted", max(0, score.level - self.drift[1]), reason)]
-        if score.asked is None and self.find_unmet_criterion(score) is None:
+        if score.requested_level is None and self.find_unmet_criterion(score) is None:
             reason = f"{score.successes} successes, {score.errors} errors of {finished} finished"
             if not self.requires_sign_off:
                 return [_change_level(score, "promoted", score.level + 1, reason)]
-            score.asked = score.level + 1
-            return [LevelTransition("requested", score.asked, reason, get_counts(score))]
+            score.requested_level = score.level + 1
+            return [LevelTransition("requested", score.requested_level, reason, get_counts(score))]
         return []
 
     def _update_drift(self, score: TrustScore, *, wrong: bool) -> None:
         if self.drift is not None:
             score.drift = self.drift[0].advance(score.drift, wrong=wrong)
 
-    def forget(self, score: TrustScore, at: int, slice_micros: int) -> None:
+    def forget(self, score: TrustScore, at_us: int, slice_micros: int) -> None:
         """Drop slices that are older than the review period. Without criteria there is no period."""
         if self.period is None:
             return
-        begin, old = at - self.period, 0
+        begin, old = at_us - self.period, 0
         for first, successes, errors in score.slices:
             if first + slice_micros - 1 >= begin:
                 break
@@ -333,9 +333,9 @@ def _is_rate_above(errors: int, finished: int, rate: Fraction) -> bool:
     return errors * rate.denominator > rate.numerator * finished
 
 
-def _count_job(score: TrustScore, at: int, slice_micros: int, *, succeeded: int = 0, erred: int = 0) -> int:
+def _count_job(score: TrustScore, at_us: int, slice_micros: int, *, succeeded: int = 0, erred: int = 0) -> int:
     """Count one job. Returns the start of its slice, which is never before the last slice."""
-    slice_start = at // slice_micros * slice_micros
+    slice_start = at_us // slice_micros * slice_micros
     last = score.slices[-1] if score.slices else None
     if last is not None and last[0] >= slice_start:
         slice_start = last[0]
@@ -348,33 +348,33 @@ def _count_job(score: TrustScore, at: int, slice_micros: int, *, succeeded: int 
 
 
 def _record_correct(score: TrustScore, job: ScoredJob) -> None:
-    if job.standing != "erred" and job.labelled != score.moves:
-        job.labelled = score.moves
-        score.right += 1
+    if job.status != "erred" and job.labelled_at_change != score.level_changes:
+        job.labelled_at_change = score.level_changes
+        score.labelled_correct += 1
 
 
-def _record_error(score: TrustScore, job: ScoredJob, at: int, slice_micros: int) -> bool:
+def _record_error(score: TrustScore, job: ScoredJob, at_us: int, slice_micros: int) -> bool:
     """Count a job's error and undo its success and label. Return False if it had already counted as an error."""
-    if job.standing == "erred":
+    if job.status == "erred":
         return False
-    if job.standing == "succeeded" and job.begun == score.begun:
+    if job.status == "succeeded" and job.success_period == score.period_number:
         index = bisect_left(score.slices, (job.slice_at,))
         if index < len(score.slices) and score.slices[index][0] == job.slice_at:
             slice_start, successes, errors = score.slices[index]
             score.slices[index] = (slice_start, successes - 1, errors)
             score.successes -= 1
-    if job.labelled == score.moves:
-        score.right -= 1
-    job.standing, job.labelled = "erred", -1
-    _count_job(score, at, slice_micros, erred=1)
-    score.wrong += 1
+    if job.labelled_at_change == score.level_changes:
+        score.labelled_correct -= 1
+    job.status, job.labelled_at_change = "erred", -1
+    _count_job(score, at_us, slice_micros, erred=1)
+    score.level_errors += 1
     return True
 
 
 def _reset_counts(score: TrustScore) -> None:
     score.slices.clear()
     score.successes = score.errors = score.drift = 0
-    score.begun += 1
+    score.period_number += 1
 
 
 def _change_level(score: TrustScore, change: LevelChangeKind, level: int, reason: str) -> LevelTransition:
@@ -385,11 +385,11 @@ def set_score_level(score: TrustScore, level: int) -> TrustCounts:
     """Set the level, and start all counts again. Returns the old counts."""
     before = get_counts(score)
     _reset_counts(score)
-    score.level, score.asked, score.right, score.wrong = level, None, 0, 0
-    score.moves += 1
+    score.level, score.requested_level, score.labelled_correct, score.level_errors = level, None, 0, 0
+    score.level_changes += 1
     return before
 
 
 def get_counts(score: TrustScore) -> TrustCounts:
     """Return the current counts."""
-    return TrustCounts(score.level, score.successes, score.errors, score.right, score.wrong)
+    return TrustCounts(score.level, score.successes, score.errors, score.labelled_correct, score.level_errors)

@@ -79,12 +79,12 @@ def read_events(file: str, text: str) -> list[EventLine]:
     for source in read_lines(file, text):
         event = validate_source(source, EventLine)
         if event is not None:
-            at = parse_micros(event.at)
-            if latest is not None and at < latest:
+            at_us = parse_micros(event.at)
+            if latest is not None and at_us < latest:
                 source.add_fault(
                     ("at",), f"`{event.at}` is earlier than the event before it", "sort the events by time"
                 )
-            latest = at
+            latest = at_us
             events.append(event)
         faults += source.faults
     if faults:

@@ -119,7 +119,7 @@ def _can_match(tests: tuple[FactTest, ...], facts: Mapping[str, FactValue]) -> b
     return find_missing_facts(tests, facts) is not None
 
 
-def drawn(key: bytes, agent_id: str, job_id: str, probability: Decimal) -> bool:
+def is_drawn(key: bytes, agent_id: str, job_id: str, probability: Decimal) -> bool:
     """Return whether a job is sampled: the first 8 bytes of its HMAC, over 2^64, are below its probability."""
     number = int.from_bytes(hmac.digest(key, join_framed(_encode(agent_id), _encode(job_id)), hashlib.sha256)[:8])
     return number < _compute_draw_limit(probability)

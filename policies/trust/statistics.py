@@ -205,13 +205,13 @@ class Cusum:
 
     def __init__(self, usual: Fraction, feared: Fraction, threshold: Fraction) -> None:
         """Set up the test. ``threshold`` is in nats: 4 gives a false alarm per ~2,300 good actions at 1 % vs 5 %."""
-        self.wrong = _to_micronats(feared / usual)
-        self.right = _to_micronats((1 - feared) / (1 - usual))
+        self.error_increment = _to_micronats(feared / usual)
+        self.success_increment = _to_micronats((1 - feared) / (1 - usual))
         self.threshold = round(threshold * MICRONATS_PER_NAT)
 
     def advance(self, value: int, *, wrong: bool) -> int:
         """Return the sum after one more action, in millionths of a nat; never below 0."""
-        return max(0, value + (self.wrong if wrong else self.right))
+        return max(0, value + (self.error_increment if wrong else self.success_increment))
 
 
 def _to_micronats(ratio: Fraction) -> int:

@@ -120,20 +120,20 @@ def _extract_constants(term: Term, *, listed: bool) -> list[Any] | None:
 def _has_related_paths(paths: Iterable[Path]) -> bool:
     """Whether two paths may lead to the same value, or one into the other, so that their values are related."""
     return any(
-        other[: len(one)] == one
+        right[: len(left)] == left
         for first, second in permutations(paths, 2)
-        for one, other in [_normalize_paths(first, second)]
+        for left, right in [_normalize_paths(first, second)]
     )
 
 
 def _normalize_paths(first: Path, second: Path) -> tuple[Path, Path]:
     """Return both paths without a final `#`, and without the name of the step when only one path has it."""
-    one, other = (path[:-1] if path[-1] == COUNT else path for path in (first, second))
-    if one[0] == "result" and other[0] == "steps":
-        return one, other[2:]
-    if one[0] == "steps" and other[0] == "result":
-        return one[2:], other
-    return one, other
+    left, right = (path[:-1] if path[-1] == COUNT else path for path in (first, second))
+    if left[0] == "result" and right[0] == "steps":
+        return left, right[2:]
+    if left[0] == "steps" and right[0] == "result":
+        return left[2:], right
+    return left, right
 
 
 def _pick_test_values(path: Path, usage: _PathUsage) -> list[Any]:
@@ -161,10 +161,10 @@ def _pick_test_values(path: Path, usage: _PathUsage) -> list[Any]:
 def _pick_numbers(constants: Sequence[Decimal]) -> Iterator[Decimal]:
     """Yield each constant, and one number between and beside them, a whole number if possible."""
     yield constants[0] - 1
-    for one, other in pairwise(constants):
-        yield one
-        whole = Decimal(math.floor(one) + 1)
-        yield whole if whole < other else (one + other) / 2
+    for left, right in pairwise(constants):
+        yield left
+        integer = Decimal(math.floor(left) + 1)
+        yield integer if integer < right else (left + right) / 2
     yield constants[-1]
     yield constants[-1] + 1
 
@@ -172,10 +172,10 @@ def _pick_numbers(constants: Sequence[Decimal]) -> Iterator[Decimal]:
 def _pick_texts(constants: Sequence[str]) -> Iterator[str]:
     """Yield each constant, and one text between and beside them in alphabetical order."""
     yield ""
-    for one, other in pairwise([*constants, None]):
-        assert one is not None
-        yield one
-        yield one + "0" if other is None or one + "0" < other else one + "\0"
+    for left, right in pairwise([*constants, None]):
+        assert left is not None
+        yield left
+        yield left + "0" if right is None or left + "0" < right else left + "\0"
 
 
 def _format_example(assignment: Mapping[Path, Any]) -> str:

@@ -54,19 +54,19 @@ def check_workflow(source: Source, document: Mapping[str, Any]) -> None:
     """Record in ``source`` what is wrong with a workflow."""
     steps = {str(name): as_mapping(body) for name, body in as_mapping(document.get("steps")).items()}
     _check_timeout(source, (), document)
-    whens: dict[Path, When | None] = {}
+    expressions: dict[Path, When | None] = {}
     for name, step in steps.items():
         step_path: Path = ("steps", name)
         _check_keys(source, step_path, step)
         for path, target in _iter_step_references(step_path, step):
             _check_step_reference(source, path, target, steps)
-        whens |= {path: _parse_or_report(source, path, text) for path, text in iter_expressions(step_path, step)}
+        expressions |= {path: _parse_or_report(source, path, text) for path, text in iter_expressions(step_path, step)}
         if step.get("type") == "parallel":
             _check_parallel(source, step_path, step, steps)
     _check_compensations(source, steps)
     is_valid = not any(fault.severity == "error" for fault in source.faults)
     for name, step in steps.items():
-        _check_branches(source, ("steps", name), step, whens)
+        _check_branches(source, ("steps", name), step, expressions)
     if not is_valid:
         return
     model = WorkflowDocument.model_validate(document)
@@ -189,7 +189,7 @@ def _parse_or_report(source: Source, path: Path, text: str) -> When | None:
 
 
 def _check_branches(
-    source: Source, step_path: Path, step: Mapping[str, Any], whens: Mapping[Path, When | None]
+    source: Source, step_path: Path, step: Mapping[str, Any], expressions: Mapping[Path, When | None]
 ) -> None:
     """Check that at most one branch has no `when` and, where decidable, that the rest have no gap or overlap."""
     branches = {label: as_mapping(body) for label, body in as_mapping(step.get("branches")).items()}
@@ -198,7 +198,7 @@ def _check_branches(
         message = f"`{defaults[0]}` has no `when` either, and only one branch can be the default"
         source.add_fault((*step_path, "branches", label), message, "add a `when`", at_key=True)
     conditions = {
-        label: whens.get((*step_path, "branches", label, "when")) for label in branches if label not in defaults
+        label: expressions.get((*step_path, "branches", label, "when")) for label in branches if label not in defaults
     }
     if len(defaults) > 1 or not branches or not all(conditions.values()):
         return
@@ -207,10 +207,10 @@ def _check_branches(
             path: Path = (*step_path, "branches", gap.branches[0], "when")
             source.add_fault(path, f"`{gap.branches[0]}` can never be taken", "change its `when`, or remove the branch")
         elif gap.branches:
-            both = " and ".join(f"`{label}`" for label in gap.branches)
+            names_text = " and ".join(f"`{label}`" for label in gap.branches)
             path = (*step_path, "branches", gap.branches[1], "when")
             source.add_fault(
-                path, f"{both} both match when {gap.example}", "change one `when` so that only one branch matches"
+                path, f"{names_text} both match when {gap.example}", "change one `when` so that only one branch matches"
             )
         else:
             fix = "change a `when`, or add a branch without `when` as the default"
@@ -282,8 +282,8 @@ def _check_shared_approval(source: Source, steps: Mapping[str, Step], step: Step
     """Check that an approval returns control to one condition only."""
     leaders = _find_leading_steps(steps, step.name) if step.type == "approval" and step.next is None else []
     if len(leaders) > 1 and any(steps[name].branches for name in leaders):
-        both = " and ".join(f"`{name}`" for name in leaders[:2])
-        message = f"{both} both lead to `{step.name}`, so one answer would count for both"
+        names_text = " and ".join(f"`{name}`" for name in leaders[:2])
+        message = f"{names_text} both lead to `{step.name}`, so one answer would count for both"
         fix = "give each its own approval, or give this one a `next`"
         source.add_fault(("steps", step.name), message, fix, at_key=True)
 
@@ -324,7 +324,7 @@ def _check_result(source: Source, location: Path, steps: Mapping[str, Step], ste
         if len(before) > 1:
             names = " or ".join(f"`steps.{name}.result`" for name in before)
             source.add_fault(location, f"`result` could mean the result of {len(before)} steps", f"write {names}")
-        elif not before and not current.led_to:
+        elif not before and not current.is_successor:
             message = f"there is no `result`: no step comes before `{current.name}`"
             source.add_fault(location, message, "use `trigger` for the data that started the run, or add `depends_on`")
         if len(before) != 1 or steps[before[0]].type not in PASS_THROUGH_TYPES:

@@ -19,7 +19,7 @@ from sluicegate.policies.workflows.when import parse
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.faults import suggest
 
-NEST_MAX: Final = 8
+NESTING_DEPTH_MAX: Final = 8
 """How deeply workflows may be nested."""
 
 
@@ -90,12 +90,12 @@ def _expand_subworkflows(
         subworkflow = others.get(entry.workflow or "")
         if subworkflow is None:
             raise BadInput(f"there is no workflow `{entry.workflow}`; {suggest(entry.workflow or '', others)}")
-        if subworkflow.name in chain or len(chain) >= NEST_MAX:
+        if subworkflow.name in chain or len(chain) >= NESTING_DEPTH_MAX:
             chain_text = " -> ".join(f"`{name}`" for name in (*chain, subworkflow.name))
             problem = (
                 "a workflow contains itself"
                 if subworkflow.name in chain
-                else f"workflows are nested deeper than {NEST_MAX}"
+                else f"workflows are nested deeper than {NESTING_DEPTH_MAX}"
             )
             raise BadInput(f"{problem}: {chain_text}; remove one of these steps")
         yield _inherit_timeout(step, subworkflow)
@@ -134,7 +134,7 @@ def _build_step(
         workflow=document.name,
         parent=parent,
         depends_on=qualify_all(depends_on),
-        led_to=led_to,
+        is_successor=led_to,
         next=None if entry.next is None else qualify(entry.next),
         timeout_sec=entry.timeout_sec,
         on_timeout=entry.on_timeout,

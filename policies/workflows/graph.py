@@ -43,7 +43,7 @@ def find_approval_chain(steps: Mapping[str, Step], name: str) -> list[str]:
 
 def find_return_targets(steps: Mapping[str, Step], condition: str) -> list[str]:
     """Return the steps that depend on a condition and must be led to. One of them follows after the approval."""
-    return [name for name, step in steps.items() if condition in step.depends_on and step.led_to]
+    return [name for name, step in steps.items() if condition in step.depends_on and step.is_successor]
 
 
 def find_cycle(steps: Mapping[str, Step]) -> list[str]:
@@ -52,8 +52,8 @@ def find_cycle(steps: Mapping[str, Step]) -> list[str]:
         TopologicalSorter(_build_precedence(steps)).prepare()
     except CycleError as error:
         names = [name for name, _ in reversed(error.args[1][1:])]
-        cycle = [name for at, name in enumerate(names) if name != names[at - 1]] or names[:1]
-        first = min(range(len(cycle)), key=lambda at: list(steps).index(cycle[at]))
+        cycle = [name for position, name in enumerate(names) if name != names[position - 1]] or names[:1]
+        first = min(range(len(cycle)), key=lambda position: list(steps).index(cycle[position]))
         return [*cycle[first:], *cycle[:first], cycle[first]]
     before = find_earlier_steps(steps)
     for name, step in steps.items():
@@ -156,17 +156,17 @@ def find_unreachable(steps: Mapping[str, Step]) -> list[str]:
 def _find_started(steps: Mapping[str, Step], order: list[str], taken: Mapping[str, Branch]) -> set[str]:
     """Return the steps that start when these branches are taken."""
     started: set[str] = set()
-    led: set[str] = set()
+    successors: set[str] = set()
     for name in order:
         step = steps[name]
         dependencies_met = not step.depends_on or any(dependency in started for dependency in step.depends_on)
-        if not dependencies_met or (step.led_to and name not in led):
+        if not dependencies_met or (step.is_successor and name not in successors):
             continue
         started.add(name)
         if name not in taken:
-            led.update(iter_successors(step))
+            successors.update(iter_successors(step))
             continue
-        led.add(taken[name].next)
+        successors.add(taken[name].next)
         if find_approval_chain(steps, taken[name].next):
-            led.update(find_return_targets(steps, name)[:1])
+            successors.update(find_return_targets(steps, name)[:1])
     return started

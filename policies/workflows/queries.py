@@ -42,7 +42,7 @@ class RunQueries:
             return "skip"  # a parallel step succeeded without it, so what it would have allowed or returned is missing
         if dependencies and all(dependency.outcome in ("skipped", "withdrawn") for dependency in dependencies):
             return "skip"
-        if step.led_to and state.led_by is None:
+        if step.is_successor and state.predecessor is None:
             return "skip" if all(states[name].phase == "over" for name in self._get_leading_steps(step)) else "wait"
         return "skip" if step.type == "approval" and self._is_unneeded(step) else "begin"
 
@@ -60,7 +60,9 @@ class RunQueries:
 
     def _find_waiting_conditions(self, approval: str) -> list[str]:
         """Return the conditions that wait for this approval to return control."""
-        return [name for name, state in self.run.steps.items() if state.phase == "held" and state.review == approval]
+        return [
+            name for name, state in self.run.steps.items() if state.phase == "held" and state.review_step == approval
+        ]
 
     def _has_begun(self, container: Step) -> bool:
         """Whether an action inside a step was submitted early, to ask for the approval that the step waits for."""
@@ -79,7 +81,7 @@ class RunQueries:
                 return True
             is_final = is_final and state.phase == "over"
             if cached is None and state.outcome in ("skipped", "withdrawn"):
-                leaders = self._get_leading_steps(step) if state.led_by is None else []
+                leaders = self._get_leading_steps(step) if state.predecessor is None else []
                 before = {
                     (previous, node[1] or self._has_approval(previous)) for previous in (*step.depends_on, *leaders)
                 } - visited
@@ -135,7 +137,8 @@ class RunQueries:
         """
         states = self.run.steps.values()
         return any(
-            state.phase in ACTIVE_PHASES or (state.late and (to_undo or state.outcome != "done")) for state in states
+            state.phase in ACTIVE_PHASES or (state.may_finish_late and (to_undo or state.outcome != "done"))
+            for state in states
         )
 
     def _find_compensation(self, name: str) -> Step | None:

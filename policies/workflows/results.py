@@ -137,14 +137,14 @@ class RunValues:
             )
         return self._memoize("result", run, step, lambda: self._compute_result(run, step))
 
-    def _memoize(self, kind: str, run: Run, step: Step, make: Callable[[], Any]) -> Any:
+    def _memoize(self, kind: str, run: Run, step: Step, factory: Callable[[], Any]) -> Any:
         """Compute a value once per attempt, and cache it.
 
         Otherwise outputs that use others twice could take exponential time.
         """
         key = (kind, step.name, run.steps[step.name].attempt)
         if key not in self._cache:
-            self._cache[key] = make()
+            self._cache[key] = factory()
         return self._cache[key]
 
     def _compute_result(self, run: Run, step: Step) -> Any:
@@ -192,7 +192,7 @@ class RunValues:
 
     def _find_predecessors(self, run: Run, step: Step) -> tuple[str, ...]:
         """Return a step's dependencies, else what led to it. Steps in a parallel step share its predecessors."""
-        before = run.steps[step.name].follows
+        before = run.steps[step.name].input_step
         if step.depends_on or before is None:
             return step.depends_on
         leader = self._definition.steps[before]
@@ -214,8 +214,8 @@ class RunValues:
         return {name: _to_plain_json(expression.value(names)) for name, expression in (step.output or {}).items()}
 
 
-def _defer(make: Callable[[Run, Step], Any], run: Run, step: Step) -> Callable[[], Any]:
-    return lambda: make(run, step)
+def _defer(factory: Callable[[Run, Step], Any], run: Run, step: Step) -> Callable[[], Any]:
+    return lambda: factory(run, step)
 
 
 def _to_mapping(name: str, value: Any) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from typing import Final, Literal
 import msgspec
 
 from sluicegate.policies.documents.definition import Definition
-from sluicegate.schemas.records import RunOutcome, StepWord
+from sluicegate.schemas.records import RunOutcome, StepEventKind
 
 Phase = Literal["waiting", "running", "asked", "held", "again", "leaving", "over"]
 """``held``: a condition whose approval has control. ``again``: failed, and will be retried. ``leaving``: withdrawn; if
@@ -25,29 +25,29 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     phase: Phase = "waiting"
     outcome: StepOutcome | None = None
     attempt: int = 0
-    tries: int = 0
+    failures: int = 0
     """How many attempts failed."""
-    postponed: int = 0
+    postponements: int = 0
     """How often it was postponed because the agent had reached its limit."""
-    led_by: str | None = None
+    predecessor: str | None = None
     """The step that has led to it."""
-    follows: str | None = None
+    input_step: str | None = None
     """The step whose result it gets, if it depends on none."""
-    carrier: str | None = None
+    requesting_action: str | None = None
     """For an approval: the action whose intent carries the request to the reviewers."""
     approval: str | None = None
     """For an action: the approval that its intent asks for. Until there is an answer its phase is ``asked``."""
-    agreed: bool = False
+    is_approved: bool = False
     """For an action: whether people have approved it, which also covers its retries under ``retry``."""
-    open: bool = False
+    may_still_run: bool = False
     """For an action: its last attempt was submitted and may still run, even if the run no longer waits for it."""
-    freed: bool = False
+    approval_waived: bool = False
     """For an action that is ``leaving``: the approval that its intent asks for is not needed any more, so it starts
     again.
     """
-    late: bool = False
+    may_finish_late: bool = False
     """For an action after its timeout that can be undone: it may still take effect."""
-    review: str | None = None
+    review_step: str | None = None
     """For a condition that is held: the approval that has control."""
 
 
@@ -60,14 +60,14 @@ class Run(msgspec.Struct, kw_only=True, omit_defaults=True):
     steps: dict[str, StepState]
     finished: list[str] = []
     undone: list[str] = []
-    ending: RunOutcome | None = None
+    pending_outcome: RunOutcome | None = None
     """The outcome of the run after everything has been undone."""
     outcome: RunOutcome | None = None
     reason: str = ""
     paused: bool = False
-    clock: int = 0
+    timeout_number: int = 0
     """The number of the current time limit of the run. It grows with each timeout and each retry."""
-    asked: bool = False
+    awaits_continuation: bool = False
     """Whether people are being asked if the run may continue."""
 
 
@@ -89,11 +89,11 @@ class OpenRequest(msgspec.Struct, frozen=True):
 
 
 class Withdraw(msgspec.Struct, frozen=True):
-    """Withdraw the intent of an action, or with ``asked`` the request of a step."""
+    """Withdraw the intent of an action, or with ``is_request`` the request of a step."""
 
     step: str
     attempt: int
-    asked: bool = False
+    is_request: bool = False
 
 
 class StartTimer(msgspec.Struct, frozen=True):
@@ -101,15 +101,15 @@ class StartTimer(msgspec.Struct, frozen=True):
 
     step: str
     attempt: int
-    what: TimerKind
-    sec: float
+    kind: TimerKind
+    delay_sec: float
 
 
 class StepEvent(msgspec.Struct, frozen=True):
     """Record what happened to a step."""
 
     step: str
-    word: StepWord
+    kind: StepEventKind
     attempt: int
     reason: str | None = None
     branch: str | None = None
@@ -130,9 +130,9 @@ def new_run(definition: Definition) -> Run:
     return Run(steps={name: StepState() for name in definition.steps})
 
 
-def to_step_event(outcome: StepOutcome) -> StepWord:
+def to_step_event(outcome: StepOutcome) -> StepEventKind:
     """Return the kind of event that reports a step which did not succeed."""
-    events: dict[str, StepWord] = {"denied": "denied", "expired": "timed_out", "withdrawn": "withdrawn"}
+    events: dict[str, StepEventKind] = {"denied": "denied", "expired": "timed_out", "withdrawn": "withdrawn"}
     return events.get(outcome, "failed")
 
 

@@ -97,7 +97,7 @@ def read_script(file: str, text: str) -> Script:
     document = {} if source.root is None else source.root.to_plain()
     for name, entry in document.items() if isinstance(document, dict) else ():
         if isinstance(entry, list):
-            attempts = [validate_part(source, Answer, (name, at), value) for at, value in enumerate(entry)]
+            attempts = [validate_part(source, Answer, (name, position), value) for position, value in enumerate(entry)]
             script[name] = [answer for answer in attempts if answer is not None]
         elif (answer := validate_part(source, Answer, (name,), entry)) is not None:
             script[name] = answer
@@ -207,12 +207,12 @@ class _Simulation:
     def _apply_effect(self, effect: Effect) -> None:
         machine = self._machine
         if isinstance(effect, StepEvent):
-            if effect.word in REPORTED_EVENTS:
-                self._record(effect.step, effect.word)
+            if effect.kind in REPORTED_EVENTS:
+                self._record(effect.step, effect.kind)
         elif isinstance(effect, StartTimer):
-            fired = partial(machine.fired, effect.step, effect.attempt, effect.what)
-            self._schedule(effect.sec, fired, of_run=effect.step == WHOLE_RUN)
-        elif isinstance(effect, Withdraw) and not effect.asked:
+            fired = partial(machine.fired, effect.step, effect.attempt, effect.kind)
+            self._schedule(effect.delay_sec, fired, of_run=effect.step == WHOLE_RUN)
+        elif isinstance(effect, Withdraw) and not effect.is_request:
             self._schedule(0, lambda: machine.failed(effect.step, effect.attempt, "withdrawn", ""))
         elif isinstance(effect, SubmitAction):
             self._submit_action(effect)
@@ -272,7 +272,7 @@ class _Simulation:
         if answer.fails:
             self._schedule(
                 answer.after_sec,
-                lambda: self._machine.failed(action.step, action.attempt, "failed", "failed", again=True),
+                lambda: self._machine.failed(action.step, action.attempt, "failed", "failed", can_retry=True),
             )
         elif not answer.silent:
             self._schedule(answer.after_sec, finish)

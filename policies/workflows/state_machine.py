@@ -41,12 +41,12 @@ class RunStateMachine(StepScheduler):
     def granted(self, name: str, attempt: int) -> bool:
         """Handle the grant of an action's intent, which also approves the approval step that the intent carried."""
         state = self._get_awaited_state(name, attempt)
-        if state is None or state.late or state.phase == "leaving":
+        if state is None or state.may_finish_late or state.phase == "leaving":
             return False
         step, approval = self.definition.steps[name], state.approval
         if state.phase == "asked" and approval is not None:
             approval_state = self.run.steps[approval]
-            approval_state.carrier = None
+            approval_state.requesting_action = None
             if approval_state.phase == "asked":
                 self.on_approved(self.definition.steps[approval], None)
                 self.advance()
@@ -55,7 +55,7 @@ class RunStateMachine(StepScheduler):
                     return True  # withdrawn because of what happened since
             else:  # they had approved, and were asked again for one more attempt
                 self._record(approval, "approved")
-            state.phase, state.agreed = "running", True
+            state.phase, state.is_approved = "running", True
             self._record(name, "started")
         elif step.timeout_sec is None:
             return False
@@ -66,18 +66,20 @@ class RunStateMachine(StepScheduler):
     def completed(self, name: str, attempt: int) -> bool:
         """Handle the reviewed result of an action."""
         state = self._close_attempt(name, attempt)
-        if state is None or (state.phase == "asked" and not state.late):
+        if state is None or (state.phase == "asked" and not state.may_finish_late):
             return False
         step = self.definition.steps[name]
         if step.type == "action":
             self.run.finished.append(name)
-        if state.late:
+        if state.may_finish_late:
             self._on_late_outcome(name, state)
             return True
-        if self.run.ending is not None:
+        if self.run.pending_outcome is not None:
             self._on_cleanup_ended(step, state, "done")
             return True
-        if state.phase == "leaving" and not state.freed:  # the run went on without it, so its effect is undone
+        if (
+            state.phase == "leaving" and not state.approval_waived
+        ):  # the run went on without it, so its effect is undone
             state.phase, state.outcome = "over", "withdrawn"
             self._start_compensation(name)
         else:
@@ -86,29 +88,31 @@ class RunStateMachine(StepScheduler):
         self.advance()
         return True
 
-    def failed(self, name: str, attempt: int, outcome: StepOutcome, reason: str, *, again: bool = False) -> bool:
+    def failed(self, name: str, attempt: int, outcome: StepOutcome, reason: str, *, can_retry: bool = False) -> bool:
         """Handle an action without a result: it failed, or was denied, expired or withdrawn before it ran.
 
-        With ``again`` it may be retried, because it had no effect or is safe to repeat.
+        With ``can_retry`` it may be retried, because it had no effect or is safe to repeat.
         """
         state = self._close_attempt(name, attempt)
         if state is None:
             return False
-        if state.late:
+        if state.may_finish_late:
             self._on_late_outcome(name, state)
             return True
         if state.phase == "asked" and state.approval is not None:
             return self._on_not_approved(name, state, self.definition.steps[state.approval], outcome, reason)
-        step, state.tries = self.definition.steps[name], state.tries + 1
-        if again and state.tries < step.retry.attempts and state.phase != "leaving":
+        step, state.failures = self.definition.steps[name], state.failures + 1
+        if can_retry and state.failures < step.retry.attempts and state.phase != "leaving":
             self._record(name, "failed", reason)
             state.phase = "again"
-            wait_sec = step.retry.backoff_sec * step.retry.factor ** (state.tries - 1)
+            wait_sec = step.retry.backoff_sec * step.retry.factor ** (state.failures - 1)
             self.effects.append(StartTimer(name, attempt, "again", wait_sec))
-        elif self.run.ending is not None:
+        elif self.run.pending_outcome is not None:
             self._on_cleanup_ended(step, state, outcome)
-        elif state.freed:
-            self.run.steps[name] = StepState(attempt=attempt, led_by=state.led_by, follows=state.follows)
+        elif state.approval_waived:
+            self.run.steps[name] = StepState(
+                attempt=attempt, predecessor=state.predecessor, input_step=state.input_step
+            )
             self.advance()
         elif state.phase == "leaving":
             state.phase, state.outcome = "over", "withdrawn"
@@ -128,7 +132,7 @@ class RunStateMachine(StepScheduler):
         if state.phase != "asked" or state.approval is None:
             return self.failed(name, attempt, "failed", reason)
         approval, approval_state = self.definition.steps[state.approval], self.run.steps[state.approval]
-        state.open, approval_state.carrier = False, None
+        state.may_still_run, approval_state.requesting_action = False, None
         if approval_state.phase == "asked":
             state.phase, state.approval = "waiting", None
             self.effects.append(OpenRequest(approval.name, approval_state.attempt, approval.reason))
@@ -142,7 +146,7 @@ class RunStateMachine(StepScheduler):
         approval_state, step = self.run.steps[approval.name], self.definition.steps[name]
         if approval_state.phase == "asked":
             return self.resolved(approval.name, approval_state.attempt, outcome, reason)
-        approval_state.carrier = None
+        approval_state.requesting_action = None
         self._record(approval.name, to_step_event(outcome), reason)
         if outcome == "expired" and approval.on_timeout == "continue":
             state.approval = None
@@ -157,11 +161,13 @@ class RunStateMachine(StepScheduler):
     def postponed(self, name: str, attempt: int, reason: str) -> bool:
         """Submit an action's intent again later, as often as needed, because the agent has reached its limit."""
         state = self._close_attempt(name, attempt)
-        if state is None or state.late or state.phase == "leaving":
+        if state is None or state.may_finish_late or state.phase == "leaving":
             return self.failed(name, attempt, "withdrawn", reason)  # it is no longer needed, and it never ran
         self._record(name, "failed", reason)
-        state.phase, state.postponed = "again", state.postponed + 1
-        self.effects.append(StartTimer(name, attempt, "again", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponed, 10))))
+        state.phase, state.postponements = "again", state.postponements + 1
+        self.effects.append(
+            StartTimer(name, attempt, "again", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponements, 10)))
+        )
         return True
 
     def resolved(
@@ -171,12 +177,12 @@ class RunStateMachine(StepScheduler):
         if name == WHOLE_RUN:
             return self._on_run_resolved(attempt, outcome, reason)
         state = self.run.steps.get(name)
-        if state is None or state.phase != "asked" or state.attempt != attempt or self.run.ending is not None:
+        if state is None or state.phase != "asked" or state.attempt != attempt or self.run.pending_outcome is not None:
             return False
         step = self.definition.steps[name]
-        if state.carrier is not None:
-            carrier = self.run.steps[state.carrier]
-            carrier.phase, carrier.approval, state.carrier = "waiting", None, None
+        if state.requesting_action is not None:
+            requesting_action = self.run.steps[state.requesting_action]
+            requesting_action.phase, requesting_action.approval, state.requesting_action = "waiting", None, None
         if outcome == "done":
             self.on_approved(step, choice)
         else:
@@ -191,7 +197,7 @@ class RunStateMachine(StepScheduler):
     def fired(self, name: str, attempt: int, timer_kind: TimerKind) -> bool:
         """Handle a timer that the run has set."""
         if name == WHOLE_RUN:
-            return attempt == self.run.clock and self._on_run_timeout()
+            return attempt == self.run.timeout_number and self._on_run_timeout()
         state = self.run.steps.get(name)
         expected_phase = "again" if timer_kind == "again" else "running"
         if state is None or state.attempt != attempt or state.phase != expected_phase:
@@ -207,18 +213,18 @@ class RunStateMachine(StepScheduler):
             self._record(name, "timed_out", reason)
             if step.type in ACTION_TYPES:
                 self.effects.append(Withdraw(name, attempt))
-            if self.run.ending is not None:
+            if self.run.pending_outcome is not None:
                 self._on_cleanup_ended(step, state, "failed")
                 return True
             self._withdraw_children(step)
-            state.late = step.type == "action" and self._find_compensation(name) is not None
+            state.may_finish_late = step.type == "action" and self._find_compensation(name) is not None
             self._on_timeout(step, step.on_timeout, reason, asked=False)
         self.advance()
         return True
 
     def cancel(self, reason: str) -> bool:
         """Cancel the run on a person's command."""
-        if self.run.outcome is not None or self.run.ending is not None:
+        if self.run.outcome is not None or self.run.pending_outcome is not None:
             return False
         self._end_run("cancelled", reason)
         return True
@@ -263,19 +269,21 @@ class RunStateMachine(StepScheduler):
         }
         to_restart = {name} | ((downstream | unsuccessful | skipped) - unneeded)
         for step_name in self.definition.steps:
-            if step_name in to_restart and run.steps[step_name].open:
+            if step_name in to_restart and run.steps[step_name].may_still_run:
                 return f"`{step_name}` was submitted before the run ended and may still run; retry once its job is over"
         for step_name in to_restart:
             state = run.steps[step_name]
-            led_by = state.led_by if step_name == name or state.led_by not in to_restart else None
+            led_by = state.predecessor if step_name == name or state.predecessor not in to_restart else None
             approval = None if state.approval in to_restart else state.approval  # people approve it again
-            run.steps[step_name] = StepState(attempt=state.attempt, led_by=led_by, follows=led_by, approval=approval)
+            run.steps[step_name] = StepState(
+                attempt=state.attempt, predecessor=led_by, input_step=led_by, approval=approval
+            )
         for state in run.steps.values():
             if state.phase == "waiting":
-                state.agreed, state.tries = False, 0
+                state.is_approved, state.failures = False, 0
         self._blocked_cache.clear()
-        run.outcome, run.ending, run.reason, run.paused = None, None, "", False
-        run.clock += 1
+        run.outcome, run.pending_outcome, run.reason, run.paused = None, None, "", False
+        run.timeout_number += 1
         self._start_run_timer()
         self.advance()
         return None
@@ -284,28 +292,28 @@ class RunStateMachine(StepScheduler):
 
     def _start_run_timer(self) -> None:
         if self.definition.timeout_sec is not None:
-            self.effects.append(StartTimer(WHOLE_RUN, self.run.clock, "timeout", self.definition.timeout_sec))
+            self.effects.append(StartTimer(WHOLE_RUN, self.run.timeout_number, "timeout", self.definition.timeout_sec))
 
     def _on_run_timeout(self) -> bool:
-        if self.run.outcome is not None or self.run.ending is not None:
+        if self.run.outcome is not None or self.run.pending_outcome is not None:
             return False
-        self.run.clock += 1
+        self.run.timeout_number += 1
         reason = f"the run took longer than {self.definition.timeout_sec:g} s"
         self._record(WHOLE_RUN, "timed_out", reason)
         on_timeout = self.definition.on_timeout
         if on_timeout == "escalate":
             self._record(WHOLE_RUN, "escalated", reason)
-            self.run.asked = True
-            self.effects.append(OpenRequest(WHOLE_RUN, self.run.clock, reason))
+            self.run.awaits_continuation = True
+            self.effects.append(OpenRequest(WHOLE_RUN, self.run.timeout_number, reason))
         elif on_timeout != "continue":
             self._end_run("denied" if on_timeout == "deny" else "failed", reason)
         return True
 
     def _on_run_resolved(self, attempt: int, outcome: StepOutcome, reason: str) -> bool:
         """Handle the decision whether a run that timed out may continue for the same time again."""
-        if not self.run.asked or attempt != self.run.clock:
+        if not self.run.awaits_continuation or attempt != self.run.timeout_number:
             return False
-        self.run.asked = False
+        self.run.awaits_continuation = False
         if outcome == "done":
             self._record(WHOLE_RUN, "approved", reason)
             self._start_run_timer()
@@ -318,10 +326,10 @@ class RunStateMachine(StepScheduler):
 
     def _on_late_outcome(self, name: str, state: StepState) -> None:
         """Handle an action's outcome after its timeout. If it took effect it is undone, since it counts as failed."""
-        state.late = False
+        state.may_finish_late = False
         if self.run.outcome is not None:
             return
-        if self.run.ending is not None:
+        if self.run.pending_outcome is not None:
             self._compensate_next()
             return
         if name in self.run.finished and state.outcome in UNSUCCESSFUL:
@@ -334,7 +342,7 @@ class RunStateMachine(StepScheduler):
         if state is None or state.attempt != attempt or self.definition.steps[name].type not in ACTION_TYPES:
             return None
         is_open = (
-            state.late
+            state.may_finish_late
             or state.phase in ("running", "leaving")
             or (state.phase == "asked" and state.approval is not None)
         )
@@ -344,7 +352,7 @@ class RunStateMachine(StepScheduler):
         """Mark an action's intent as ended, so that it may be retried; then as `_get_awaited_state`."""
         state = self.run.steps.get(name)
         if state is not None and state.attempt == attempt:
-            state.open = False
+            state.may_still_run = False
         return self._get_awaited_state(name, attempt)
 
     def _find_unneeded(self, downstream: set[str]) -> set[str]:
@@ -361,7 +369,7 @@ class RunStateMachine(StepScheduler):
             children = {child.name for child in steps if is_container_of(container, child)} - inner
             inner |= children
             stack += children
-        inner |= {review for name in inner if (review := states[name].review) is not None}
+        inner |= {review for name in inner if (review := states[name].review_step) is not None}
         return {name for name in inner if states[name].outcome != "done"}
 
     def _find_downstream(self, name: str) -> set[str]:
@@ -387,7 +395,9 @@ class RunStateMachine(StepScheduler):
                     or step.parent == current.name
                     or step.name in iter_successors(current)
                 )
-                follows = follows or states[step.name].review == current.name  # it had given control to an approval
+                follows = (
+                    follows or states[step.name].review_step == current.name
+                )  # it had given control to an approval
                 only_encloses = is_done and current.name in step.steps and not follows
                 if (follows and step.name in enclosing_only) or (
                     (follows or only_encloses) and step.name not in downstream

@@ -35,7 +35,7 @@ from sluicegate.policies.workflows.run import (
     to_run_outcome,
     to_step_event,
 )
-from sluicegate.schemas.records import RunOutcome, StepWord
+from sluicegate.schemas.records import RunOutcome, StepEventKind
 
 NameResolver = Callable[[Run, Step], Mapping[str, Any]]
 """Returns the names that the expressions of a step may use."""
@@ -55,7 +55,7 @@ class StepScheduler(RunQueries):
 
     def _end_run(self, outcome: RunOutcome, reason: str) -> None:
         """Start nothing more, withdraw what is waiting, and undo what has finished."""
-        self.run.ending, self.run.reason = outcome, reason
+        self.run.pending_outcome, self.run.reason = outcome, reason
         for step in self.definition.steps.values():
             if step.type != "compensate":
                 self._withdraw_step(step.name)
@@ -64,9 +64,9 @@ class StepScheduler(RunQueries):
 
     def _withdraw_run_request(self) -> None:
         """Withdraw the request that asks whether the run may take longer, if one is open."""
-        if self.run.asked:
-            self.run.asked = False
-            self.effects.append(Withdraw(WHOLE_RUN, self.run.clock, asked=True))
+        if self.run.awaits_continuation:
+            self.run.awaits_continuation = False
+            self.effects.append(Withdraw(WHOLE_RUN, self.run.timeout_number, is_request=True))
 
     def _compensate_next(self) -> None:
         """Start the next `compensate` step, once nothing that may need one is running. After the last, the run ends."""
@@ -75,8 +75,8 @@ class StepScheduler(RunQueries):
             return
         if any(self._start_compensation(name) for name in reversed(run.finished)):
             return
-        run.outcome = run.ending
-        self.effects.append(EndRun(run.ending or "failed", run.reason))
+        run.outcome = run.pending_outcome
+        self.effects.append(EndRun(run.pending_outcome or "failed", run.reason))
 
     def _start_compensation(self, name: str) -> bool:
         """Start the step that undoes a finished action. Returns False when there is none, or when it has run."""
@@ -92,7 +92,7 @@ class StepScheduler(RunQueries):
         if step.type == "compensate":
             self._record(step.name, "completed" if outcome == "done" else "failed")
             if outcome != "done":
-                self.run.ending, self.run.reason = "failed", _format_failed_compensation(step)
+                self.run.pending_outcome, self.run.reason = "failed", _format_failed_compensation(step)
         state.phase, state.outcome = "over", outcome
         self._compensate_next()
 
@@ -104,7 +104,7 @@ class StepScheduler(RunQueries):
         while changed:
             changed = False
             for step in self.definition.steps.values():
-                if run.ending is not None or run.outcome is not None:
+                if run.pending_outcome is not None or run.outcome is not None:
                     return
                 state = run.steps[step.name]
                 if state.phase == "waiting" and step.type != "compensate":
@@ -143,7 +143,7 @@ class StepScheduler(RunQueries):
             elif step.timeout_sec is not None:
                 self.effects.append(StartTimer(step.name, state.attempt, "timeout", step.timeout_sec))
             for name in step.steps:
-                self._lead_to(step, name)
+                self._activate_successor(step, name)
             if step.type == "parallel":
                 self._evaluate_parallel(
                     step
@@ -151,7 +151,7 @@ class StepScheduler(RunQueries):
 
     def _retry_action(self, step: Step, state: StepState) -> None:
         """Retry an action. While the run is paused, the retry waits too."""
-        if not self.run.paused or self.run.ending is not None or step.type == "compensate":
+        if not self.run.paused or self.run.pending_outcome is not None or step.type == "compensate":
             self._submit(step, state)
             return
         if state.approval is not None:
@@ -160,23 +160,23 @@ class StepScheduler(RunQueries):
 
     def _submit(self, step: Step, state: StepState) -> None:
         """Submit an action. If people must approve it, its intent asks them once, for all retries."""
-        state.attempt, state.open = state.attempt + 1, True
-        approval = None if state.agreed else state.approval
+        state.attempt, state.may_still_run = state.attempt + 1, True
+        approval = None if state.is_approved else state.approval
         if approval is None:
             state.phase = "running"
             self._record(step.name, "started")
         else:
             state.phase, approval_state = "asked", self.run.steps[approval]
-            approval_state.attempt, approval_state.carrier = approval_state.attempt + 1, step.name
+            approval_state.attempt, approval_state.requesting_action = approval_state.attempt + 1, step.name
             self._record(approval, "requested", self.definition.steps[approval].reason)
         self.effects.append(SubmitAction(step.name, state.attempt, approval))
 
     def _reset_approval(self, approval: str) -> None:
         """Make an approval start again, because the action whose intent carries it is not submitted."""
         state = self.run.steps[approval]
-        if state.phase == "asked" and state.carrier is not None:
-            self.run.steps[state.carrier].approval = None
-            state.phase, state.carrier = "waiting", None
+        if state.phase == "asked" and state.requesting_action is not None:
+            self.run.steps[state.requesting_action].approval = None
+            state.phase, state.requesting_action = "waiting", None
 
     # --- conditions and approvals
 
@@ -231,7 +231,7 @@ class StepScheduler(RunQueries):
         """Continue with a branch. An approval without ``next`` has control until it has finished."""
         self._record(step.name, "completed", branch=branch.name)
         following = self.definition.steps[branch.next]
-        self._lead_to(step, following.name)
+        self._activate_successor(step, following.name)
         if find_approval_chain(self.definition.steps, following.name):
             self._await_approval(step, following.name)
         else:
@@ -242,7 +242,7 @@ class StepScheduler(RunQueries):
         state = self.run.steps[condition.name]
         approval_state, following = self.run.steps[approval], self.definition.steps[approval].next
         if approval_state.phase != "over":
-            state.phase, state.review = "held", approval
+            state.phase, state.review_step = "held", approval
         elif approval_state.outcome == "done":  # it was given before another step was retried, and is still valid
             if following is None:
                 self._finish_condition(condition)
@@ -253,17 +253,17 @@ class StepScheduler(RunQueries):
             self._evaluate_parallel(self._find_parallel(condition), _format_skipped_approval(approval))
 
     def _request_approval(self, step: Step, state: StepState) -> None:
-        carrier = None if self._is_dry_run else self._find_carrier(step)
-        if carrier is not None:
-            action = self.run.steps[carrier]
+        requesting_action = None if self._is_dry_run else self._find_requesting_action(step)
+        if requesting_action is not None:
+            action = self.run.steps[requesting_action]
             state.phase, action.approval = "asked", step.name
-            self._submit(self.definition.steps[carrier], action)
+            self._submit(self.definition.steps[requesting_action], action)
             return
         state.phase, state.attempt = "asked", state.attempt + 1
         self._record(step.name, "requested", step.reason)
         self.effects.append(OpenRequest(step.name, state.attempt, step.reason))
 
-    def _find_carrier(self, step: Step) -> str | None:
+    def _find_requesting_action(self, step: Step) -> str | None:
         """Return the one action that alone starts after an approval, or None; found by a dry run on a copy.
 
         If a condition comes between the two, the approval has its own request.
@@ -278,7 +278,7 @@ class StepScheduler(RunQueries):
         if len(started) != 1 or not isinstance(started[0], SubmitAction) or started[0].approval is not None:
             return None
         name = started[0].step
-        self.run.steps[name].follows = trial.run.steps[name].follows
+        self.run.steps[name].input_step = trial.run.steps[name].input_step
         return name
 
     def on_approved(self, step: Step, choice: str | None) -> None:
@@ -298,7 +298,7 @@ class StepScheduler(RunQueries):
     def _finish_condition(self, condition: Step) -> None:
         """Finish a condition that people have decided, so that the steps after it continue."""
         for name in find_return_targets(self.definition.steps, condition.name)[:1]:
-            self._lead_to(condition, name)
+            self._activate_successor(condition, name)
         self._complete_step(condition)
 
     # --- finishing steps
@@ -307,15 +307,15 @@ class StepScheduler(RunQueries):
         state = self.run.steps[step.name]
         state.phase, state.outcome = "over", "done"
         if step.next is not None:
-            self._lead_to(step, step.next)
+            self._activate_successor(step, step.next)
         for name in self._find_waiting_conditions(step.name):
             self._await_approval(self.definition.steps[name], step.name)
         self._evaluate_parallel(self._find_parallel(step))
 
-    def _lead_to(self, leader: Step, name: str) -> None:
+    def _activate_successor(self, leader: Step, name: str) -> None:
         state = self.run.steps[name]
-        if state.phase in ("waiting", "asked") and state.led_by is None:
-            state.led_by = state.follows = leader.name
+        if state.phase in ("waiting", "asked") and state.predecessor is None:
+            state.predecessor = state.input_step = leader.name
 
     def _on_timeout(self, step: Step, on_timeout: StepTimeout | None, reason: str, *, asked: bool) -> None:
         """Handle a step's timeout or, with ``asked``, the expiry of its request after all escalations."""
@@ -387,8 +387,8 @@ class StepScheduler(RunQueries):
                 self._withdraw_children(step)
                 self._withdraw_step(step.name)
                 state = self.run.steps[step.name]
-                if state.review is not None:
-                    self._withdraw_step(state.review)
+                if state.review_step is not None:
+                    self._withdraw_step(state.review_step)
                 if state.phase in ("waiting", "held"):
                     state.phase, state.outcome = "over", "withdrawn" if step.type in ASKING_TYPES else "skipped"
 
@@ -398,15 +398,15 @@ class StepScheduler(RunQueries):
         if state.phase not in ACTIVE_PHASES:
             return
         if state.phase == "leaving" and self._find_compensation(name) is not None:
-            state.freed = False
+            state.approval_waived = False
             return
         submitted = step.type in ACTION_TYPES and (state.phase == "running" or state.approval is not None)
         if submitted and state.phase != "again":
             self.effects.append(Withdraw(name, state.attempt))
-        elif state.phase == "asked" and state.carrier is None:
-            self.effects.append(Withdraw(name, state.attempt, asked=True))
-        elif state.phase == "asked" and state.carrier is not None:
-            self._withdraw_carrier(state.carrier)
+        elif state.phase == "asked" and state.requesting_action is None:
+            self.effects.append(Withdraw(name, state.attempt, is_request=True))
+        elif state.phase == "asked" and state.requesting_action is not None:
+            self._withdraw_requesting_action(state.requesting_action)
         if state.phase != "running" and state.approval is not None:
             self._reset_approval(state.approval)
         may_take_effect = submitted and state.phase == "running" and self._find_compensation(name) is not None
@@ -423,20 +423,20 @@ class StepScheduler(RunQueries):
             state.phase, state.outcome = "over", "withdrawn"
         return [self.definition.steps[name] for name in conditions]
 
-    def _withdraw_carrier(self, carrier: str) -> None:
+    def _withdraw_requesting_action(self, requesting_action: str) -> None:
         """Withdraw an intent that asks for an approval which is no longer needed."""
-        state = self.run.steps[carrier]
+        state = self.run.steps[requesting_action]
         if (
             state.phase == "asked"
         ):  # it may have been granted in the meantime, so it starts again only after this is known
-            self.effects.append(Withdraw(carrier, state.attempt))
-        state.freed = state.phase == "asked"
-        state.phase, state.approval = "leaving" if state.freed else "waiting", None
+            self.effects.append(Withdraw(requesting_action, state.attempt))
+        state.approval_waived = state.phase == "asked"
+        state.phase, state.approval = "leaving" if state.approval_waived else "waiting", None
 
     # --- recording events
 
-    def _record(self, name: str, event: StepWord, reason: str | None = None, branch: str | None = None) -> None:
-        attempt = self.run.clock if name == WHOLE_RUN else self.run.steps[name].attempt
+    def _record(self, name: str, event: StepEventKind, reason: str | None = None, branch: str | None = None) -> None:
+        attempt = self.run.timeout_number if name == WHOLE_RUN else self.run.steps[name].attempt
         self.effects.append(StepEvent(name, event, attempt, reason or None, branch))
 
 

@@ -88,7 +88,7 @@ PATH: /[A-Za-z_]\w*(-+\w+)*(\.\w+(-+\w+)*|\[[0-9]{1,6}\]|\['[^'\n]+'\]|\["[^"\n]
 %ignore /\s+/
 """
 _STEP: Final = re.compile(r"""\['(?P<one>[^']+)'\]|\["(?P<two>[^"]+)"\]|\[(?P<index>[0-9]+)\]|(?P<key>[^.\[\]]+)""")
-_MISTAKES: Final[tuple[tuple[str, str, str], ...]] = (
+_COMMON_MISTAKES: Final[tuple[tuple[str, str, str], ...]] = (
     (r"(?<=<)>", "`<>` is not an operator", "write `!=`"),
     (r"^\s*(==|!=|<=?|>=?)", "a comparison needs a value on each side", "add the value before it"),
     (r"(==|!=|<=?|>=?)", "comparisons cannot be chained", "join two comparisons with `AND`"),
@@ -188,18 +188,18 @@ def _build_parser() -> Lark:
 
 def _to_when_error(text: str, problem: UnexpectedInput) -> WhenError:
     """Convert an error from lark into one for the author of the expression."""
-    at: int = getattr(problem, "pos_in_stream", None) or 0
-    rest = text[at:]
+    position: int = getattr(problem, "pos_in_stream", None) or 0
+    rest = text[position:]
     if not rest.strip() or (not isinstance(problem, UnexpectedCharacters) and _is_end_of_input(problem)):
         message = "the expression ends too early" if text.strip() else "the expression is empty"
         fix = "write a comparison like `result.amount < 100`"
         return WhenError(message, len(text.rstrip()) + 1, fix + (", and close each bracket" if "(" in text else ""))
-    for pattern, message, fix in _MISTAKES:
-        if re.compile(pattern).match(text, at):
-            return WhenError(message, at + 1, fix)
+    for pattern, message, fix in _COMMON_MISTAKES:
+        if re.compile(pattern).match(text, position):
+            return WhenError(message, position + 1, fix)
     match = re.match(r"[\w.-]+|.", rest)
     unexpected = match.group() if match else rest[:1]
-    return WhenError(f"`{unexpected[:40]}` is not allowed here", at + 1, "join comparisons with `AND` or `OR`")
+    return WhenError(f"`{unexpected[:40]}` is not allowed here", position + 1, "join comparisons with `AND` or `OR`")
 
 
 def _is_end_of_input(problem: UnexpectedInput) -> bool:
@@ -286,9 +286,9 @@ class _TermBuilder(Transformer_NonRecursive[Token, Term]):
 def _look_up(names: Mapping[str, Any], path: Path) -> Any:
     """Return the value at a path, or `MISSING`. Each name is read only once, because reading computes its value."""
     node: Any = names
-    for at, step in enumerate(path):
+    for position, step in enumerate(path):
         if not isinstance(node, Mapping):
-            return read_path(node, path[at:])
+            return read_path(node, path[position:])
         try:
             node = node[step]
         except KeyError:

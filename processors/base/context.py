@@ -22,7 +22,7 @@ from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLa
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, seal
-from sluicegate.streams.contract.engine import Headers, Out, Record, Store, check_state
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name
 from sluicegate.streams.keys.identity import (
@@ -112,8 +112,8 @@ class WriteBuffer:
     def delete(self, name: str) -> None:
         self._writes[name] = None
 
-    def change_of(self, name: str) -> tuple[bytes | None, bytes | None]:
-        """The value before and after this turn's writes; twice None if there is none."""
+    def get_change(self, name: str) -> tuple[bytes | None, bytes | None]:
+        """The value before and after this step's writes; twice None if there is none."""
         return (self._store.get(name), self._writes[name]) if name in self._writes else (None, None)
 
     def flush(self) -> None:
@@ -128,7 +128,7 @@ class WriteBuffer:
                 self._store.set(name, value)
 
 
-class Stamp(TypedDict):
+class JournalFields(TypedDict):
     """The fields that every event of a journal has besides its number."""
 
     cause: Cause
@@ -150,7 +150,7 @@ class RefusalDetails(TypedDict, total=False):
 class StepContext(Generic[C_co]):
     """The context for processing one input for one key. Steps read and write only through it.
 
-    ``state`` is the key's state, ``at_ms`` the step's time, ``cause`` its input's position, ``outs`` its output.
+    ``state`` is the key's state, ``at_ms`` the step's time, ``cause`` its input's position, ``outputs`` its output.
     """
 
     def __init__(
@@ -163,7 +163,7 @@ class StepContext(Generic[C_co]):
         self.control = control
         self._store = store
         raw = store.get(STATE_ENTRY)
-        self.state: C_co = processor.card() if raw is None else get_decoder(processor.card).decode(raw)
+        self.state: C_co = processor.state_type() if raw is None else get_decoder(processor.state_type).decode(raw)
         if self.state.logic_version > LOGIC_VERSION:
             raise NewerVersion(
                 f"version {self.state.logic_version} of the steps wrote this state, and this `{processor.name}` has "
@@ -173,7 +173,7 @@ class StepContext(Generic[C_co]):
         self.at_ms = max(self.state.at_ms, record.timestamp_ms)
         self.state.at_ms = self.at_ms
         self.cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
-        self.outs: list[tuple[str, str, Event, str]] = []
+        self.outputs: list[tuple[str, str, Event, str]] = []
         self.journal_count = 0
 
     def get(self, name: str, cls: type[S]) -> S | None:
@@ -181,9 +181,9 @@ class StepContext(Generic[C_co]):
         raw = self._store.get(name)
         return None if raw is None else get_decoder(cls).decode(raw)
 
-    def change_of(self, name: str, cls: type[S]) -> tuple[S | None, S | None]:
-        """An entry as it was before this turn, and as it is now; twice None if this turn has not written it."""
-        before, after = (None if raw is None else get_decoder(cls).decode(raw) for raw in self._store.change_of(name))
+    def get_change(self, name: str, cls: type[S]) -> tuple[S | None, S | None]:
+        """An entry as it was before this step, and as it is now; twice None if this step has not written it."""
+        before, after = (None if raw is None else get_decoder(cls).decode(raw) for raw in self._store.get_change(name))
         return before, after
 
     def put(self, name: str, entry: msgspec.Struct) -> None:
@@ -239,7 +239,7 @@ class StepContext(Generic[C_co]):
                 end += 1
         return begin, end
 
-    def build_journal_fields(self) -> Stamp:
+    def build_journal_fields(self) -> JournalFields:
         """Return the fields that all journal events share, except the sequence number."""
         return {
             "cause": self.cause,
@@ -259,7 +259,7 @@ class StepContext(Generic[C_co]):
 
     def send(self, topic: str, key: str, event: Event, event_id: str) -> None:
         """Write an event to another topic under a deterministic id."""
-        self.outs.append((topic, key, event, event_id))
+        self.outputs.append((topic, key, event, event_id))
 
     def note(self, kind: str, detail: str | None, job_id: str | None = None, agent_id: str | None = None) -> None:
         """Journal an input that has no event of its own."""
@@ -293,7 +293,7 @@ class StepContext(Generic[C_co]):
     def set_timer(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
         """Ask `timers` to wake this key at a time. The same timer id again replaces the timer.
 
-        With ``after_command`` it also waits for a command that may end a pause and that this turn does not know.
+        With ``after_command`` it also waits for a command that may end a pause and that this step does not know.
         """
         owner = self.processor.name
         timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)
@@ -349,7 +349,7 @@ def _accept_all(topic: str, event: Event) -> bool:
     return True
 
 
-def _no_finish(ctx: StepContext[ProcessorState]) -> None:
+def _do_nothing(ctx: StepContext[ProcessorState]) -> None:
     """Do nothing; the default ``finish`` hook."""
 
 
@@ -362,18 +362,18 @@ class Processor(msgspec.Struct, Generic[C], frozen=True):
 
     name: str
     journal_topic: str
-    card: type[C]
+    state_type: type[C]
     handlers: Handlers[C]
-    addressed: Callable[[str, Event], bool] = _accept_all
-    finish: Callable[[StepContext[C]], None] = _no_finish
+    accepts: Callable[[str, Event], bool] = _accept_all
+    after_handler: Callable[[StepContext[C]], None] = _do_nothing
     """Called at the end of every step."""
-    unprocessable: Callable[[StepContext[C], Event | None, str, str], None] = _refuse_unprocessable
-    begin: Callable[[StepContext[C]], None] = _no_finish
+    on_unprocessable: Callable[[StepContext[C], Event | None, str, str], None] = _refuse_unprocessable
+    before_handler: Callable[[StepContext[C]], None] = _do_nothing
     """Called before the handler of an event."""
 
     def handle(self, ctx: StepContext[C], event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
-        self.begin(ctx)
+        self.before_handler(ctx)
         handler = self.handlers.get((ctx.record.topic, type(event)))
         if handler is None:
             message = f"`{type(event).__name__}` does not belong on `{ctx.record.topic}`"
@@ -408,14 +408,14 @@ class ProcessorStep:
         self._source_header = ("ce_source", f"sluicegate/{tenant}/{processor.name}".encode())
         self._type_headers: dict[type[Event], Headers] = {}
 
-    def __call__(self, store: Store, record: Record, control: Control) -> list[Out]:
+    def __call__(self, store: Store, record: Record, control: Control) -> list[OutputRecord]:
         """Process one record. Raises InvariantBroken if the state is inconsistent, Unavailable if a service is down."""
         key, fault = self._choose_journal_key(record)
         try:
             event = self.codec.decode(record.value)
         except Undecodable as error:
             return self._dead_letter(store, record, control, key, None, "malformed", str(error))
-        if not self.processor.addressed(record.topic, event):
+        if not self.processor.accepts(record.topic, event):
             return []
         if fault is not None:
             return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
@@ -453,11 +453,11 @@ class ProcessorStep:
         control: Control,
         key: str,
         handle: Callable[[StepContext[ProcessorState]], None],
-    ) -> list[Out]:
+    ) -> list[OutputRecord]:
         writes = WriteBuffer(store)
         ctx = StepContext(self.processor, self.codec, record, key, writes, control)
         handle(ctx)
-        self.processor.finish(ctx)
+        self.processor.after_handler(ctx)
         ctx.close()
         trace_headers = tuple(
             [
@@ -466,16 +466,16 @@ class ProcessorStep:
                 if header[0] in PROPAGATED_HEADERS and len(header[1]) <= PROPAGATED_BYTES_MAX
             ]
         )
-        outs = [self._encode(ctx, trace_headers, *out) for out in ctx.outs]
+        outputs = [self._encode(ctx, trace_headers, *out) for out in ctx.outputs]
         writes.flush()
-        return outs
+        return outputs
 
     def _dead_letter(
         self, store: Store, record: Record, control: Control, key: str, event: Event | None, code: str, message: str
-    ) -> list[Out]:
+    ) -> list[OutputRecord]:
         headers = dict(record.headers)
         cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
-        letter = DeadLetter(
+        dead_letter = DeadLetter(
             application=self.processor.name,
             cause=cause,
             reason=code,
@@ -488,8 +488,8 @@ class ProcessorStep:
         letter_id = derive_id("letter", self.processor.name, cause.topic, cause.partition, cause.offset)
 
         def handle(ctx: StepContext[ProcessorState]) -> None:
-            self.processor.unprocessable(ctx, event, code, message[:1000])
-            ctx.send("dead.letters", key, letter, letter_id)
+            self.processor.on_unprocessable(ctx, event, code, message[:1000])
+            ctx.send("dead.letters", key, dead_letter, letter_id)
 
         return self._run(store, record, control, key, handle)
 
@@ -501,7 +501,7 @@ class ProcessorStep:
         key: str,
         event: Event,
         event_id: str,
-    ) -> Out:
+    ) -> OutputRecord:
         value = self.codec.encode(event)
         key_bytes = ctx.record.key if key == ctx.key and not key.startswith(MISROUTED_PREFIX) else key.encode()
         size = len(value) + len(key_bytes) + len(event_id)
@@ -516,7 +516,7 @@ class ProcessorStep:
             physical_topic = to_kafka_name(self.tenant, topic)
             signature = sign_record(signer, physical_topic, event_id, ctx.at_ms, key_bytes, value)
             headers += tuple(pair for pair in signature if pair[0] != RECORD_ID)
-        return Out(topic, key_bytes, value, headers)
+        return OutputRecord(topic, key_bytes, value, headers)
 
     def _build_type_headers(self, cls: type[Event]) -> Headers:
         """Return the headers that all events of a class share."""

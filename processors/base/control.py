@@ -13,7 +13,7 @@ from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
-from sluicegate.policies.trust.sampling import drawn
+from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import LoginAccepted
 from sluicegate.schemas.ids import WORKFLOW
@@ -167,7 +167,7 @@ class Control:
                 account = Account(
                     subject=login.subject,
                     groups=login.groups,
-                    page_key=page.public_key,
+                    web_public_key=page.public_key,
                     name=names.name,
                     aliases=names.aliases,
                     at_ms=login.valid_from_ms,
@@ -210,7 +210,7 @@ class Control:
         key = None if epoch is None else self.epoch_key(epoch)
         if epoch is None or key is None:
             return 0, Decimal(1), True
-        return epoch.number, probability, drawn(key, kind, name, probability)
+        return epoch.number, probability, is_drawn(key, kind, name, probability)
 
     def agent_key(self, agent_id: str) -> HmacKey:
         """Return an agent's signing key; the workflow engine signs as its workflows. Raises InvariantBroken."""

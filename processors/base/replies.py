@@ -16,7 +16,7 @@ def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
     """Copy the step's journal events about a run's job to `workflow.replies`, in the same transaction."""
     if not ctx.key.startswith(WORKFLOW):
         return
-    for topic, _, event, event_id in tuple(ctx.outs):
+    for topic, _, event, event_id in tuple(ctx.outputs):
         if topic == ctx.processor.journal_topic and _should_forward(event):
             ctx.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
 

@@ -266,7 +266,7 @@ class Projector:
             self._due_at["ends"] = now + WRITE_EVERY_SEC
             asked_at_ms = wall_clock.now_ms()
             try:
-                ends = self._fetch_end_offsets(list(self._read_offsets))
+                end_offsets = self._fetch_end_offsets(list(self._read_offsets))
                 self._broker_reachable = True
             except KafkaException as error:
                 self._broker_reachable = False
@@ -274,8 +274,8 @@ class Projector:
                 _LOG.warning("cannot read the end of the log from Kafka: %s", error.args[0].str())
             else:
                 with self._changed:
-                    self._end_offsets = ends
-                    self._completion_target = self._completion_target or (asked_at_ms, ends)
+                    self._end_offsets = end_offsets
+                    self._completion_target = self._completion_target or (asked_at_ms, end_offsets)
         if now < self._due_at["record"] or self._batch.events:
             return
         coverage = {
@@ -340,19 +340,19 @@ class Projector:
             ]
             if not new:
                 return
-            earliest, ends = self._fetch_offsets(new, OffsetSpec.earliest()), self._fetch_end_offsets(new)
+            earliest, end_offsets = self._fetch_offsets(new, OffsetSpec.earliest()), self._fetch_end_offsets(new)
         except KafkaException as error:
             self._broker_reachable = False
             self._renew_admin()
             _LOG.warning("cannot list the topics of Kafka: %s", error.args[0].str())
             return
-        starts: dict[PartitionId, int] = {}
+        start_offsets: dict[PartitionId, int] = {}
         for topic_partition in new:
             resume_at = self._resume_offsets.get(topic_partition, 0)
-            if resume_at > ends[topic_partition]:
+            if resume_at > end_offsets[topic_partition]:
                 raise InvariantBroken(
                     f"ClickHouse has `{topic_partition[0]}/{topic_partition[1]}` up to offset {resume_at}, but "
-                    f"Kafka ends at {ends[topic_partition]}: "
+                    f"Kafka ends at {end_offsets[topic_partition]}: "
                     "this is another log, or it lost records; keep both and investigate"
                 )
             if resume_at < earliest[topic_partition] and topic_partition in self._resume_offsets:
@@ -363,16 +363,16 @@ class Projector:
                     earliest[topic_partition] - 1,
                 )
                 self._counts["expired"] += earliest[topic_partition] - resume_at
-            starts[topic_partition] = max(resume_at, earliest[topic_partition])
+            start_offsets[topic_partition] = max(resume_at, earliest[topic_partition])
         self._consumer.incremental_assign(
             [
                 TopicPartition(to_kafka_name(self._tenant, topic), partition, start)
-                for (topic, partition), start in starts.items()
+                for (topic, partition), start in start_offsets.items()
             ]
         )
         with self._changed:
-            self._read_offsets.update(starts)
-            self._end_offsets.update(ends)
+            self._read_offsets.update(start_offsets)
+            self._end_offsets.update(end_offsets)
 
     def _check_identity(self) -> None:
         """Raise InvariantBroken if the store holds another log, and Unavailable if no broker answers."""

@@ -138,8 +138,10 @@ class AuditQueries:
             return {}
         status = self._projector.status()
         at_ms = status.complete_at_ms
-        at = None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
-        return {"projected_to": at and at.replace("+00:00", "Z"), "behind": status.behind}
+        timestamp = (
+            None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        )
+        return {"projected_to": timestamp and timestamp.replace("+00:00", "Z"), "behind": status.behind}
 
     def get_timeline(self, job_id: str) -> QueryResult:
         """Return every event about one job, oldest first."""

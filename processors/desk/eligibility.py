@@ -83,7 +83,7 @@ def _get_deciding_queues(ctx: DeskContext, entry: RequestEntry) -> list[str]:
     A queue that is not in `reviewers.yaml` is open to everybody. If it was there when the request came, it is open to
     nobody: renaming a queue must not open its requests to all.
     """
-    return [queue for queue in entry.queues if not entry.described or queue in ctx.control.desk.queues]
+    return [queue for queue in entry.queues if not entry.has_known_queue or queue in ctx.control.desk.queues]
 
 
 def build_thresholds(ctx: DeskContext, request: ApprovalRequest) -> Thresholds:

@@ -27,7 +27,7 @@ from sluicegate.processors.desk.state import (
     timer_name,
 )
 from sluicegate.processors.desk.verdicts import count_claim_slots
-from sluicegate.schemas.events import ApprovalRequest, Handled, Handling, HandlingWord, Question
+from sluicegate.schemas.events import ApprovalRequest, Handled, Handling, HandlingAction, Question
 from sluicegate.schemas.ids import derive_id
 
 NOTE_CHARS_MAX: Final = 4_000
@@ -44,11 +44,11 @@ class ActionResult(msgspec.Struct, frozen=True):
 class RequestAction(msgspec.Struct, frozen=True):
     """One action on an open request: who does what."""
 
-    turn: DeskContext
+    ctx: DeskContext
     event: Handling
     entry: RequestEntry
     request: ApprovalRequest
-    who: str
+    actor: str
     """The person's id, or the name of the program."""
     key_id: str
 
@@ -105,19 +105,19 @@ def _run_action(
 
 
 def _save(action: RequestAction) -> None:
-    action.turn.put(entry_name(action.request.request_id), action.entry)
+    action.ctx.put(entry_name(action.request.request_id), action.entry)
 
 
 def _check_eligibility(action: RequestAction) -> Fault | None:
     """Return why the person may not act on this request, or None."""
-    ctx, who = action.turn, action.who
-    voter = resolve_voter(ctx, action.entry, action.request, who, load_duty(ctx, who))
+    ctx, actor = action.ctx, action.actor
+    voter = resolve_voter(ctx, action.entry, action.request, actor, load_duty(ctx, actor))
     return voter if isinstance(voter, tuple) else None
 
 
 def _claim(action: RequestAction, person: str) -> ActionResult | Fault:
     """Claim the request for a person, for the length of a lease."""
-    ctx, entry, request = action.turn, action.entry, action.request
+    ctx, entry, request = action.ctx, action.entry, action.request
     duty = load_duty(ctx, person)
     voter = resolve_voter(ctx, entry, request, person, duty)
     if isinstance(voter, tuple):
@@ -134,25 +134,25 @@ def _claim(action: RequestAction, person: str) -> ActionResult | Fault:
 
 
 def _release(action: RequestAction) -> ActionResult | Fault:
-    holder = action.event.to or action.who
-    if holder != action.who and not action.turn.control.desk.is_lead(action.who):
+    holder = action.event.to or action.actor
+    if holder != action.actor and not action.ctx.control.desk.is_lead(action.actor):
         return "not_yours", f"`{holder}` holds this request; only they or a lead can release it"
-    if holder not in action.entry.get_holders(action.turn.at_ms):
+    if holder not in action.entry.get_holders(action.ctx.at_ms):
         return "not_held", f"`{holder}` does not hold this request"
-    release_claim(action.turn, action.request.request_id, action.entry, holder)
+    release_claim(action.ctx, action.request.request_id, action.entry, holder)
     _save(action)
     return ActionResult()
 
 
 def _hand_over(action: RequestAction) -> ActionResult | Fault:
     """Hand a request over to a person who may decide it and has capacity."""
-    ctx, entry, to = action.turn, action.entry, action.event.to
+    ctx, entry, to = action.ctx, action.entry, action.event.to
     claims = entry.get_holders(ctx.at_ms)
-    if to is None or to == action.who:
+    if to is None or to == action.actor:
         return "no_person", "name the person to hand it over to"
-    if action.who not in claims and not ctx.control.desk.is_lead(action.who):
+    if action.actor not in claims and not ctx.control.desk.is_lead(action.actor):
         return "not_held", "you do not hold this request; claim it first, or ask a lead to hand it over"
-    previous_holder = action.who if action.who in claims else next(iter(claims), None)
+    previous_holder = action.actor if action.actor in claims else next(iter(claims), None)
     if previous_holder is not None:
         release_claim(ctx, action.request.request_id, entry, previous_holder)
     result = _claim(action, to)
@@ -168,17 +168,17 @@ def _hand_over(action: RequestAction) -> ActionResult | Fault:
 
 def _snooze(action: RequestAction) -> ActionResult | Fault:
     until_ms = action.event.until_ms or 0
-    if not action.turn.at_ms < until_ms < action.entry.expires_at_ms:
+    if not action.ctx.at_ms < until_ms < action.entry.expires_at_ms:
         return "bad_until", "set a time between now and the deadline"
     fault = _check_eligibility(action)
     if fault is None:
-        release_claim(action.turn, action.request.request_id, action.entry, action.who)
+        release_claim(action.ctx, action.request.request_id, action.entry, action.actor)
         _save(action)
     return fault or ActionResult(until_ms)
 
 
 def _extend(action: RequestAction) -> ActionResult | Fault:
-    ctx, entry, until_ms = action.turn, action.entry, action.event.until_ms or 0
+    ctx, entry, until_ms = action.ctx, action.entry, action.event.until_ms or 0
     fault = _check_eligibility(action)
     if fault is not None:
         return fault
@@ -192,21 +192,21 @@ def _extend(action: RequestAction) -> ActionResult | Fault:
 
 
 def _escalate(action: RequestAction) -> ActionResult | Fault:
-    ctx, entry, request = action.turn, action.entry, action.request
+    ctx, entry, request = action.ctx, action.entry, action.request
     fault = _check_eligibility(action)
     queue = request.escalates_to or ctx.control.desk.get_escalation_queue(entry.queue)
     if fault is not None:
         return fault
     if queue is None or queue == entry.queue:
         return "top_of_ladder", f"there is no queue above `{entry.queue}`; hand it over to a person"
-    release_claim(ctx, request.request_id, entry, action.who)
+    release_claim(ctx, request.request_id, entry, action.actor)
     escalate(ctx, request, entry, queue, action.key_id, action.event.note)
     return ActionResult()
 
 
 def _ask(action: RequestAction) -> ActionResult | Fault:
     """Ask the agent a question, through the gate. The deadline stays."""
-    ctx, event, request = action.turn, action.event, action.request
+    ctx, event, request = action.ctx, action.event, action.request
     fault = _check_eligibility(action)
     if fault is not None:
         return fault
@@ -233,7 +233,7 @@ def _ask(action: RequestAction) -> ActionResult | Fault:
 
 def _move(action: RequestAction) -> ActionResult | Fault:
     """Move a request to another queue, if nobody holds it and somebody there may decide it."""
-    ctx, entry, queue = action.turn, action.entry, action.event.to
+    ctx, entry, queue = action.ctx, action.entry, action.event.to
     terms = ctx.control.desk
     if not terms.auto_rebalance:
         return "not_balanced", "`reviewers.yaml` does not allow moving requests between queues"
@@ -242,7 +242,7 @@ def _move(action: RequestAction) -> ActionResult | Fault:
     if is_high_risk(action.request):
         # Otherwise an agent could flood a queue to choose who decides.
         return "tier_high", "high-risk requests stay in their queue"
-    if entry.get_holders(ctx.at_ms) or entry.second_look:
+    if entry.get_holders(ctx.at_ms) or entry.in_second_review:
         return "claimed", "somebody has claimed it"
     moved = msgspec.structs.replace(entry, queues=[*[name for name in entry.queues if name != queue], queue])
     is_staffed = any(terms.can_serve(person.id, queue, entry.queues[0]) for person in terms.people)
@@ -257,8 +257,8 @@ def _recommend(action: RequestAction) -> ActionResult | Fault:
     return ActionResult() if (action.event.note or "").strip() else ("no_note", "write what you recommend and why")
 
 
-_ACTION_HANDLERS: Final[dict[HandlingWord, Callable[[RequestAction], ActionResult | Fault]]] = {
-    "claim": lambda action: _claim(action, action.who),
+_ACTION_HANDLERS: Final[dict[HandlingAction, Callable[[RequestAction], ActionResult | Fault]]] = {
+    "claim": lambda action: _claim(action, action.actor),
     "release": _release,
     "hand_over": _hand_over,
     "snooze": _snooze,
@@ -268,5 +268,5 @@ _ACTION_HANDLERS: Final[dict[HandlingWord, Callable[[RequestAction], ActionResul
     "move": _move,
     "recommend": _recommend,
 }
-_SIGNER_KINDS: Final[dict[HandlingWord, Any]] = {"move": "oversight", "recommend": "monitor"}
+_SIGNER_KINDS: Final[dict[HandlingAction, Any]] = {"move": "oversight", "recommend": "monitor"}
 _SIGNER_DESCRIPTIONS: Final = {"person": "an enrolled person", "oversight": "oversight", "monitor": "a monitor"}

@@ -19,7 +19,7 @@ from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import LoginAccepted, LoginChecked
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import LOGINS
-from sluicegate.streams.control.logins import kept_logins, open_names
+from sluicegate.streams.control.logins import open_names, select_recent_logins
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_SEPARATOR
 
 LOGINS_MAX: Final = 10_000
@@ -50,7 +50,7 @@ def on_login(ctx: DeskContext, event: LoginChecked) -> None:
         return
     member_id = dict(ctx.record.headers)[KEY_ID].decode().partition(MEMBER_SEPARATOR)[2]
     stored = _read_logins(ctx)
-    logins = kept_logins(stored.values(), ctx.at_ms)
+    logins = select_recent_logins(stored.values(), ctx.at_ms)
     if (fault := _find_fault(ctx, event, member_id, logins)) is not None:
         refuse(ctx, "login", event.login_id, *fault, None, key_id)
         return
@@ -66,7 +66,9 @@ def on_login(ctx: DeskContext, event: LoginChecked) -> None:
         valid_from_ms=min(event.checked_at_ms, ctx.record.timestamp_ms),
     )
     for name in sorted({_bucket_name(subject) for subject in (event.subject, *(stored.keys() - logins.keys()))}):
-        ctx.put(name, Bucket({subject: kept for subject, kept in logins.items() if _bucket_name(subject) == name}))
+        ctx.put(
+            name, Bucket({subject: existing for subject, existing in logins.items() if _bucket_name(subject) == name})
+        )
     ctx.state.logins_digest = hashlib.sha256(ctx.state.logins_digest + ctx.codec.encode(login)).digest()
     ctx.send(LOGINS, ctx.key, login, derive_id("login", ctx.key, login.seq))
 

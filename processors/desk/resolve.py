@@ -60,15 +60,18 @@ def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, 
 def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Escalate a request until somebody who may decide it is available, with an alarm for each unstaffed queue."""
     while not has_available_reviewer(ctx, entry, request):
-        code, why = "nobody_there", f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
+        code, reason = (
+            "nobody_there",
+            f"everybody in queue `{entry.queue}` who may decide this is away until it expires",
+        )
         if not has_eligible_reviewer(ctx, entry, request):
-            code, why = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
+            code, reason = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
         queue = ctx.control.desk.get_escalation_queue(entry.queue)
         next_step = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
-        raise_alarm(ctx, code, f"{why}; {next_step}", entry, request)
+        raise_alarm(ctx, code, f"{reason}; {next_step}", entry, request)
         if queue is None or queue in entry.queues:
             return
-        escalate(ctx, request, entry, queue, why=why)
+        escalate(ctx, request, entry, queue, reason=reason)
 
 
 def refuse(
@@ -164,7 +167,7 @@ def escalate(
     entry: RequestEntry,
     queue: str,
     by: str | None = None,
-    why: str | None = None,
+    reason: str | None = None,
 ) -> None:
     """Escalate a request to another queue and start its timer again. Whoever holds it keeps it."""
     previous_queue = entry.queue
@@ -183,7 +186,7 @@ def escalate(
         number=entry.escalations,
         expires_at_ms=entry.expires_at_ms,
         by=by,
-        note=why,
+        note=reason,
         escalates_at_ms=entry.escalates_at_ms or None,
     )
     ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)

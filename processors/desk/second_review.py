@@ -25,13 +25,13 @@ DRAW_KIND: Final = "second_review"
 
 def draw_before_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Draw a second review for a high-risk request with enough approvals. True if it must wait for one more person."""
-    if entry.second_look or not is_high_risk(request) or not _is_subject_to_sampling(ctx, request):
+    if entry.in_second_review or not is_high_risk(request) or not _is_subject_to_sampling(ctx, request):
         return False
-    epoch, probability, taken = _draw(ctx, request)
-    _journal_draw(ctx, request, epoch, probability, taken=taken, before_grant=True)
-    if not taken:
+    epoch, probability, is_drawn = _draw(ctx, request)
+    _journal_draw(ctx, request, epoch, probability, is_drawn=is_drawn, before_grant=True)
+    if not is_drawn:
         return False
-    entry.second_look = True
+    entry.in_second_review = True
     ctx.put(entry_name(request.request_id), entry)
     escalate_until_staffed(ctx, entry, request)
     return True
@@ -41,9 +41,9 @@ def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
     """Draw a second review for an approved request that is not high-risk, and open it if it is selected."""
     if is_high_risk(request) or not _is_subject_to_sampling(ctx, request):
         return
-    epoch, probability, taken = _draw(ctx, request)
-    if not taken:
-        _journal_draw(ctx, request, epoch, probability, taken=False, before_grant=False)
+    epoch, probability, is_drawn = _draw(ctx, request)
+    if not is_drawn:
+        _journal_draw(ctx, request, epoch, probability, is_drawn=False, before_grant=False)
         return
     period_ms = max(1_000, request.expires_at_ms - request.created_at_ms)
     second = msgspec.structs.replace(
@@ -60,13 +60,13 @@ def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
         created_at_ms=ctx.at_ms,
         expires_at_ms=ctx.at_ms + period_ms,
     )
-    _journal_draw(ctx, request, epoch, probability, taken=True, before_grant=False, second=second)
+    _journal_draw(ctx, request, epoch, probability, is_drawn=True, before_grant=False, second=second)
     second_entry = RequestEntry(
         request=ctx.codec.encode(second),
         job_id=request.job_id,
         agent_id=request.agent_id,
         queues=entry.queues,
-        described=entry.described,
+        has_known_queue=entry.has_known_queue,
         expires_at_ms=second.expires_at_ms,
         asked_on_day=entry.asked_on_day,
         of_request_id=request.request_id,
@@ -89,7 +89,7 @@ def _journal_draw(
     epoch: int,
     probability: Decimal,
     *,
-    taken: bool,
+    is_drawn: bool,
     before_grant: bool,
     second: ApprovalRequest | None = None,
 ) -> None:
@@ -99,7 +99,7 @@ def _journal_draw(
         job_id=request.job_id,
         agent_id=request.agent_id,
         probability=format_probability(probability),
-        drawn=taken,
+        drawn=is_drawn,
         epoch=epoch,
         before_grant=before_grant,
         second_request_id=None if second is None else second.request_id,

@@ -31,7 +31,7 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     agent_id: str
     queues: list[str]
     """The queues it has been in; the last one is the current one. People of all of them may decide."""
-    described: bool = False
+    has_known_queue: bool = False
     """Whether `reviewers.yaml` had its first queue when it came."""
     expires_at_ms: int
     asked_on_day: int = 0
@@ -46,7 +46,7 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     shown_to: list[str] = []
     """Who was given all its texts while it was open."""
     votes: list[Vote] = []
-    second_look: bool = False
+    in_second_review: bool = False
     """Whether enough people have approved it, and a second reviewer must decide now."""
     of_request_id: str | None = None
     """For a second review: the approved request."""
@@ -83,7 +83,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One reviewer: the requests they hold, their approvals in a row, and their rests."""
 
     claims: dict[str, int] = {}
-    run: int = 0
+    approvals_in_a_row: int = 0
     """Approvals in a row without a break."""
     approved_at_ms: int = 0
     tired_until_ms: int = 0

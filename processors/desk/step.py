@@ -99,7 +99,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         job_id=request.job_id,
         agent_id=request.agent_id,
         queues=[request.queue],
-        described=request.queue in ctx.control.desk.queues,
+        has_known_queue=request.queue in ctx.control.desk.queues,
         expires_at_ms=request.expires_at_ms,
         asked_on_day=ctx.record.timestamp_ms // DAY_MS,
         latest_ms=request.expires_at_ms + request.extension_sec * 1000,
@@ -265,4 +265,4 @@ HANDLERS: Final[Handlers[DeskState]] = {
     ("approval.verdicts", LoginChecked): on_login,
     ("timer.fired.desk", TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("desk", "approval.events", DeskState, HANDLERS, begin=apply_logins)
+PROCESSOR: Final = Processor("desk", "approval.events", DeskState, HANDLERS, before_handler=apply_logins)

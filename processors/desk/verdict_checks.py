@@ -10,11 +10,11 @@ from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk.eligibility import has_active_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk
-from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictWord
+from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictKind
 
 EVIDENCE_ATTRIBUTES: Final = {"decision_ts": "decision_ts_ms"}
 """Fields of the evidence contract that have another name in a verdict."""
-CHOICES: Final[dict[str, VerdictWord]] = {
+CHOICES: Final[dict[str, VerdictKind]] = {
     "release": "approve",
     "release_redacted": "approve",
     "destroy": "deny",

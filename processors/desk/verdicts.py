@@ -64,12 +64,14 @@ def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> None:
     reviewer_ids = {person.id for person in ctx.control.desk.people}
     valid_votes = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in reviewer_ids]
     if len(valid_votes) < len(entry.votes):
-        entry.votes, entry.second_look = valid_votes, False
+        entry.votes, entry.in_second_review = valid_votes, False
 
 
 def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
     """Return how many people may claim a request at once: as many as still have to approve."""
-    missing = 1 if entry.second_look else sum(build_thresholds(ctx, request).count_missing(list_votes(entry)).values())
+    missing = (
+        1 if entry.in_second_review else sum(build_thresholds(ctx, request).count_missing(list_votes(entry)).values())
+    )
     return max(1, min(missing, CLAIM_SLOTS_MAX))
 
 
@@ -113,10 +115,10 @@ def _check_sole_editor(
     ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter
 ) -> Fault | None:
     """Check that a person who edits the job decides alone, because several must approve the same content."""
-    alone = not entry.votes and not build_thresholds(ctx, request).count_missing(
+    decides_alone = not entry.votes and not build_thresholds(ctx, request).count_missing(
         [CountedVerdict(voter.member, "approve")]
     )
-    if verdict.edited and not alone:
+    if verdict.edited and not decides_alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
     if verdict.edited and is_high_risk(request) and ctx.control.desk.second_review_rate > 0:
         return (
@@ -161,8 +163,8 @@ def _count_verdict(
     entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
     votes = list_votes(entry)
     thresholds = build_thresholds(ctx, request)
-    missing = {} if entry.second_look else thresholds.count_missing(votes)
-    denied = verdict.verdict == "deny" and (entry.second_look or thresholds.is_denied(votes))
+    missing = {} if entry.in_second_review else thresholds.count_missing(votes)
+    denied = verdict.verdict == "deny" and (entry.in_second_review or thresholds.is_denied(votes))
     ctx.journal(
         VerdictAccepted,
         request_id=request.request_id,
@@ -189,7 +191,7 @@ def _count_verdict(
     save_duty(ctx, person, duty)
     release_claim(ctx, request.request_id, entry, person)
     if denied:
-        if entry.second_look:
+        if entry.in_second_review:
             note(ctx, "disagreement", f"{request.request_id}: the second reviewer denied it", request)
         resolve(ctx, request, entry, "denied", person, _get_verdicts(entry, "deny"), request.constraints, verdict)
     elif missing or verdict.verdict == "deny":
@@ -232,9 +234,9 @@ def _count_approval_streak(ctx: DeskContext, person: str, duty: ReviewerDuty) ->
     """Count consecutive approvals. After the number in `reviewers.yaml` the person must take a rest."""
     terms = ctx.control.desk
     rested = ctx.at_ms - duty.approved_at_ms >= REST_GAP_MS
-    duty.run = 1 if rested else duty.run + 1
+    duty.approvals_in_a_row = 1 if rested else duty.approvals_in_a_row + 1
     duty.approved_at_ms = ctx.at_ms
-    if terms.rests_after_approvals is None or duty.run < terms.rests_after_approvals:
+    if terms.rests_after_approvals is None or duty.approvals_in_a_row < terms.rests_after_approvals:
         return
     duty.tired_until_ms = ctx.at_ms + terms.rest_ms
     ctx.state.count_duty(duty.tired_until_ms)
@@ -244,6 +246,6 @@ def _count_approval_streak(ctx: DeskContext, person: str, duty: ReviewerDuty) ->
         word="rest",
         person=person,
         until_ms=duty.tired_until_ms,
-        reason=f"{duty.run} approvals without a break",
+        reason=f"{duty.approvals_in_a_row} approvals without a break",
     )
-    duty.run = 0
+    duty.approvals_in_a_row = 0

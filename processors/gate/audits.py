@@ -25,7 +25,7 @@ from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
-    FindingWord,
+    FindingKind,
     IncidentRecorded,
     Intent,
     JobOutcome,
@@ -36,7 +36,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import AUDITS
 
-CHOICES: Final[tuple[FindingWord, ...]] = ("correct", "wrong", "harmful")
+CHOICES: Final[tuple[FindingKind, ...]] = ("correct", "wrong", "harmful")
 """What an auditor may choose."""
 DUE_SEC: Final = 86_400
 """How long people have for an audit if the policy does not say."""
@@ -52,7 +52,7 @@ class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     inclusion: Inclusion
     scored: Scored
     domain: str | None = None
-    moves: int = 0
+    level_changes: int = 0
     version: str = ""
     """How many times the agent's level had changed when the job ended, and the agent's version then."""
 
@@ -113,7 +113,7 @@ def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, 
             inclusion=inclusion,
             scored=job.scored,
             domain=job.domain,
-            moves=moves,
+            level_changes=moves,
             version=version,
         )
         ctx.put(_entry_name(job.audit_id), sample)
@@ -134,9 +134,9 @@ def _request_audit(ctx: GateContext, intent: Intent, job: Job, draw: AuditDrawn,
     output = None if result is None else result.output
     input_bytes = len(intent.payload.content) + (0 if intent.context is None else len(intent.context.content))
     fits = output is None or input_bytes + len(output.content) <= REQUEST_BYTES_MAX
-    why = "required by a rule" if draw.mandatory else f"drawn with probability {draw.probability}"
+    explanation = "required by a rule" if draw.mandatory else f"drawn with probability {draw.probability}"
     omission_note = "" if fits else "; its result is too large to show here: see job.results"
-    reason = f"audit in stratum {draw.stratum}: {why}{omission_note}"
+    reason = f"audit in stratum {draw.stratum}: {explanation}{omission_note}"
     request = build_job_request(ctx, intent, job, "audit", job.rules, reason, job.constraints, job.facts, due_sec)
     request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
     request.choices, request.ended = list(CHOICES), draw.outcome
@@ -179,7 +179,7 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         probability=format_probability(sample.inclusion.probability),
     )
     ctx.send(AUDITS, ctx.key, finding, f"gate/{ctx.key}/audit/{finding.number}")
-    trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.moves, sample.version))
+    trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
     ctx.delete(_entry_name(event.request_id))
     job = load_job(ctx, sample.job_id)
     if job is not None and job.audit_id == event.request_id:

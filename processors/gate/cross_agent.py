@@ -37,7 +37,7 @@ _STATUS_TEXTS: Final = {"running": "submitted", "done": "done", "unknown": "perh
 
 def request_comparison(ctx: GateContext, intent: Intent, job: Job, payload: Any, again_after: str | None) -> bool:
     """Ask the desk about other jobs, if a rule needs that and there is no answer yet. True if the job now waits."""
-    if job.others is not None or not ctx.control.policy.get_cross_agent_facts(intent.topic):
+    if job.cross_agent_answer is not None or not ctx.control.policy.get_cross_agent_facts(intent.topic):
         return False
     action, shares = ctx.control.read_sealed(build_comparison, ctx, intent, job, payload)
     fields: dict[str, Any] = {
@@ -73,8 +73,8 @@ def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload:
             owner = (
                 f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/" if window.over == "owner" else ""
             )
-            group = f"{owner}{action.groups.get(window.fact, '')}"
-            counted_slice = job.windowed.get(window.name, -1)
+            group = f"{owner}{action.window_groups.get(window.fact, '')}"
+            counted_slice = job.window_slices.get(window.name, -1)
             shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice))
     return action_hash, shares
 
@@ -82,8 +82,8 @@ def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload:
 def store_answer(job: Job, event: ComparisonAnswered) -> None:
     """Store the desk's answer for the next judgement."""
     job.compared_seq = 0
-    job.others = CrossAgentAnswer(event.same, {total.window: total.amount for total in event.totals})
-    job.windowed.update({total.window: total.slice for total in event.totals})
+    job.cross_agent_answer = CrossAgentAnswer(event.same, {total.window: total.amount for total in event.totals})
+    job.window_slices.update({total.window: total.slice for total in event.totals})
 
 
 def collect_cross_agent_facts(
@@ -93,16 +93,20 @@ def collect_cross_agent_facts(
 
     A sum is unknown if the amount of this job is.
     """
-    if job.others is None:
+    if job.cross_agent_answer is None:
         return {}, {}
     needed, action = policy.get_cross_agent_facts(topic), policy.get_action(topic)
-    facts: dict[str, FactValue] = {DONE_BEFORE: job.others.same is not None} if DONE_BEFORE in needed else {}
+    facts: dict[str, FactValue] = (
+        {DONE_BEFORE: job.cross_agent_answer.same is not None} if DONE_BEFORE in needed else {}
+    )
     for window in get_shared_windows(policy):
         if window.name not in needed or (window.fact != COUNT and window.fact not in action.facts):
             continue
-        total = job.others.totals.get(window.name)
+        total = job.cross_agent_answer.totals.get(window.name)
         facts[window.name] = None if total is None else compute_window_value(window.fact, declared, total)
-    return facts, {} if job.others.same is None else {DONE_BEFORE: _describe_duplicate(job.others.same)}
+    return facts, {} if job.cross_agent_answer.same is None else {
+        DONE_BEFORE: _describe_duplicate(job.cross_agent_answer.same)
+    }
 
 
 def get_shared_windows(policy: CompiledPolicy) -> list[Window]:

@@ -46,7 +46,7 @@ PROFILE_RETENTION_MS: Final = 90 * 86_400_000
 """After this time without a result, a topic counts as new for the agent."""
 MARKS_RETENTION_MS: Final = 7 * 86_400_000
 """How long an agent may still have a redacted output in its conversation."""
-MARKS: Final = "marks"
+MARKS_ENTRY: Final = "marks"
 TRIES_QUEUE: Final = "tries"
 TOPICS_QUEUE: Final = "topics"
 S = TypeVar("S", bound=msgspec.Struct)
@@ -74,9 +74,9 @@ class AgentHistory(msgspec.Struct, frozen=True):
     """An agent's history at the time of an input, and the policy whose rules use it."""
 
     policy: CompiledPolicy
-    card: GateState
+    state: GateState
     at_ms: int
-    memory: EntryStore
+    store: EntryStore
     level: int | None = None
     """The agent's level; None for its initial one."""
 
@@ -85,12 +85,12 @@ class AgentHistory(msgspec.Struct, frozen=True):
 
         Only a result counts. Otherwise an agent could end `first_time_action` by asking once, even if it is denied.
         """
-        profile = self.memory.get(_profile_name(topic), Profile)
+        profile = self.store.get(_profile_entry_name(topic), Profile)
         return None if profile is None or profile.forget_at_ms <= self.at_ms else profile
 
     def get_mark_contexts(self) -> dict[int, int]:
         """Return the unexpired redaction mark contexts, as in `RedactionMarks`."""
-        marks = self.memory.get(MARKS, RedactionMarks)
+        marks = self.store.get(MARKS_ENTRY, RedactionMarks)
         return {} if marks is None else {context: end for context, end in marks.until_ms.items() if end > self.at_ms}
 
     # Only these methods read the payload. `verify` overrides them for an erased one.
@@ -111,13 +111,13 @@ class AgentHistory(msgspec.Struct, frozen=True):
         """
         if not job.retry_key:
             job.retry_key = action.hash_retry_identity(intent.topic, payload)
-        name = _tries_name(job.retry_key)
-        tries = self.memory.get(name, RetryCounter)
+        name = _tries_entry_name(job.retry_key)
+        tries = self.store.get(name, RetryCounter)
         count = tries.count if tries is not None and tries.forget_at_ms > self.at_ms else 0
-        if job.tries >= 0:  # judged again: it counts once and keeps its number
-            return max(job.tries, count - 1)
-        job.tries = count
-        self.memory.put_expiring(
+        if job.earlier_tries >= 0:  # judged again: it counts once and keeps its number
+            return max(job.earlier_tries, count - 1)
+        job.earlier_tries = count
+        self.store.put_expiring(
             name, RetryCounter(count + 1, self.at_ms + RETRY_WINDOW_MS), queue=TRIES_QUEUE, new=tries is None
         )
         return count
@@ -163,22 +163,24 @@ def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payloa
     declared = history.extract_declared_facts(action, payload)
     computed: dict[str, FactValue] = {}
     sources: dict[str, str] = {}
-    needed = policy.used_facts
-    if "first_time_action" in needed or "anomaly_score" in needed:
+    used_facts = policy.used_facts
+    if "first_time_action" in used_facts or "anomaly_score" in used_facts:
         profile = history.get_profile(intent.topic)
         computed["first_time_action"] = profile is None
-        if "anomaly_score" in needed:
+        if "anomaly_score" in used_facts:
             computed["anomaly_score"], sources["anomaly_score"] = _score_anomaly(
                 history, intent, job, payload, declared, profile
             )
-    if "retry_count" in needed:
+    if "retry_count" in used_facts:
         computed["retry_count"] = history.count_retry(intent, job, payload, action)
     if policy.windows:
         computed.update(_update_windows(history, job, action, declared))
     cross_agent_facts, cross_agent_sources = collect_cross_agent_facts(policy, intent.topic, job, declared)
     computed.update(cross_agent_facts)
     sources.update(cross_agent_sources)
-    computed.update({name: hours.contains(history.at_ms) for name, hours in policy.between.items() if name in needed})
+    computed.update(
+        {name: hours.contains(history.at_ms) for name, hours in policy.between.items() if name in used_facts}
+    )
     subject = history.build_subject(intent, payload, declared, computed)
     return ComputedFacts(
         subject, _to_recorded_facts(subject.facts, action, computed, sources), job.features, history.level
@@ -188,21 +190,21 @@ def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payloa
 def update_baseline(history: AgentHistory, topic: str, job: FactFields, *, clean: bool, succeeded: bool) -> None:
     """Update the history with a finished job: its topic is no longer new, and a clean output counts as normal."""
     if succeeded and clean and job.retry_key:
-        tries = history.memory.get(_tries_name(job.retry_key), RetryCounter)
+        tries = history.store.get(_tries_entry_name(job.retry_key), RetryCounter)
         if tries is not None:
             tries.count = 0
-            history.memory.put_expiring(_tries_name(job.retry_key), tries, queue=TRIES_QUEUE, new=False)
-    needed = history.policy.used_facts
-    if not ("first_time_action" in needed or "anomaly_score" in needed):
+            history.store.put_expiring(_tries_entry_name(job.retry_key), tries, queue=TRIES_QUEUE, new=False)
+    used_facts = history.policy.used_facts
+    if not ("first_time_action" in used_facts or "anomaly_score" in used_facts):
         return
-    stored = history.memory.get(_profile_name(topic), Profile)
+    stored = history.store.get(_profile_entry_name(topic), Profile)
     profile = history.get_profile(topic) or Profile()
     if job.features and clean:
         sketch = Sketch(profile.sketch) if profile.sketch else Sketch()
         sketch.add_event(job.features)
         profile.sketch = sketch.to_bytes()
     profile.forget_at_ms = history.at_ms + PROFILE_RETENTION_MS
-    history.memory.put_expiring(_profile_name(topic), profile, queue=TOPICS_QUEUE, new=stored is None)
+    history.store.put_expiring(_profile_entry_name(topic), profile, queue=TOPICS_QUEUE, new=stored is None)
 
 
 def remember_marks(history: AgentHistory, contexts: Iterable[int]) -> None:
@@ -212,8 +214,8 @@ def remember_marks(history: AgentHistory, contexts: Iterable[int]) -> None:
         # Marks made by review are evicted last: an output full of look-alike text must not push them out.
         remembered = (history.get_mark_contexts() | new_marks).items()
         latest = sorted(remembered, key=lambda pair: (pair[0] > 0, pair[1], pair[0]))[-2 * CONTEXTS_MAX :]
-        is_new = history.memory.get(MARKS, RedactionMarks) is None
-        history.memory.put_expiring(MARKS, RedactionMarks(dict(latest), until_ms), queue=MARKS, new=is_new)
+        is_new = history.store.get(MARKS_ENTRY, RedactionMarks) is None
+        history.store.put_expiring(MARKS_ENTRY, RedactionMarks(dict(latest), until_ms), queue=MARKS_ENTRY, new=is_new)
 
 
 def open_payload(ctx: GateContext, intent: Intent) -> Any:
@@ -226,11 +228,11 @@ def get_history(ctx: GateContext, level: int | None = None) -> AgentHistory:
     return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level)
 
 
-def _profile_name(topic: str) -> str:
+def _profile_entry_name(topic: str) -> str:
     return f"topic/{topic}"
 
 
-def _tries_name(key: str) -> str:
+def _tries_entry_name(key: str) -> str:
     return f"tries/{key}"
 
 
@@ -249,7 +251,7 @@ def _score_anomaly(
         shape, target = history.hash_shape_and_target(action, payload)
         observation = Observation(
             at_ms=history.at_ms,
-            recent_count=_count_recent(history.card, history.at_ms),
+            recent_count=_count_recent(history.state, history.at_ms),
             amount_usd=_to_float(facts.get("amount_usd")),
             affected_users=_to_float(facts.get("affected_users")),
             payload_bytes=len(intent.payload.content),
@@ -264,11 +266,14 @@ def _score_anomaly(
 def _count_recent(state: GateState, at_ms: int) -> int:
     """Count this intent and estimate how many the agent sent in the last 10 minutes, from two counted spans."""
     span = at_ms // RATE_WINDOW_MS
-    if span != state.rate_span:
-        state.rate_before = state.rate_now if span == state.rate_span + 1 else 0
-        state.rate_span, state.rate_now = span, 0
-    state.rate_now += 1
-    return state.rate_now + state.rate_before * (RATE_WINDOW_MS - at_ms % RATE_WINDOW_MS) // RATE_WINDOW_MS
+    if span != state.rate_window:
+        state.rate_previous_count = state.rate_current_count if span == state.rate_window + 1 else 0
+        state.rate_window, state.rate_current_count = span, 0
+    state.rate_current_count += 1
+    return (
+        state.rate_current_count
+        + state.rate_previous_count * (RATE_WINDOW_MS - at_ms % RATE_WINDOW_MS) // RATE_WINDOW_MS
+    )
 
 
 def _update_windows(
@@ -279,8 +284,8 @@ def _update_windows(
     A job that is judged again counts once in a window, and once more if the window has moved past it.
     """
     at_ms, windows = history.at_ms, [window for window in history.policy.windows if window.over == "agent"]
-    stored: dict[str, Slices] = history.card.windows
-    _prune_windows(history.card, windows, at_ms)
+    stored: dict[str, Slices] = history.state.windows
+    _prune_windows(history.state, windows, at_ms)
     sums: dict[str, FactValue] = {}
     for window in windows:
         if window.fact != COUNT and window.fact not in facts:
@@ -289,13 +294,13 @@ def _update_windows(
         if share is None:
             sums[window.name] = None
             continue
-        name = f"{action.groups.get(window.fact, '')}/{window.name}"
+        name = f"{action.window_groups.get(window.fact, '')}/{window.name}"
         if name not in stored and len(stored) >= WINDOWS_MAX:
             name = f"*/{window.name}"
         slices = stored.get(name, {})
-        if job.windowed.get(window.name, -1) < get_oldest_slice(window, at_ms):
+        if job.window_slices.get(window.name, -1) < get_oldest_slice(window, at_ms):
             slices = stored[name] = add_to_window(slices, window, at_ms, share)
-            job.windowed[window.name] = at_ms // window.slice_ms
+            job.window_slices[window.name] = at_ms // window.slice_ms
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))
     return sums
 

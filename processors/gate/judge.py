@@ -20,16 +20,16 @@ from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_h
 from sluicegate.processors.gate.permits import use_permit
 from sluicegate.processors.gate.requests import ASK_LAYER, open_request, request_break_glass_review
 from sluicegate.processors.gate.state import (
-    NO_ROOM,
+    REQUEST_LIMIT_SCOPE,
     GateContext,
     Job,
     close_job,
+    get_submission_ids,
     grant_job,
     hold_job,
     judged_tags,
     mark_closed,
     save_job,
-    submission_of,
     submitted_hash,
     to_canonical_json,
 )
@@ -48,7 +48,7 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
 
     judgement: Judgement
     request_id: str | None = None
-    glass: BreakGlass | None = None
+    break_glass: BreakGlass | None = None
 
 
 def find_paused_scope(ctx: GateContext, intent: Intent) -> str | None:
@@ -59,7 +59,9 @@ def find_paused_scope(ctx: GateContext, intent: Intent) -> str | None:
 def close_if_revoked(ctx: GateContext, intent: Intent, job: Job) -> bool:
     """Close the job if an operator has revoked it since it arrived. Return whether it was closed."""
     tags = {*job.tags, *judged_tags(ctx, intent)}
-    revocation = ctx.control.state.find_revocation(job.since, intent.agent_id, intent.topic, tags, intent.job_id)
+    revocation = ctx.control.state.find_revocation(
+        job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id
+    )
     if revocation is None:
         return False
     close_job(
@@ -95,18 +97,18 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
     if request_comparison(ctx, intent, job, payload, again_after):
         return
     computed, judgement = ctx.control.read_sealed(evaluate_policy, ctx, intent, job, payload)
-    job.others = None
+    job.cross_agent_answer = None
     job.tags, job.domain = list(computed.subject.risk_tags), trust.get_counted_domain(ctx, intent.topic)
-    job.depends = ctx.control.policy.requests.select_routing_facts(computed.subject.facts)
+    job.routing_facts = ctx.control.policy.requests.select_routing_facts(computed.subject.facts)
     judgement, rules = add_requested_approval(intent, judgement)
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
     audits.set_inclusion(ctx, job, intent.topic, computed, rules)
-    unmet_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied]
+    unmet_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied_rules]
     path = _ApprovalPath(judgement)
     if judgement.decision == "REQUIRE_APPROVAL" and unmet_rules:
         exemption = _find_exemption(ctx, intent, job, judgement, unmet_rules, computed, payload)
         if exemption is None and is_at_request_limit(ctx, job):
-            hold_job(ctx, intent, job, NO_ROOM)  # a paused job must not get past the limit either
+            hold_job(ctx, intent, job, REQUEST_LIMIT_SCOPE)  # a paused job must not get past the limit either
             return
         path = exemption or _request_approval(ctx, intent, job, judgement, unmet_rules, computed)
     decision = _journal_decision(ctx, intent, job, path, rules, computed, again_after)
@@ -143,7 +145,7 @@ def _find_exemption(
     if constraints is not None:
         return _ApprovalPath(msgspec.structs.replace(judgement, constraints=constraints))
     break_glass = _find_break_glass(ctx, intent)
-    return None if break_glass is None else _ApprovalPath(judgement, glass=break_glass)
+    return None if break_glass is None else _ApprovalPath(judgement, break_glass=break_glass)
 
 
 def _request_approval(
@@ -178,7 +180,7 @@ def _journal_decision(
     by_permit = judgement.decision == "REQUIRE_APPROVAL" and path.request_id is None
     return ctx.journal(
         Decision,
-        **submission_of(intent, job),
+        **get_submission_ids(intent, job),
         tenant=intent.tenant,
         agent_version=intent.agent_version,
         topic=intent.topic,
@@ -206,7 +208,7 @@ def _journal_decision(
         level=computed.level,
         observed=None if observed is None else _to_observed(observed),
         features=computed.features,
-        break_glass=None if path.glass is None else path.glass.command_id,
+        break_glass=None if path.break_glass is None else path.break_glass.command_id,
         submitted_hash=submitted_hash(intent, job),
         permit_id=job.permit_id if by_permit else None,
         after_lost_attempt=job.lost,
@@ -244,10 +246,10 @@ def _apply_decision(
     elif path.request_id is None:
         job.constraints = to_canonical_json(path.judgement.constraints)
         job.permitted = True
-        if path.glass is not None:
-            job.glass_until_ms = path.glass.until_ms
-            audits.record_approver(job, path.glass.by)
-            request_break_glass_review(ctx, intent, job, path.glass, unmet_rules, computed.facts)
+        if path.break_glass is not None:
+            job.glass_until_ms = path.break_glass.until_ms
+            audits.record_approver(job, path.break_glass.by)
+            request_break_glass_review(ctx, intent, job, path.break_glass, unmet_rules, computed.facts)
         grant_job(ctx, intent, job)
     save_job(ctx, intent, job)
 
@@ -263,7 +265,7 @@ def _merge_approved_constraints(
     try:
         merged = policy.merge_constraints(judgement.constraints, msgspec.json.decode(job.constraints))
     except (ConstraintError, TypeError) as problem:
-        job.satisfied, job.constraints = [], "{}"
+        job.satisfied_rules, job.constraints = [], "{}"
         if judgement.decision == "DENY":
             return judgement, rules
         reason = f"the approved constraints do not fit the policy's any more: {type(problem).__name__}"

@@ -37,14 +37,14 @@ class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     request_id: str
     job_id: str
-    by: list[str]
+    approved_by: list[str]
     version: str
     topic: str
     form: str
     tags: list[str]
     rules: list[tuple[str, str, str]]
     constraints: str
-    since: int
+    control_offset: int
     """The control offset when the approved job came. A later revocation ends the permit."""
     until_ms: int
     uses: int
@@ -54,7 +54,7 @@ class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
 class Permits(msgspec.Struct):
     """All permits of an agent."""
 
-    held: list[StoredPermit]
+    entries: list[StoredPermit]
 
 
 def store_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
@@ -69,14 +69,14 @@ def store_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) 
     permit = StoredPermit(
         request_id=event.request_id,
         job_id=intent.job_id,
-        by=approver_ids,
+        approved_by=approver_ids,
         version=ctx.control.get_agent_version(ctx.key),
         topic=intent.topic,
         form=form,
         tags=job.tags,
         rules=[(rule.layer, rule.id, rule.content_hash) for rule in event.rules],
         constraints=event.constraints,
-        since=job.since,
+        control_offset=job.control_offset,
         until_ms=ctx.at_ms + terms.lasts_sec * 1000,
         uses=terms.uses_max,
         budget=None if terms.budget_usd is None else to_millionths(terms.budget_usd),
@@ -105,8 +105,8 @@ def use_permit(
         merged = _merge_constraints(ctx, permit, constraints) if _covers(ctx, permit, intent, job, payload) else None
         if merged is None:
             continue
-        job.permit_id, job.permitted_by = permit.request_id, permit.by
-        job.satisfied = [*job.satisfied, *sorted(required)]
+        job.permit_id, job.permitted_by = permit.request_id, permit.approved_by
+        job.satisfied_rules = [*job.satisfied_rules, *sorted(required)]
         _consume(ctx, stored, permit, share)
         return merged
     return None
@@ -115,12 +115,12 @@ def use_permit(
 def revoke_permit(ctx: GateContext, request_id: str | None) -> None:
     """Remove the permit of an approval that proved wrong."""
     stored = ctx.get(PERMITS_ENTRY, Permits)
-    if stored is not None and any(permit.request_id == request_id for permit in stored.held):
-        _save_permits(ctx, [permit for permit in stored.held if permit.request_id != request_id])
+    if stored is not None and any(permit.request_id == request_id for permit in stored.entries):
+        _save_permits(ctx, [permit for permit in stored.entries if permit.request_id != request_id])
 
 
 def _get_unexpired(ctx: GateContext, stored: Permits | None) -> list[StoredPermit]:
-    return [] if stored is None else [permit for permit in stored.held if permit.until_ms > ctx.at_ms]
+    return [] if stored is None else [permit for permit in stored.entries if permit.until_ms > ctx.at_ms]
 
 
 def _consume(ctx: GateContext, stored: Permits | None, permit: StoredPermit, share: int) -> None:
@@ -149,10 +149,13 @@ def _covers(ctx: GateContext, permit: StoredPermit, intent: Intent, job: Job, pa
         intent.on_behalf_of,
         ctx.control.get_agent_owner(ctx.key),
         *get_run_owners(ctx, intent.began_by),
-    }.isdisjoint(permit.by):
+    }.isdisjoint(permit.approved_by):
         return False  # nobody approves their own job, not even in advance
     state = ctx.control.state
-    if state.find_revocation(permit.since, intent.agent_id, intent.topic, permit.tags, permit.job_id) is not None:
+    if (
+        state.find_revocation(permit.control_offset, intent.agent_id, intent.topic, permit.tags, permit.job_id)
+        is not None
+    ):
         return False
     return ctx.control.read_sealed(has_form, payload, permit)
 

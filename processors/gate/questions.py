@@ -10,7 +10,7 @@ from typing import Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate.limits import Fault, check_envelope, refuse_if_bad_sender
-from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job, submission_of
+from sluicegate.processors.gate.state import GateContext, Job, entry_name, get_submission_ids, load_job
 from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
@@ -30,7 +30,7 @@ def on_question(ctx: GateContext, event: Question) -> None:
     ctx.put(entry_name(event.job_id), job)
     ctx.journal(
         Questioned,
-        **submission_of(event, job),
+        **get_submission_ids(event, job),
         request_id=event.request_id,
         question_id=event.question_id,
         text=event.text,
@@ -68,7 +68,7 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
         answer=event.answer,
     )
     ctx.send("approval.requests", DEFAULT_DESK, answered, derive_id("answer", event.request_id, event.question_id))
-    ctx.journal(Answered, **submission_of(event, job), question_id=event.question_id)
+    ctx.journal(Answered, **get_submission_ids(event, job), question_id=event.question_id)
 
 
 def _check_answer(ctx: GateContext, event: Answer, job: Job | None) -> Fault | None:

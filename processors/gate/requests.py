@@ -84,7 +84,7 @@ def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
 
 
 def _to_request_subject(intent: Intent, job: Job) -> RequestedAction:
-    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.tags), job.depends)
+    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.tags), job.routing_facts)
 
 
 def request_break_glass_review(

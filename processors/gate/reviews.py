@@ -52,7 +52,7 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
         revoke_permit(ctx, event.of_request_id)
         if reviewed_job is not None:
             reviewed_job.found_wrong, reviewed_job.labelled = True, False
-            reviewed_job.satisfied, reviewed_job.digest = [], ""
+            reviewed_job.satisfied_rules, reviewed_job.digest = [], ""
             audits.record_wrong_job(ctx, event.job_id, reviewed_job)
     if reviewed_job is not None:
         _record_approvers(reviewed_job, event)

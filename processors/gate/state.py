@@ -16,7 +16,7 @@ from sluicegate.schemas.events import (
     Answer,
     AttemptRunning,
     Closed,
-    DecisionWord,
+    DecisionKind,
     Fact,
     Grant,
     Granted,
@@ -35,7 +35,7 @@ from sluicegate.streams.contract.topics import GRANTS_PREFIX
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
 _OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
-NO_ROOM: Final = "open_requests_max"
+REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 WAKE_MS_MIN: Final = 1_000
 """How long a paused job sleeps at least."""
@@ -67,9 +67,9 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     """Today's topics, as 64 bits of each one's SHA-256."""
     windows: dict[str, dict[int, int]] = msgspec.field(default_factory=dict)
     """Group and window to the sums of the window's slices. Only windows that a rule uses are kept."""
-    rate_span: int = 0
-    rate_now: int = 0
-    rate_before: int = 0
+    rate_window: int = 0
+    rate_current_count: int = 0
+    rate_previous_count: int = 0
     audits: int = 0
     """The number of draws and findings so far."""
     level_changes: int = 0
@@ -105,20 +105,20 @@ class CrossAgentAnswer(msgspec.Struct, array_like=True):
 class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Job fields that record where it was already counted, so that judging it again does not count it twice."""
 
-    windowed: dict[str, int] = msgspec.field(default_factory=dict)
+    window_slices: dict[str, int] = msgspec.field(default_factory=dict)
     """Windows that have counted it, each with the number of the slice."""
-    tries: int = -1
+    earlier_tries: int = -1
     """How many tries of the same action came before it; -1 before it is judged."""
     retry_key: str = ""
     features: list[int] = []
-    others: CrossAgentAnswer | None = None
+    cross_agent_answer: CrossAgentAnswer | None = None
     """What the desk said about other jobs, until the job is judged by it."""
 
 
 class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
     """Job fields for the latest policy decision."""
 
-    decision: DecisionWord = "DENY"
+    decision: DecisionKind = "DENY"
     decision_seq: int = 0
     digest: str = ""
     """The digest of the snapshot that judged it."""
@@ -128,7 +128,7 @@ class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
     facts: list[Fact] = []
     rules: list[RuleRef] = []
     """Facts and rules of the decision, for its auditor."""
-    depends: dict[str, float | bool | None] = {}
+    routing_facts: dict[str, float | bool | None] = {}
     """The facts that determine the queue and tier of its requests."""
 
 
@@ -137,7 +137,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
 
     request_id: str | None = None
     requests: int = 0
-    satisfied: list[tuple[str, str, str]] = []
+    satisfied_rules: list[tuple[str, str, str]] = []
     """Layer, id and content hash of the rules that an approval has met."""
     permitted: bool = False
     """Whether only a grant is missing: policy allows the job, or people have approved it."""
@@ -175,7 +175,7 @@ class ComparisonFields(ApprovalFields, kw_only=True, omit_defaults=True):
 class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     """Job fields for attempts and holds."""
 
-    counted: bool = False
+    is_in_flight: bool = False
     """Whether it counts as one of the agent's jobs in flight."""
     attempt: int = 0
     grant_id: str | None = None
@@ -209,7 +209,7 @@ class Job(AttemptFields, kw_only=True, omit_defaults=True):
     """The intent, exactly as it came, until the job is closed. So what is judged later is what was signed."""
     title: Sealed | None = None
     """For events and requests about the job, until it is closed."""
-    since: int = -1
+    control_offset: int = -1
     """The control offset when it came. A later revocation ends what was permitted."""
     scored: Scored = msgspec.field(default_factory=Scored)
     """How it counts in its agent's trust."""
@@ -246,12 +246,12 @@ class SubmissionIds(TypedDict):
     submission_seq: int
 
 
-def submission_of(event: Intent | Question | Answer | AttemptRunning, job: Job) -> SubmissionIds:
+def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: Job) -> SubmissionIds:
     """The ids of the job that an input is about."""
     return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
 
 
-def state_of(job: Job) -> JobState:
+def get_job_state(job: Job) -> JobState:
     """The state of a job as far as the gate knows it."""
     return job.outcome or _OPEN_STATES[job.phase]
 
@@ -297,7 +297,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
     job.granted_at_ms, job.failures_count = ctx.at_ms, action.failures_count
     terms: dict[str, Any] = {
-        **submission_of(intent, job),
+        **get_submission_ids(intent, job),
         "grant_id": job.grant_id,
         "attempt": job.attempt,
         "pool": action.pool,
@@ -341,21 +341,21 @@ def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:
     """
     settings = ctx.control.settings
     job.hold_until_ms = ctx.at_ms + WAKE_MS_MIN
-    if scope == NO_ROOM:
+    if scope == REQUEST_LIMIT_SCOPE:
         job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
         job.hold_until_ms = ctx.at_ms + job.hold_sec * 1000
-    job.others = None  # other agents go on meanwhile, so the desk is asked again
+    job.cross_agent_answer = None  # other agents go on meanwhile, so the desk is asked again
     mark_in_flight(ctx, job)  # otherwise a pause would be a way around the agent's limits
     job.phase = "held"
     ctx.journal(
         Held,
-        **submission_of(intent, job),
+        **get_submission_ids(intent, job),
         scope=scope,
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
         title=job.title,
     )
-    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != NO_ROOM)
+    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
     save_job(ctx, intent, job)
 
 
@@ -371,7 +371,7 @@ def close_job(
         outcome = "unknown"
     ctx.journal(
         Closed,
-        **submission_of(intent, job),
+        **get_submission_ids(intent, job),
         outcome=outcome,
         attempt=job.attempt,
         reason=reason,
@@ -385,16 +385,16 @@ def close_job(
 
 def mark_in_flight(ctx: GateContext, job: Job) -> None:
     """Count a job as in flight, unless it already is."""
-    if not job.counted:
+    if not job.is_in_flight:
         ctx.state.in_flight += 1
-        job.counted = True
+        job.is_in_flight = True
 
 
 def unmark_in_flight(ctx: GateContext, job: Job) -> None:
     """Stop counting a job as in flight."""
-    if job.counted:
+    if job.is_in_flight:
         ctx.state.in_flight -= 1
-        job.counted = False
+        job.is_in_flight = False
 
 
 def end_action(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome) -> None:

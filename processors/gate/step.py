@@ -40,15 +40,15 @@ from sluicegate.processors.gate.state import (
     Job,
     close_job,
     entry_name,
+    get_job_state,
+    get_submission_ids,
     hold_job,
     load_job,
     mark_in_flight,
     save_job,
-    state_of,
-    submission_of,
     timer_name,
 )
-from sluicegate.processors.gate.titles import give_title, send_edited_title
+from sluicegate.processors.gate.titles import send_edited_title, set_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
@@ -82,7 +82,7 @@ CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
 """Outputs with these review decisions count as normal behaviour."""
 
 
-def addressed(topic: str, event: Event) -> bool:
+def accepts(topic: str, event: Event) -> bool:
     """Accept only the gate's own resolutions, and the results that end an attempt, report a breach or want a title."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
@@ -134,10 +134,10 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
         job_hash=intent.job_hash,
         submission_seq=ctx.state.seq + 1,
         intent=ctx.record.value,
-        since=ctx.control.offset,
+        control_offset=ctx.control.offset,
         constraints=intent.constraints,
     )
-    give_title(ctx, intent, job, payload)
+    set_title(ctx, intent, job, payload)
     scope = find_paused_scope(ctx, intent)
     if scope is not None:
         hold_job(ctx, intent, job, scope)
@@ -152,10 +152,10 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
         return
     ctx.journal(
         Repeated,
-        **submission_of(intent, existing),
+        **get_submission_ids(intent, existing),
         decision=existing.decision if existing.decision_seq else None,
         decision_seq=existing.decision_seq,
-        state=state_of(existing),
+        state=get_job_state(existing),
         attempt=existing.attempt if existing.phase == "granted" else 0,
     )
 
@@ -204,7 +204,7 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     if event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif event.outcome == "approved":
-        job.satisfied = job.satisfied + [(rule.layer, rule.id, rule.content_hash) for rule in event.rules]
+        job.satisfied_rules = job.satisfied_rules + [(rule.layer, rule.id, rule.content_hash) for rule in event.rules]
         job.constraints, job.permitted = event.constraints, True
         for person in get_approvers(event):
             audits.record_approver(job, person)
@@ -252,7 +252,7 @@ def _grant_with_edits(ctx: GateContext, intent: Intent, job: Job, event: Resolut
         return
     if new_intent is not intent:
         job.edited_hash, job.intent, job.digest = new_intent.job_hash, ctx.codec.encode(new_intent), ""
-        give_title(ctx, new_intent, job)
+        set_title(ctx, new_intent, job)
     grant_next_attempt(ctx, new_intent, job)
     if new_intent is not intent:
         send_edited_title(ctx, event.request_id)
@@ -308,7 +308,7 @@ def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:
     job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
     mark_in_flight(ctx, job)
     ctx.put(entry_name(event.job_id), job)
-    ctx.journal(Reopened, **submission_of(event, job), attempt=job.attempt)
+    ctx.journal(Reopened, **get_submission_ids(event, job), attempt=job.attempt)
 
 
 def on_breach(ctx: GateContext, event: Quarantined) -> None:
@@ -360,7 +360,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         request_id = open_request(
             ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
         )
-        ctx.journal(AttemptLost, **submission_of(intent, job), request_id=request_id)
+        ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent, job)
 
 
@@ -485,7 +485,7 @@ PROCESSOR: Final = Processor(
     "job.decisions",
     GateState,
     HANDLERS,
-    addressed=addressed,
-    finish=finish,
-    unprocessable=unprocessable,
+    accepts=accepts,
+    after_handler=finish,
+    on_unprocessable=unprocessable,
 )

@@ -18,7 +18,7 @@ from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.titles import seal_title
 
 
-def give_title(ctx: GateContext, intent: Intent, job: Job, payload: Any = None) -> None:
+def set_title(ctx: GateContext, intent: Intent, job: Job, payload: Any = None) -> None:
     """Give a job its title, if it has one. Pass ``payload`` if it is decrypted already."""
     try:
         job.title = ctx.control.read_sealed(sealed_title, ctx, intent, payload)
@@ -37,7 +37,7 @@ def sealed_title(ctx: GateContext, intent: Intent, payload: Any) -> Sealed | Non
 
 def send_edited_title(ctx: GateContext, request_id: str) -> None:
     """Tell the desk the title of a job that was edited in a request, as this turn has journaled it."""
-    titles = (event.title for _, _, event, _ in ctx.outs if isinstance(event, TITLED_EVENTS))
+    titles = (event.title for _, _, event, _ in ctx.outputs if isinstance(event, TITLED_EVENTS))
     if (title := next(titles, None)) is not None:
         event = RequestTitle(request_id=request_id, title=title)
         ctx.send("approval.requests", DEFAULT_DESK, event, derive_id("title", request_id))

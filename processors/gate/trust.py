@@ -22,9 +22,9 @@ from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import (
     Closed,
     Finding,
-    FindingWord,
+    FindingKind,
     LevelChanged,
-    LevelWord,
+    LevelChangeType,
     Resolution,
     RuleRef,
     ScoreChanged,
@@ -41,7 +41,7 @@ ERRORS_FOUND_MAX: Final = 10
 SIGN_OFF_SEC: Final = 24 * 3600
 """How long people have to sign off a promotion. After that it counts as refused."""
 TOPIC: Final = AUTONOMY
-_FINDING_EVENTS: Final[dict[FindingWord, TrustEventKind]] = {
+_FINDING_EVENTS: Final[dict[FindingKind, TrustEventKind]] = {
     "correct": "found_correct",
     "wrong": "found_wrong",
     "harmful": "found_harmful",
@@ -150,7 +150,7 @@ def _apply_event(
 def get_level_marker(ctx: GateContext, domain: str | None) -> tuple[int, str]:
     """Return the number of level changes of the agent in a domain, and the agent's version."""
     trust = None if domain is None else _load_trust(ctx, _resolve_domain(ctx, domain))
-    return (0, "") if trust is None else (trust.moves, trust.version)
+    return (0, "") if trust is None else (trust.level_changes, trust.version)
 
 
 def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: ScoredJob, marker: tuple[int, str]) -> None:
@@ -170,7 +170,7 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
     if finding.finding != "correct":
         summary = FindingSummary(ctx.at_ms, finding.job_id, finding.finding, finding.error_class, finding.severity)
         trust.errors_found = [*trust.errors_found, summary][-ERRORS_FOUND_MAX:]
-    if finding.finding != "correct" or trust.moves == moves:
+    if finding.finding != "correct" or trust.level_changes == moves:
         _apply_event(ctx, trust, domain, _FINDING_EVENTS[finding.finding], job, finding.job_id, finding.by)
     else:
         ctx.put(_entry_name(domain), trust)
@@ -180,14 +180,14 @@ def journal_scores(ctx: GateContext) -> None:
     """Write each score that this turn has changed into its `Closed` event, or else into an event of their own."""
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
-        before, after = ctx.change_of(_entry_name(domain), Trust)
+        before, after = ctx.get_change(_entry_name(domain), Trust)
         if after is None:
             continue
         before = before or Trust()
         score = _score_since(before, after, domain)
         if score == _score_since(before, before, domain):
             continue
-        closed = next((event for _, _, event, _ in ctx.outs if isinstance(event, Closed) and not event.score), None)
+        closed = next((event for _, _, event, _ in ctx.outputs if isinstance(event, Closed) and not event.score), None)
         if closed is None:
             ctx.journal(ScoreChanged, agent_id=ctx.key, score=score)
         else:  # most changes: they cost no record of their own
@@ -202,10 +202,10 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
         domain=domain,
         successes=after.successes,
         errors=after.errors,
-        labelled_correct=after.right,
-        labelled_wrong=after.wrong,
+        labelled_correct=after.labelled_correct,
+        labelled_wrong=after.level_errors,
         drift=after.drift,
-        level_asked_for=after.asked,
+        level_asked_for=after.requested_level,
         request_id=after.request_id,
         changed_slices=[
             ScoreSlice(start_us=start, successes=good, errors=bad) for start, (good, bad) in sorted(counts.items())
@@ -308,7 +308,7 @@ def _journal_level_change(
     domain: str,
     change: LevelTransition,
     *,
-    kind: LevelWord | None = None,
+    kind: LevelChangeType | None = None,
     job_id: str | None = None,
     by: str | None = None,
 ) -> None:

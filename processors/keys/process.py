@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-WATCH_SEC: Final = 0.5
+POLL_INTERVAL_SEC: Final = 0.5
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
 KMS_RETRY_SEC: Final = 2.0
@@ -57,7 +57,7 @@ class RequestIndex:
     def get_key_ids(self, request_id: str) -> Collection[str]:
         """Return the key ids of a request's encrypted fields; empty if the request is not in the log."""
         with self._follower.changed:
-            state = self._wait_for(request_id, lambda state: state.asked is not None)
+            state = self._wait_for(request_id, lambda state: state.request is not None)
             if state is None or state.of_request_id is not None:  # a second review names the first request
                 return frozenset()
             return frozenset(envelope.key_id for envelope in state.envelopes if envelope.key_id)
@@ -80,7 +80,7 @@ class RequestIndex:
 
     def run(self, stop: threading.Event) -> None:
         """Wait until told to stop. Raises LoginRefused or NotPermitted, which no retry mends."""
-        while not stop.wait(WATCH_SEC):
+        while not stop.wait(POLL_INTERVAL_SEC):
             failure = self._follower.failure
             if failure is not None and not isinstance(failure, Unavailable):
                 raise failure

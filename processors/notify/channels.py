@@ -27,7 +27,7 @@ import msgspec
 from sluicegate.processors.notify.notifications import Notification
 from sluicegate.processors.notify.slack import build_message
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.records import NoticeWord
+from sluicegate.schemas.records import NoticeStatus
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import (
     MailEntry,
@@ -52,7 +52,7 @@ _CLEAR_REFUSALS: Final = frozenset((429, 503))
 class SendResult(msgspec.Struct, frozen=True):
     """The outcome of one send. ``ref`` is the id of the message there, ``retry_sec`` the pause that it asked for."""
 
-    word: NoticeWord
+    status: NoticeStatus
     detail: str | None = None
     ref: str | None = None
     retry_sec: float = 0.0
@@ -69,12 +69,12 @@ class Channel(Protocol):
 
 
 class HttpResult(msgspec.Struct, frozen=True):
-    """An HTTP answer. Without one, ``status`` is 0, and ``left`` says whether the request may have arrived."""
+    """An HTTP answer. Without one, ``status`` is 0, and ``may_have_arrived`` is about the request."""
 
     status: int
     body: bytes = b""
     retry_sec: float = 0.0
-    left: bool = True
+    may_have_arrived: bool = True
     failure: str = ""
 
 
@@ -98,9 +98,9 @@ async def post(url: str, body: bytes, headers: Mapping[str, str]) -> HttpResult:
                 response.status, bytes(content), _parse_retry_after(response.headers.get("Retry-After", ""))
             )
     except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.ClientHttpProxyError) as error:
-        return HttpResult(0, left=False, failure=f"no connection ({type(error).__name__})")
+        return HttpResult(0, may_have_arrived=False, failure=f"no connection ({type(error).__name__})")
     except aiohttp.InvalidURL:
-        return HttpResult(0, left=False, failure="the address is not valid")
+        return HttpResult(0, may_have_arrived=False, failure="the address is not valid")
     except TimeoutError:
         return HttpResult(0, failure=f"no answer within {SEND_SEC_MAX:g} s")
     except (aiohttp.ClientError, OSError) as error:
@@ -114,7 +114,7 @@ def _parse_retry_after(text: str) -> float:
 def classify_response(response: HttpResult) -> SendResult:
     """Derive the outcome of a send from the HTTP status."""
     if response.status == 0:
-        return SendResult("unknown" if response.left else "refused", response.failure)
+        return SendResult("unknown" if response.may_have_arrived else "refused", response.failure)
     if 200 <= response.status < 300:
         return SendResult("sent", f"HTTP {response.status}")
     # Redirects are not followed, so nothing was delivered. A server error may come after the work was done.
@@ -141,7 +141,7 @@ class SlackChannel:
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json; charset=utf-8"}
         response = await post(f"{self._url}/{method}", json.dumps(body).encode(), headers)
         result = classify_response(response)
-        if result.word != "sent":
+        if result.status != "sent":
             return result
         return _parse_slack_response(response.body, ref)
 

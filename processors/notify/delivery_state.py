@@ -24,9 +24,9 @@ WARNING: Final = "warning"
 RESOLVED: Final = "resolved"
 
 
-def derive_notice_id(channel: str, cause: Cause, about: str = "") -> str:
-    """Return the id of a notice; ``about`` distinguishes several for one event."""
-    return derive_id("notice", channel, cause.topic, cause.partition, cause.offset, about)
+def derive_notice_id(channel: str, cause: Cause, subject: str = "") -> str:
+    """Return the id of a notice; ``subject`` distinguishes several for one event."""
+    return derive_id("notice", channel, cause.topic, cause.partition, cause.offset, subject)
 
 
 class DeliveryState:

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     Sealed,
     SecondReviewDrawn,
 )
-from sluicegate.schemas.records import RequestKind, TierWord
+from sluicegate.schemas.records import RequestKind, RiskTier
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import NotificationKind
 from sluicegate.streams.views.requests import RequestsView
@@ -55,7 +55,7 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
     request_id: str | None = None
     kind: RequestKind | None = None
     queue: str | None = None
-    tier: TierWord | None = None
+    tier: RiskTier | None = None
     agent_id: str | None = None
     topic: str | None = None
     job_title: str | None = None
@@ -101,11 +101,11 @@ class NotificationBuilder:
 
     def remember(self, event: Event) -> None:
         """Remember the details or the title of a request."""
-        self._requests.see(event)
+        self._requests.apply(event)
 
     def get_opened_at_ms(self, notification: Notification) -> int:
         """Return when the request of a notification was opened, in ms since the epoch; 0 if that is not known."""
-        opened = self._opening_of(notification.request_id or "")
+        opened = self._get_opened_event(notification.request_id or "")
         return 0 if opened is None else opened.at_ms
 
     def get_sealed_title(self, notification: Notification) -> Sealed | None:
@@ -114,7 +114,7 @@ class NotificationBuilder:
         # After an edit the old title was not approved, and the new one would tell a second reviewer what was changed.
         return None if state is None or state.is_edited else state.title
 
-    def _opening_of(self, request_id: str) -> RequestOpened | None:
+    def _get_opened_event(self, request_id: str) -> RequestOpened | None:
         state = self._requests.get(request_id)
         return None if state is None else state.opened
 
@@ -157,7 +157,7 @@ class NotificationBuilder:
                 return None
 
     def _build_resolved(self, event: Resolved, cause: Cause) -> Notification:
-        opened = self._opening_of(event.request_id)
+        opened = self._get_opened_event(event.request_id)
         kind = event.kind or (opened.kind if opened is not None else None)
         # A second reviewer must not learn the first verdict, and the other way round.
         outcome = "done" if kind == "second_review" else event.outcome
@@ -174,7 +174,7 @@ class NotificationBuilder:
     def _build_for_request(
         self, request_id: str, subject: NotificationKind, cause: Cause, title: str, expires_at_ms: int | None = None
     ) -> Notification:
-        opened = self._opening_of(request_id)
+        opened = self._get_opened_event(request_id)
         notification = Notification(
             subject=subject,
             cause=cause,

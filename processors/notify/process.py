@@ -32,7 +32,7 @@ from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Notice
-from sluicegate.schemas.records import NoticeWord
+from sluicegate.schemas.records import NoticeStatus
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.native_paths import make_plain_path
@@ -140,7 +140,7 @@ class ChannelOutbox:
 
     def update_backoff(self, result: SendResult) -> None:
         """Pause longer after each failure, and at least as long as the other side asks."""
-        if result.word == "sent":
+        if result.status == "sent":
             self.failures, self._backoff_sec = 0, 0.0
             return
         self.failures += 1
@@ -176,7 +176,7 @@ class NotifyService:
             name: ChannelOutbox(name, channel, document.channels[name], document.retry)
             for name, channel in channels.items()
         }
-        self._counts: dict[NoticeWord, int] = {"intended": 0, "sent": 0, "refused": 0, "unknown": 0}
+        self._counts: dict[NoticeStatus, int] = {"intended": 0, "sent": 0, "refused": 0, "unknown": 0}
         self._inbox: asyncio.Queue[EventT[Any]] = asyncio.Queue(INBOX_MAX)
         self._assigned, self._revoked = asyncio.Event(), asyncio.Event()
         self._ticked_at = time.monotonic()
@@ -268,13 +268,13 @@ class NotifyService:
         if time.monotonic() - self._ticked_at > SESSION_TIMEOUT_SEC:
             raise Unavailable("the process was suspended for longer than its Kafka session; it restarts")
 
-    async def _recover(self, ends: Mapping[int, int]) -> None:
+    async def _recover(self, end_offsets: Mapping[int, int]) -> None:
         """Record what a crash interrupted, and start new channels at the end: they get no old events."""
         self._ticked_at = time.monotonic()
         for notice in self._deliveries.list_interrupted():
             detail = "notify stopped while sending; it is unknown whether this arrived, and it is not sent again"
             await self._write(msgspec.structs.replace(notice, word="unknown", detail=detail))
-        self._ends = ends
+        self._ends = end_offsets
         await self._write_positions()
 
     async def _write_positions(self) -> None:
@@ -354,18 +354,18 @@ class NotifyService:
                 self._check_not_suspended()  # after a suspension, another instance may be sending it, too
                 result = await outbox.channel.send(outgoing, delivery_id, ref)
                 outcome = msgspec.structs.replace(
-                    notice, word=result.word, detail=result.detail, ref=result.ref or notice.ref
+                    notice, word=result.status, detail=result.detail, ref=result.ref or notice.ref
                 )
                 await self._write(outcome)
             outbox.update_backoff(result)
             await self._update_channel_health(outbox, result, notification.cause)
-            if result.word != "refused":
+            if result.status != "refused":
                 return
 
     async def _update_channel_health(self, outbox: ChannelOutbox, result: SendResult, cause: Cause) -> None:
         """Raise an alarm if a channel fails: in the log, on the health page, and through the other channels."""
         delivery_id = derive_notice_id(outbox.name, cause, CHANNEL)
-        if result.word == "sent" and outbox.trouble:
+        if result.status == "sent" and outbox.trouble:
             outbox.trouble = ""
             log.warning("channel `%s` works again", outbox.name)
             await self._write(self._build_notice(outbox, delivery_id, CHANNEL, "sent", 0, cause))
@@ -390,7 +390,7 @@ class NotifyService:
         outbox: ChannelOutbox,
         delivery_id: str,
         subject: str,
-        word: NoticeWord,
+        status: NoticeStatus,
         attempt: int,
         cause: Cause,
         detail: str | None = None,
@@ -399,7 +399,7 @@ class NotifyService:
             notice_id=delivery_id,
             channel=outbox.name,
             subject=subject,
-            word=word,
+            word=status,
             attempt=attempt,
             cause=cause,
             detail=detail,
@@ -449,12 +449,12 @@ def _remember_event(codec: Codec, builder: NotificationBuilder, value: bytes) ->
 def _fold_topic(settings: Settings, topic: str, fold: Callable[[Record], None], since_ms: int) -> dict[int, int]:
     """Read a topic from a time to its current end; returns the end of each partition."""
     with contextlib.closing(Tail(settings, "notify", (topic,), start="end")) as tail:
-        ends = tail.positions()
+        end_offsets = tail.positions()
         tail.rewind_to(since_ms)
-        for records in tail.read_to(ends, CATCH_UP_SEC_MAX):
+        for records in tail.read_to(end_offsets, CATCH_UP_SEC_MAX):
             for record in records:
                 fold(record)
-        return {partition: end for (_, partition), end in ends.items()}
+        return {partition: end for (_, partition), end in end_offsets.items()}
 
 
 def main(settings: Settings, instance: str, on_start: Callable[[NotifyService], None] | None = None) -> None:

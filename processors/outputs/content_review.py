@@ -28,16 +28,16 @@ REQUEST_BYTES_MAX: Final = 900_000
 class ReviewedOutput(msgspec.Struct, frozen=True):
     """The review of an output, and the envelopes made from it.
 
-    ``leaves`` and ``result_hash`` belong to a released output. For a held one, ``raw`` is the whole output,
-    ``redacted`` the part that a person may release (None if there is none), and ``shown`` what the request shows.
+    ``released`` and ``result_hash`` belong to a released output. For a held one, ``raw`` is the whole output,
+    ``redacted`` the part that a person may release (None if there is none), and ``preview`` what the request shows.
     """
 
     review: Review
-    leaves: Sealed | None = None
+    released: Sealed | None = None
     result_hash: str = ""
     raw: Sealed | None = None
     redacted: Sealed | None = None
-    shown: Sealed | None = None
+    preview: Sealed | None = None
 
 
 UNREADABLE: Final = ReviewedOutput(Review(decision="QUARANTINE", rule=PAYLOAD_ERASED, reason=ERASED_REASON))
@@ -73,7 +73,7 @@ def review_content(
     raw = seal_output(ctx, event, content, get_quarantine_key_id(event, request_id(event)))
     fits = redacted is not None and len(redacted.content) + len(event.output.content) <= REQUEST_BYTES_MAX
     preview = redacted if redacted is not None and fits else seal_output(ctx, event, EMPTY_PREVIEW)
-    return ReviewedOutput(review, raw=raw, redacted=redacted, shown=preview)
+    return ReviewedOutput(review, raw=raw, redacted=redacted, preview=preview)
 
 
 def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:

@@ -41,7 +41,7 @@ from sluicegate.schemas.events import (
     Resolution,
     Result,
     RuleRef,
-    SafetyWord,
+    SafetyDecision,
     Sealed,
 )
 from sluicegate.schemas.key_ids import check_key_id, parse_key_id
@@ -107,9 +107,9 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         fields = _build_review_fields(ctx, event, attempt, reviewed_output.review) | {"interrupted": event.interrupted}
         if (observed := reviewed_output.review.observed) is not None:
             fields |= {"observed_decision": observed.decision, "observed_details": list(observed.details)}
-        reason = reviewed_output.review.reason if reviewed_output.leaves is None else None
+        reason = reviewed_output.review.reason if reviewed_output.released is None else None
         ctx.journal(
-            Result, **fields, output=reviewed_output.leaves, result_hash=reviewed_output.result_hash, reason=reason
+            Result, **fields, output=reviewed_output.released, result_hash=reviewed_output.result_hash, reason=reason
         )
 
 
@@ -139,7 +139,7 @@ def _build_review_fields(ctx: OutputsContext, event: Output, attempt: Attempt, r
 def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_output: ReviewedOutput) -> None:
     """Hold the output and ask people."""
     job_id, review = event.job_id, reviewed_output.review
-    if reviewed_output.raw is None or reviewed_output.shown is None:
+    if reviewed_output.raw is None or reviewed_output.preview is None:
         raise InvariantBroken(f"the output of job `{job_id}` must be held but has no envelope; report this bug")
     held = HeldOutput(
         request_id=request_id(event),
@@ -167,7 +167,7 @@ def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_
         request_id=held.request_id,
         expires_at_ms=ctx.at_ms + ctx.control.settings.request_timeout_sec * 1000,
     )
-    request = _build_request(ctx, event, attempt, held, reviewed_output.raw, reviewed_output.shown)
+    request = _build_request(ctx, event, attempt, held, reviewed_output.raw, reviewed_output.preview)
     request.choices = [RELEASE, DESTROY] if reviewed_output.redacted is None else [RELEASE, RELEASE_REDACTED, DESTROY]
     send_request(ctx, request)
 
@@ -268,7 +268,7 @@ def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
     )
 
 
-ReleaseResult = tuple[SafetyWord, Sealed | None, str]
+ReleaseResult = tuple[SafetyDecision, Sealed | None, str]
 """The decision, the released output, and the hash of a redacted output."""
 
 

@@ -32,10 +32,10 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     AttemptEnded,
     AttemptOpened,
+    AttemptOutcome,
     AttemptRenewed,
     AttemptReopened,
     AttemptStarted,
-    AttemptWord,
     Breached,
     Ended,
     Event,
@@ -90,11 +90,11 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
     """Worker events of one job that came before their grant or start, encoded and in order.
 
     The wait has two halves. The first starts when the event was appended, so if outputs was down it may be over before
-    the grants of that time are read. The second half (``again`` is False) starts when the first timer fires.
+    the grants of that time are read. The second half (``is_first_half`` is False) starts when the first timer fires.
     """
 
     until_ms: int
-    again: bool = True
+    is_first_half: bool = True
     events: list[bytes] = []
     appended_ms: list[int] = []
     """When each was appended."""
@@ -102,7 +102,7 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
     """The pool of each enrolled host that signed one, by its index in ``events``."""
 
 
-def addressed(topic: str, event: Event) -> bool:
+def accepts(topic: str, event: Event) -> bool:
     """Accept only grants from the gate's journal, and only this processor's resolutions, without questions."""
     if topic == "job.decisions":
         return isinstance(event, Granted)
@@ -309,8 +309,10 @@ def _handle_not_started(ctx: OutputsContext, event: GrantRefused | Lapsed, attem
     elif attempt.phase != "open":
         refuse(ctx, event, "already_started", "this attempt has started, so it can neither lapse nor be revoked")
     elif isinstance(event, GrantRefused):
-        who = "the agent API" if attempt.report_within_ms else "worker"
-        _end_without_output(ctx, event, attempt, "revoked", f"{who} says: {event.message[:WORKER_MESSAGE_CHARS_MAX]}")
+        reporter = "the agent API" if attempt.report_within_ms else "worker"
+        _end_without_output(
+            ctx, event, attempt, "revoked", f"{reporter} says: {event.message[:WORKER_MESSAGE_CHARS_MAX]}"
+        )
     else:
         _end_without_output(ctx, event, attempt, "lapsed", "the worker got the grant after its start-by time")
 
@@ -350,7 +352,7 @@ def _check_grant_at_start(
 
 
 def _end_without_output(
-    ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, outcome: AttemptWord, detail: str | None
+    ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, outcome: AttemptOutcome, detail: str | None
 ) -> None:
     end_attempt(ctx, event.job_id, attempt)
     ctx.journal(
@@ -457,8 +459,8 @@ def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
         ctx.set_timer(name, parked.until_ms)
         ctx.note("timer", "early", job_id, ctx.key)
         return
-    if parked.again:
-        parked.again = False
+    if parked.is_first_half:
+        parked.is_first_half = False
         parked.until_ms = ctx.at_ms + ctx.control.settings.unmatched_wait_sec * 1000 // 2
         ctx.put(name, parked)
         ctx.set_timer(name, parked.until_ms)
@@ -479,5 +481,5 @@ HANDLERS: Final[Handlers[OutputsState]] = {
     ("timer.fired.outputs", TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "outputs", "job.results", OutputsState, HANDLERS, addressed=addressed, finish=forward_to_run
+    "outputs", "job.results", OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run
 )

@@ -83,7 +83,8 @@ def find_unserved_queues(levels: ServiceLevels, staff: Staff, now_ms: int) -> It
     expiring = Counter(
         request.queue
         for request in levels.open.values()
-        if request.opening.kind in BLOCKING_KINDS and now_ms < request.expires_at_ms <= now_ms + DEADLINE_WARNING_MS
+        if request.opened_event.kind in BLOCKING_KINDS
+        and now_ms < request.expires_at_ms <= now_ms + DEADLINE_WARNING_MS
     )
     for queue, count in sorted(expiring.items()):
         if not staff.get_available(queue):

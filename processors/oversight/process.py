@@ -52,8 +52,8 @@ UNSCALED: Final = "1"
 class DueCommand(msgspec.Struct, frozen=True):
     """The command that is due: start an epoch, or reveal the key of one."""
 
-    begins: int | None = None
-    tells: int | None = None
+    start_epoch: int | None = None
+    reveal_epoch: int | None = None
 
 
 def find_due_command(state: ControlState, now_ms: int, epoch_sec: int, master: bytes) -> DueCommand | None:
@@ -61,12 +61,12 @@ def find_due_command(state: ControlState, now_ms: int, epoch_sec: int, master: b
     for epoch in state.epochs[:-1]:
         can_reveal = now_ms >= epoch.ended_at_ms + REVEAL_AFTER_MS + MARGIN_MS
         if can_reveal and is_derived_from(epoch, master):
-            return DueCommand(tells=epoch.number)
+            return DueCommand(reveal_epoch=epoch.number)
     current = state.epoch
     if current is None:
-        return DueCommand(begins=1)
+        return DueCommand(start_epoch=1)
     if not is_derived_from(current, master) or now_ms >= current.began_at_ms + epoch_sec * 1_000:
-        return DueCommand(begins=current.number + 1)
+        return DueCommand(start_epoch=current.number + 1)
     return None
 
 
@@ -124,7 +124,7 @@ class EpochScheduler:
 
     def back_off_if_refused(self, state: ControlState, now_ms: int) -> None:
         """Pause if the last command was refused."""
-        last = state.last
+        last = state.last_result
         if state.offset == self._written_offset and last is not None and not last.accepted:
             log.warning("command %s was refused (%s)", last.command_id, last.code)
             self._paused_until_ms = now_ms + RETRY_MS
@@ -132,17 +132,17 @@ class EpochScheduler:
 
     def _build_command(self, control: Control, due_command: DueCommand) -> Command:
         fields: dict[str, Any] = {}
-        if due_command.tells is not None:
+        if due_command.reveal_epoch is not None:
             fields = {
                 "kind": "reveal",
-                "epoch": due_command.tells,
-                "revealed": derive_epoch_key(self._master, due_command.tells).hex(),
+                "epoch": due_command.reveal_epoch,
+                "revealed": derive_epoch_key(self._master, due_command.reveal_epoch).hex(),
             }
-        elif due_command.begins is not None:
-            commitment = compute_commitment(derive_epoch_key(self._master, due_command.begins))
+        elif due_command.start_epoch is not None:
+            commitment = compute_commitment(derive_epoch_key(self._master, due_command.start_epoch))
             fields = {
                 "kind": "epoch",
-                "epoch": due_command.begins,
+                "epoch": due_command.start_epoch,
                 "commitment": commitment,
                 "scale": self._compute_scale(control),
             }
@@ -151,11 +151,11 @@ class EpochScheduler:
     def _compute_scale(self, control: Control) -> str:
         """Return the scale of the next epoch's sampling rates, from the jobs of the current one."""
         terms: AuditTerms | None = control.policy.audit
-        ending = control.state.epoch
+        ending_epoch = control.state.epoch
         return (
             UNSCALED
-            if terms is None or not terms.normalised or ending is None
-            else str(terms.compute_scale(self._count_strata(ending)))
+            if terms is None or not terms.normalised or ending_epoch is None
+            else str(terms.compute_scale(self._count_strata(ending_epoch)))
         )
 
 

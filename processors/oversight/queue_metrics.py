@@ -26,11 +26,13 @@ class QueueMetrics:
         """Yield the gauges. A queue without requests has none."""
         counts, ages_sec, now_ms = Counter[tuple[str, str, str]](), dict[str, float](), self._now_ms()
         for request in list(self._levels.open.values()) if self.complete else ():
-            queue, age_sec = request.queue, (now_ms - request.opening.at_ms) / 1000
+            queue, age_sec = request.queue, (now_ms - request.opened_event.at_ms) / 1000
             counts[
-                queue, request.opening.kind, next(name for name, limit_sec in AGES_SEC.items() if age_sec < limit_sec)
+                queue,
+                request.opened_event.kind,
+                next(name for name, limit_sec in AGES_SEC.items() if age_sec < limit_sec),
             ] += 1
-            if request.opening.kind in BLOCKING_KINDS:
+            if request.opened_event.kind in BLOCKING_KINDS:
                 ages_sec[queue] = max(ages_sec.get(queue, 0), age_sec)
         help_text = "Approval requests that wait for a person."
         waiting = GaugeMetricFamily("sluicegate_open_requests", help_text, labels=["queue", "kind", "age"])

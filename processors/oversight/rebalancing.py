@@ -51,8 +51,8 @@ def plan_moves(
         return []
     loads = _QueueLoads(levels, staff, behind, now_ms)
     planned: list[Move] = []
-    for request in sorted(loads.movable, key=lambda candidate: candidate.opening.at_ms):
-        queue = loads.find_better_queue(request, owner_of(request.opening.agent_id))
+    for request in sorted(loads.movable, key=lambda candidate: candidate.opened_event.at_ms):
+        queue = loads.find_better_queue(request, owner_of(request.opened_event.agent_id))
         if queue is None:
             continue
         handling_id = derive_id("handling", request.request_id, request.moved_at_ms)
@@ -80,8 +80,8 @@ class _QueueLoads:
             request
             for request in waiting
             if request.queue in overloaded
-            and request.opening.kind in BLOCKING_KINDS
-            and request.opening.tier not in (None, "high")
+            and request.opened_event.kind in BLOCKING_KINDS
+            and request.opened_event.tier not in (None, "high")
             and request.expires_at_ms > now_ms
             and (not request.moved_at_ms or request.moved_at_ms + COOLDOWN_MS <= now_ms)
         ]
@@ -91,7 +91,7 @@ class _QueueLoads:
 
         Queues for escalations come last, because they are for requests that nobody else decides.
         """
-        request_class = (request.queue, request.opening.queue, owner, request.voters)
+        request_class = (request.queue, request.opened_event.queue, owner, request.voters)
         if request_class in self._stuck:
             return None
         current_load = self._compute_load(self._waiting[request.queue], self._staff.get_free(request.queue))

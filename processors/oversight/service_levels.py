@@ -106,7 +106,7 @@ class ServiceLevels:
 
     def apply(self, event: Event) -> None:
         """Process one event of the desk's journal."""
-        self._requests.see(event)
+        self._requests.apply(event)
         match event:
             case Resolved():
                 self._on_resolved(event)

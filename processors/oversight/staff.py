@@ -28,7 +28,7 @@ class Staff:
             if is_working(person.hours, now_ms)
             and not terms.is_away(person.id, now_ms)
             and not terms.must_log_in(person.id, now_ms)
-            and not levels.people.rests(person.id, now_ms)
+            and not levels.people.is_on_break(person.id, now_ms)
         )
         self._available_by_queue: dict[str, frozenset[str]] = {}
 
@@ -36,9 +36,11 @@ class Staff:
         """Return the available people who may decide requests of a queue, themselves or as a deputy."""
         if queue not in self._available_by_queue:
             members = self.terms.list_members(queue)
-            acting = {to for member in members for to in self._levels.people.acting_for(member, queue, self._now_ms)}
+            deputy_ids = {
+                to for member in members for to in self._levels.people.acting_for(member, queue, self._now_ms)
+            }
             deputies = {self.terms.get_deputy(member, self._now_ms) for member in members}
-            self._available_by_queue[queue] = self._available & {*members, *acting, *deputies}
+            self._available_by_queue[queue] = self._available & {*members, *deputy_ids, *deputies}
         return self._available_by_queue[queue]
 
     def get_free(self, queue: str) -> frozenset[str]:
@@ -69,5 +71,5 @@ class Staff:
             for person in self.get_free(queue) - self.get_available(request.queue)
             if person != owner
             and person not in request.voters
-            and self.terms.can_serve(person, queue, request.opening.queue)
+            and self.terms.can_serve(person, queue, request.opened_event.queue)
         )

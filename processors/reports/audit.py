@@ -20,7 +20,7 @@ from sluicegate.processors.reports.control import BreakGlassCommand, ControlSumm
 from sluicegate.processors.reports.impact import LISTED_MAX, rank_counts
 from sluicegate.processors.reports.samples import AuditLog, BreakGlassJob, FinishedJob, TimeoutApproval, read_audits
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import FindingWord
+from sluicegate.schemas.events import FindingKind
 from sluicegate.schemas.records import Severity
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.identity import Ed25519Verifier
@@ -77,7 +77,7 @@ class WrongJob(msgspec.Struct, frozen=True, kw_only=True):
     agent_id: str
     topic: str
     stratum: str
-    finding: FindingWord
+    finding: FindingKind
     error_class: str | None
     severity: Severity | None
     note: str | None
@@ -294,8 +294,8 @@ def _collect_break_glass(
     """
     from_ms, to_ms = period
     uses = []
-    for command_id in sorted({*control.broken, *log.glass_jobs}):
-        access, jobs = control.broken.get(command_id), log.glass_jobs.get(command_id, [])
+    for command_id in sorted({*control.break_glass_commands, *log.break_glass_jobs}):
+        access, jobs = control.break_glass_commands.get(command_id), log.break_glass_jobs.get(command_id, [])
         in_period = (
             access is not None and access.counted and (access.at_ms or 0) < to_ms and (access.until_ms or 0) > from_ms
         )

@@ -51,7 +51,7 @@ class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
     """Of the last command; -1 if there is none."""
     commands: int
     refused: int
-    broken: dict[str, BreakGlassCommand]
+    break_glass_commands: dict[str, BreakGlassCommand]
     epochs: dict[int, EpochSummary]
     snapshot: str | None
     digest: str | None
@@ -80,7 +80,7 @@ def summarize_control(
             continue
         state = fold(state, record)
         period_end_state = state if record.timestamp_ms < to_ms else period_end_state
-        accepted = state.last is not None and state.last.accepted
+        accepted = state.last_result is not None and state.last_result.accepted
         commands, refused = commands + 1, refused + (not accepted)
         event = codec.decode_or_none(record.value)
         if not isinstance(event, Command):
@@ -96,7 +96,7 @@ def summarize_control(
         offset=state.offset,
         commands=commands,
         refused=refused,
-        broken=break_glass,
+        break_glass_commands=break_glass,
         epochs=epochs,
         snapshot=None if period_end_state.active is None else period_end_state.active.name,
         digest=None if period_end_state.active is None else period_end_state.active.digest,

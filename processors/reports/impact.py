@@ -18,7 +18,7 @@ import msgspec
 
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.schemas.records import DecisionWord, RuleRef
+from sluicegate.schemas.records import DecisionKind, RuleRef
 
 HELD_SHARE: Final = (0.05, 0.10)
 """The share of intents that should need approval in a well-calibrated system."""
@@ -26,7 +26,7 @@ LISTED_MAX: Final = 10_000
 """How many changes a report lists; all of them are counted."""
 HOUR_MS: Final = 3_600_000
 
-ImpactDecision = DecisionWord | Literal["REFUSED"]
+ImpactDecision = DecisionKind | Literal["REFUSED"]
 """The decision on an intent. REFUSED: the gate would not have accepted the intent at all."""
 ShareRating = Literal["below", "within", "above"]
 RequestEnding = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked"]
@@ -60,9 +60,9 @@ class JudgedIntent(msgspec.Struct, kw_only=True):
     after: PolicyDecision
     only_observed: bool = False
     """Whether the new policy would hold or deny it, but only observes."""
-    asked: RequestEnding = "nobody_asked"
+    request_outcome: RequestEnding = "nobody_asked"
     """How its approval request ended."""
-    glass: BreakGlass | None = None
+    break_glass: BreakGlass | None = None
     review: RequestEnding = "open"
     failed: bool = False
     """Whether it ran and failed."""
@@ -186,7 +186,7 @@ def build_impact_report(
             changes.append(change)
         elif _is_tightened(intent):
             stricter.append(intent)
-    break_glass_runs = [_to_break_glass_run(intent) for intent in intents if intent.glass is not None]
+    break_glass_runs = [_to_break_glass_run(intent) for intent in intents if intent.break_glass is not None]
     return ImpactReport(
         break_glass_count=len(break_glass_runs),
         break_glass=break_glass_runs[:LISTED_MAX],
@@ -252,19 +252,19 @@ def _find_widening(intent: JudgedIntent, policy: CompiledPolicy) -> WidenedDecis
         rules_before=before.rules,
         rules_after=after.rules,
         loosened=tuple(sorted(loosened)),
-        asked=intent.asked,
+        asked=intent.request_outcome,
     )
 
 
 def _to_break_glass_run(intent: JudgedIntent) -> BreakGlassRun:
-    assert intent.glass is not None
+    assert intent.break_glass is not None
     return BreakGlassRun(
         at_ms=intent.at_ms,
         job_id=intent.job_id,
         agent_id=intent.agent_id,
         topic=intent.topic,
-        by=intent.glass.by,
-        reason=intent.glass.reason,
+        by=intent.break_glass.by,
+        reason=intent.break_glass.reason,
         rules=() if intent.before is None else intent.before.rules,
         review=intent.review,
         after=intent.after.decision,
@@ -294,9 +294,9 @@ def _summarize_policy(decisions: Sequence[tuple[int | None, PolicyDecision]], ti
     )
 
 
-def compute_share(part: int, whole: int) -> float:
+def compute_share(part: int, total: int) -> float:
     """Return the share of a part; 0 if the whole is 0."""
-    return round(part / whole, 4) if whole else 0.0
+    return round(part / total, 4) if total else 0.0
 
 
 def rate_share(share: float) -> ShareRating:
@@ -340,7 +340,7 @@ def _count_newly_spared(compared: Sequence[JudgedIntent]) -> dict[str, int]:
         and intent.before.decision == _HELD
         and _rank_strictness(intent.after.decision) < RANKS[_HELD]
     ]
-    return {"intents": len(spared), **rank_counts(Counter(intent.asked for intent in spared))}
+    return {"intents": len(spared), **rank_counts(Counter(intent.request_outcome for intent in spared))}
 
 
 def _count_newly_asked(compared: Sequence[JudgedIntent]) -> dict[str, int]:
@@ -359,6 +359,6 @@ def _count_newly_asked(compared: Sequence[JudgedIntent]) -> dict[str, int]:
 def _count_refusals(intents: Sequence[JudgedIntent]) -> list[Refusals]:
     counts = Counter((intent.agent_id, intent.after.why) for intent in intents if intent.after.decision == "REFUSED")
     return [
-        Refusals(agent_id=agent_id, why=why, intents=count)
-        for (agent_id, why), count in sorted(counts.items(), key=lambda item: (-item[1], item[0]))
+        Refusals(agent_id=agent_id, why=reason, intents=count)
+        for (agent_id, reason), count in sorted(counts.items(), key=lambda item: (-item[1], item[0]))
     ]

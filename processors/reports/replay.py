@@ -61,7 +61,7 @@ REQUIRED_TOPICS: Final = (
     "control.commands",
 )
 """The topics that this needs."""
-GONE: Final = "the intent is not in the log any more"
+INTENT_DELETED_REASON: Final = "the intent is not in the log any more"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
 UNREADABLE: Final = "the intent cannot be read"
@@ -76,16 +76,16 @@ S = TypeVar("S")
 class _AgentHistory:
     """The past of one agent under the new policy."""
 
-    __slots__ = ("card", "entries", "jobs")
+    __slots__ = ("entries", "jobs", "state")
 
     def __init__(self) -> None:
-        self.card = GateState()
+        self.state = GateState()
         self.entries: dict[str, Any] = {}
         self.jobs: dict[str, FactFields] = {}
 
     def advance_to(self, policy: CompiledPolicy, at_ms: int, level: int | None = None) -> AgentHistory:
-        self.card.at_ms = max(self.card.at_ms, at_ms)
-        return AgentHistory(policy, self.card, self.card.at_ms, self, level)
+        self.state.at_ms = max(self.state.at_ms, at_ms)
+        return AgentHistory(policy, self.state, self.state.at_ms, self, level)
 
     def get(self, name: str, cls: type[S]) -> S | None:
         """Return an entry, as the gate's state does."""
@@ -221,7 +221,7 @@ class _LogIndex:
         """Return the intent at an offset and its payload, or why it cannot be used."""
         record = None if cause is None else self._inputs.get((cause.topic, cause.partition, cause.offset))
         if record is None:
-            return GONE
+            return INTENT_DELETED_REASON
         event = self._codec.decode_or_none(record.value)
         if not isinstance(event, Intent):
             return UNREADABLE
@@ -319,9 +319,9 @@ class _AgentJournalPass:
 
     def _add_review_outcomes(self, event: Decision, entry: JudgedIntent) -> None:
         if event.request_id is not None:
-            entry.asked = self._log.requests.get(event.request_id, "open")
+            entry.request_outcome = self._log.requests.get(event.request_id, "open")
         if event.break_glass is not None:
-            entry.glass = self._log.break_glass.get(
+            entry.break_glass = self._log.break_glass.get(
                 event.break_glass, BreakGlass("unknown", "the command is not in the log any more")
             )
             entry.review = self._log.reviews.get((event.agent_id, event.job_id), "open")

@@ -97,7 +97,7 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     drawn: list[FinishedJob]
     """In the order in which they ended."""
     timed_out: list[TimeoutApproval]
-    glass_jobs: dict[str, list[BreakGlassJob]]
+    break_glass_jobs: dict[str, list[BreakGlassJob]]
     """By emergency access command."""
     records: int
     newest_ms: int
@@ -158,7 +158,7 @@ def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
     return AuditLog(
         drawn=[_to_finished_job(collector, draw) for draw in drawn],
         timed_out=[_to_timeout_approval(collector, resolution) for resolution in approved],
-        glass_jobs=_group_break_glass_jobs(collector),
+        break_glass_jobs=_group_break_glass_jobs(collector),
         records=count,
         newest_ms=newest_ms,
         ends=dict(sorted(collector.ends.items())),

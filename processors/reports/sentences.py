@@ -135,8 +135,8 @@ def describe_event(event: ev.Event) -> str:
 
 
 def _choose_refused(event: ev.Refused) -> str:
-    who = "{agent_id: of @}" if event.authenticated else "{agent_id:, claimed to be from @}"
-    return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{who}: {{message}}{{incident: (incident)}}"
+    sender = "{agent_id: of @}" if event.authenticated else "{agent_id:, claimed to be from @}"
+    return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{sender}: {{message}}{{incident: (incident)}}"
 
 
 def _choose_breached(event: ev.Breached) -> str:
@@ -144,8 +144,8 @@ def _choose_breached(event: ev.Breached) -> str:
 
 
 def _choose_output(event: ev.Output) -> str:
-    how = "returned" if event.succeeded else "failed with"
-    return f"{WORKER} {how} {{output_size_bytes}} encrypted bytes for {JOB}"
+    manner = "returned" if event.succeeded else "failed with"
+    return f"{WORKER} {manner} {{output_size_bytes}} encrypted bytes for {JOB}"
 
 
 def _choose_result(event: ev.Result) -> str:
@@ -157,9 +157,9 @@ def _choose_result(event: ev.Result) -> str:
 
 
 def _choose_audit_drawn(event: ev.AuditDrawn) -> str:
-    how = "as a rule requires" if event.mandatory else "with probability {probability}"
+    manner = "as a rule requires" if event.mandatory else "with probability {probability}"
     drawn = "is sampled for audit in queue {queue}" if event.drawn else "is not sampled for audit"
-    return f"{JOB}, {{outcome}}, {drawn}, drawn {how} (stratum {{stratum}})"
+    return f"{JOB}, {{outcome}}, {drawn}, drawn {manner} (stratum {{stratum}})"
 
 
 def _choose_second_review(event: ev.SecondReviewDrawn) -> str:
@@ -169,10 +169,10 @@ def _choose_second_review(event: ev.SecondReviewDrawn) -> str:
 
 
 def _choose_acknowledged(event: ev.Acknowledged) -> str:
-    what = "snapshot" if event.topic == "policy.snapshots" else "command"
+    subject = "snapshot" if event.topic == "policy.snapshots" else "command"
     if not event.accepted:
-        return f"gate {{instance}} refuses {what} {{command_id}} [{{code}}]"
-    return f"gate {{instance}} accepts {what} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"
+        return f"gate {{instance}} refuses {subject} {{command_id}} [{{code}}]"
+    return f"gate {{instance}} accepts {subject} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"
 
 
 _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {

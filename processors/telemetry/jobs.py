@@ -44,7 +44,7 @@ class Stage(msgspec.Struct):
 
 
 class Job(msgspec.Struct):
-    """One job. ``now`` is the stage that has not ended; ``traceparent`` is the agent's, or empty."""
+    """One job. ``current_stage`` is the stage that has not ended; ``traceparent`` is the agent's, or empty."""
 
     agent_id: str
     job_id: str
@@ -54,33 +54,33 @@ class Job(msgspec.Struct):
     topic: str = ""
     pool: str = ""
     outcome: str = ""
-    asked: bool = False
+    waited_for_person: bool = False
     """Whether it has waited for a person."""
     view: JobView = JobView()
     decisions: int = 0
     starts: int = 0
     stages: list[Stage] = []
-    now: Stage | None = None
+    current_stage: Stage | None = None
     judged: Cause | None = None
     parked_ms: dict[str, int] = {}
     """When a worker's events were appended that output review read too early, by their class."""
 
     def enter(self, name: str, at_ms: int, **attributes: Value) -> None:
         """End the current stage and begin the next. Time never goes back, though the clocks of brokers differ."""
-        self.leave(at_ms)
-        self.now = Stage(name, self.reached_ms, self.reached_ms, attributes)
-        self.asked = self.asked or name == PERSON
+        self.end_stage(at_ms)
+        self.current_stage = Stage(name, self.reached_ms, self.reached_ms, attributes)
+        self.waited_for_person = self.waited_for_person or name == PERSON
 
-    def leave(self, at_ms: int) -> None:
+    def end_stage(self, at_ms: int) -> None:
         """End the current stage."""
         self.reached_ms = max(self.reached_ms, at_ms)
-        if self.now is not None and len(self.stages) < STAGES_MAX:
-            self.now.ended_ms = self.reached_ms
-            self.stages.append(self.now)
-        self.now = None
+        if self.current_stage is not None and len(self.stages) < STAGES_MAX:
+            self.current_stage.ended_ms = self.reached_ms
+            self.stages.append(self.current_stage)
+        self.current_stage = None
 
 
-def rules_of(decision: Decision) -> list[str]:
+def list_rule_names(decision: Decision) -> list[str]:
     """The rules that determined a decision, as `layer/id`."""
     return [f"{rule.layer}/{rule.id}" for rule in decision.rules]
 
@@ -93,7 +93,7 @@ class Jobs:
         self.changed: set[tuple[str, str]] = set()
         """The jobs that the store has to write or delete. The store empties this."""
 
-    def see(self, seen: JournalEntry) -> Job | None:
+    def apply(self, seen: JournalEntry) -> Job | None:
         """The job after this event; None if it is about no job whose beginning was read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
@@ -106,7 +106,7 @@ class Jobs:
             _time_stages(job, seen, has_moved=job.view.state != state_before)
             job.outcome = get_outcome(event) or ""
             if job.outcome:
-                job.leave(seen.record.timestamp_ms)
+                job.end_stage(seen.record.timestamp_ms)
                 del self.open[key]
         return job
 
@@ -115,13 +115,15 @@ def _time_stages(job: Job, seen: JournalEntry, *, has_moved: bool) -> None:
     """Record what the steps did in an event, and begin the stage of the job's new state."""
     event, input_ms, written_ms = seen.event, seen.input_ms, seen.record.timestamp_ms
     match event:
-        case Held() if job.now is None or job.now.name != "paused":
+        case Held() if job.current_stage is None or job.current_stage.name != "paused":
             job.enter("paused", input_ms)
         case Compared():
             job.enter("compare with other agents", input_ms)
         case Decision():
             job.topic, job.judged, job.decisions = event.topic, event.cause, job.decisions + 1
-            job.enter("gate", input_ms, decision=event.decision, rules=rules_of(event), policy=event.policy_snapshot)
+            job.enter(
+                "gate", input_ms, decision=event.decision, rules=list_rule_names(event), policy=event.policy_snapshot
+            )
             has_moved = True  # a job that is judged again may wait again
         case Granted():
             if event.cause != job.judged:
@@ -132,12 +134,12 @@ def _time_stages(job: Job, seen: JournalEntry, *, has_moved: bool) -> None:
             job.parked_ms.setdefault(event.event_type, input_ms)
         case AttemptStarted():
             job.starts += 1
-        case AttemptEnded() if job.now is not None:
-            job.now.attributes["outcome"] = event.outcome
-            job.leave(input_ms)
+        case AttemptEnded() if job.current_stage is not None:
+            job.current_stage.attributes["outcome"] = event.outcome
+            job.end_stage(input_ms)
         case Quarantined() | Result():
             job.enter("review", job.parked_ms.pop("Output", input_ms), decision=event.output_safety_decision)
-            job.leave(written_ms)
+            job.end_stage(written_ms)
         case _:
             pass
     if has_moved and job.view.state == "running":

@@ -6,7 +6,7 @@ from typing import Any, Final, get_args
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from sluicegate.processors.telemetry.jobs import Job, rules_of
+from sluicegate.processors.telemetry.jobs import Job, list_rule_names
 from sluicegate.processors.telemetry.order import JOURNALS, JournalEntry
 from sluicegate.schemas.events import (
     Alarmed,
@@ -19,7 +19,7 @@ from sluicegate.schemas.events import (
     Resolved,
     Result,
 )
-from sluicegate.schemas.records import AttemptWord, DecisionWord, JobOutcome, ResolutionOutcome, SafetyWord
+from sluicegate.schemas.records import AttemptOutcome, DecisionKind, JobOutcome, ResolutionOutcome, SafetyDecision
 from sluicegate.streams.process.metrics import OTHER, BoundedMetric
 from sluicegate.streams.views.jobs import get_outcome
 
@@ -47,12 +47,14 @@ class JobMetrics:
             )
 
         steps = JOURNALS.values()
-        self._decisions = counter("decisions", "Decisions of the gate.", "decision", *_get_literal_values(DecisionWord))
+        self._decisions = counter("decisions", "Decisions of the gate.", "decision", *_get_literal_values(DecisionKind))
         self._rules = counter("rule_decisions", "Decisions that a rule determined.", "decision rule")
         self._jobs = counter("jobs", "Jobs that have ended.", "outcome", *_get_literal_values(JobOutcome))
-        self._outputs = counter("outputs", "Outputs that were reviewed.", "decision", *_get_literal_values(SafetyWord))
+        self._outputs = counter(
+            "outputs", "Outputs that were reviewed.", "decision", *_get_literal_values(SafetyDecision)
+        )
         self._attempts = counter(
-            "failed_attempts", "Attempts without an output.", "outcome", *_get_literal_values(AttemptWord)
+            "failed_attempts", "Attempts without an output.", "outcome", *_get_literal_values(AttemptOutcome)
         )
         self._requests = counter(
             "requests", "Approval requests that ended.", "outcome", *_get_literal_values(ResolutionOutcome)
@@ -71,7 +73,7 @@ class JobMetrics:
         match event := entry.event:
             case Decision():
                 self._decisions(event.decision).inc()
-                for rule in rules_of(event):
+                for rule in list_rule_names(event):
                     self._rules(event.decision, rule).inc()
             case Quarantined() | Result(request_id=None):  # a result with a request was counted when it was held
                 self._outputs(event.output_safety_decision).inc()
@@ -95,7 +97,7 @@ class JobMetrics:
             self._observe_latency(entry, job)
 
     def _observe_latency(self, entry: JournalEntry, job: Job) -> None:
-        labels = job.pool, str(job.asked).lower()
+        labels = job.pool, str(job.waited_for_person).lower()
         match entry.event:
             case Decision() if job.decisions == 1:
                 paused = any(stage.name == "paused" for stage in job.stages)

@@ -38,8 +38,10 @@ class JournalEntry(NamedTuple):
 class CausalOrder:
     """Releases each event after its cause. Reading begins at ``starts``; the log then ended at ``ends``."""
 
-    def __init__(self, codec: Codec, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]) -> None:
-        self._codec, self._next_offsets, self._ends = codec, dict(starts), ends
+    def __init__(
+        self, codec: Codec, start_offsets: Mapping[PartitionKey, int], end_offsets: Mapping[PartitionKey, int]
+    ) -> None:
+        self._codec, self._next_offsets, self._ends = codec, dict(start_offsets), end_offsets
         self._held: dict[PartitionKey, deque[tuple[Record, Event | None]]] = {}
         self._input_times: OrderedDict[tuple[str, int, int], int] = OrderedDict()
         self._last_inputs: dict[PartitionKey, tuple[tuple[str, int, int], int]] = {}

@@ -58,7 +58,7 @@ class Telemetry:
     def feed(self, records: Iterable[Record]) -> None:
         """Process the next records of any partitions."""
         for entry in self._order.feed(records):
-            job = self._jobs.see(entry)
+            job = self._jobs.apply(entry)
             if not entry.new:
                 continue
             self._metrics.count(entry, job)
@@ -74,7 +74,7 @@ class Telemetry:
         """Yield the gauges; safe from any thread."""
         ages_ms: dict[str, float] = {}
         for job in list(self._jobs.open.values()):
-            if (stage := job.now) is not None and stage.name == QUEUED:
+            if (stage := job.current_stage) is not None and stage.name == QUEUED:
                 ages_ms[job.pool] = max(ages_ms.get(job.pool, 0), self.read_to_ms - stage.began_ms)
         help_text = "For how long a granted job has waited for a worker."
         oldest = GaugeMetricFamily("sluicegate_oldest_grant_age_seconds", help_text, labels=["pool"])
@@ -113,21 +113,23 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         yield
         return
     with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
-        ends, source = tail.positions(), f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
-        spans = {place: tail.fetch_offset_range(*place) for place in ends if place[0] in (DECISIONS, RESULTS)}
+        end_offsets, source = tail.positions(), f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
+        spans = {place: tail.fetch_offset_range(*place) for place in end_offsets if place[0] in (DECISIONS, RESULTS)}
     jobs, stop, trace = Jobs(), threading.Event(), None
     with ExitStack() as stack:
         store = stack.enter_context(
             closing(JobsStore(settings.run_dir / "state" / "telemetry" / settings.tenant, jobs))
         )
-        starts = {place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in ends.items()}
-        starts |= store.restore(source, spans)
-        tail = stack.enter_context(closing(Tail(settings, USER, (), start=starts)))
+        start_offsets = {
+            place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in end_offsets.items()
+        }
+        start_offsets |= store.restore(source, spans)
+        tail = stack.enter_context(closing(Tail(settings, USER, (), start=start_offsets)))
         if traced:
             from sluicegate.processors.telemetry.traces import TraceExporter
 
             trace = stack.enter_context(closing(TraceExporter(settings.tenant))).send
-        order = CausalOrder(Codec(get_registry(settings.registry_url)), starts, ends)
+        order = CausalOrder(Codec(get_registry(settings.registry_url)), start_offsets, end_offsets)
 
         def save() -> None:
             store.save({place: order.get_next_offset(place) for place in spans})

@@ -45,7 +45,7 @@ def check_difference(command: Command, before: ControlState, after: ControlState
     The list is its writer's claim until it is recomputed here. The wording is compared, too, so after a change of
     wording older activations no longer match.
     """
-    if command.kind != "activate" or after.last is None or not after.last.accepted:
+    if command.kind != "activate" or after.last_result is None or not after.last_result.accepted:
         return None
     proposed = after.proposed
     snapshot, settings = (after.active, after.settings) if proposed is None else (proposed.snapshot, proposed.settings)

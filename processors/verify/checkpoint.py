@@ -62,37 +62,37 @@ class Checkpoint(msgspec.Struct):
     ends: dict[Partition, int] = {}
     chains: dict[Partition, HashChain] = {}
     processors: dict[str, ProcessorCheckpoint] = {}
-    unread: list[Record] = []
+    events_ahead: list[Record] = []
     """Journal events whose cause comes after what was read."""
-    unseen: list[tuple[RecordIdentity, str]] = []
+    pending_records: list[tuple[RecordIdentity, str]] = []
     """Expected records that come after what was read, and how each was computed."""
     timers: list[TimerKey] = []
-    spoken_of: list[int] = []
+    reported_offsets: list[int] = []
 
 
 def extend_chains(
-    chains: Mapping[Partition, HashChain], records: Iterable[Record], starts: Offsets
+    chains: Mapping[Partition, HashChain], records: Iterable[Record], start_offsets: Offsets
 ) -> dict[Partition, HashChain]:
     """Return the running hashes after these records, which must be in order."""
     extended = dict(chains)
     for record in records:
         topic, partition, offset = get_position(record)
-        chain = extended.get((topic, partition)) or HashChain(starts.get((topic, partition), 0))
+        chain = extended.get((topic, partition)) or HashChain(start_offsets.get((topic, partition), 0))
         headers = [part for name, value in record.headers for part in (name.encode(), value)]
         content = join_framed(b"%d" % offset, b"%d" % record.timestamp_ms, record.key, record.hash_value(), *headers)
         extended[topic, partition] = HashChain(chain.start, hashlib.sha256(chain.digest + content).digest())
     return extended
 
 
-def compare_chains(before: Checkpoint, records: Iterable[Record], starts: Offsets, report: VerifyReport) -> None:
+def compare_chains(before: Checkpoint, records: Iterable[Record], start_offsets: Offsets, report: VerifyReport) -> None:
     """Report partitions whose records before a checkpoint have changed since. Each partition must be in order.
 
     A partition cannot be compared if Kafka has deleted more of its records since.
     """
     earlier = (record for record in records if record.offset < before.ends.get(get_position(record)[:2], 0))
-    recomputed = extend_chains({}, earlier, starts)
+    recomputed = extend_chains({}, earlier, start_offsets)
     for (topic, partition), chain in before.chains.items():
-        if starts.get((topic, partition), 0) <= chain.start and recomputed.get((topic, partition)) != chain:
+        if start_offsets.get((topic, partition), 0) <= chain.start and recomputed.get((topic, partition)) != chain:
             end = before.ends[topic, partition]
             message = f"records before offset {end} have changed since the checkpoint"
             report.add_fault("altered", (topic, partition, end), message)

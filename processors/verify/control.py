@@ -17,7 +17,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState, FoldResult
-from sluicegate.streams.keys.identity import Ed25519Verifier, names_key_of
+from sluicegate.streams.keys.identity import Ed25519Verifier, derive_names_key
 from sluicegate.streams.keys.members import Member
 
 CONTROL_AGE_MS_MAX: Final = 20_000
@@ -69,9 +69,9 @@ class ControlHistory:
             event = self._codec.decode_or_none(record.value)
             if not isinstance(event, Command):
                 continue
-            if event.kind == "erase" and state.last is not None and state.last.accepted:
+            if event.kind == "erase" and state.last_result is not None and state.last_result.accepted:
                 self.erasures.add(event)
-            if event.kind == "reveal" and state.last is not None and state.last.accepted:
+            if event.kind == "reveal" and state.last_result is not None and state.last_result.accepted:
                 self._epoch_keys.learn_key(event)
             fault = check_difference(event, before, state)
             if fault is not None:
@@ -90,7 +90,7 @@ class ControlHistory:
                 self._reporters,
                 keys=self._keys,
                 epoch_keys=self._epoch_keys.get_key,
-                names_key=None if self._master is None else names_key_of(self._master),
+                names_key=None if self._master is None else derive_names_key(self._master),
             )
         return self._controls[processor, offset]
 
@@ -103,7 +103,7 @@ class ControlHistory:
         """
         state = self._states.get(event.control_offset) if event.topic == COMMANDS else None
         snapshot = self._snapshots.get(event.control_offset) if event.topic == SNAPSHOTS else None
-        last = snapshot if state is None else state.last
+        last = snapshot if state is None else state.last_result
         active = None if state is None or state.active is None else state.active.name
         if last != FoldResult(event.command_id, event.accepted, event.code) or event.policy_snapshot != active:
             where = f"at offset {event.control_offset} of `{event.topic}`"
@@ -120,16 +120,18 @@ class ControlHistory:
                 message = f"invalid (`{folded.code}`), but no gate has refused it: none was running when it was written"
                 report.add_fault("snapshot", (SNAPSHOTS, 0, offset), message)
 
-    def check_control_offset(self, record: Record, event: Any, reached: int, report: VerifyReport) -> None:
+    def check_control_offset(self, record: Record, event: Any, highest_offset: int, report: VerifyReport) -> None:
         """Check an event's control offset: never below the one before it, nor above what existed at its time."""
-        newer = self._commands.get(reached)
+        newer = self._commands.get(highest_offset)
         if (
-            event.control_offset < reached
+            event.control_offset < highest_offset
             and newer is not None
             and newer.timestamp_ms + CONTROL_AGE_MS_MAX < record.timestamp_ms
         ):
             report.add_fault(
-                "control_offset", record, f"control offset {event.control_offset} after {reached} had been reached"
+                "control_offset",
+                record,
+                f"control offset {event.control_offset} after {highest_offset} had been reached",
             )
         command = self._commands.get(event.control_offset)
         following = self._find_next_command(event.control_offset)

@@ -8,7 +8,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.verify.report import AS_RECORDED
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
-from sluicegate.streams.contract.engine import Out
+from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.contract.topics import AUDITS
 from sluicegate.streams.control.epochs import derive_epoch_key, parse_revealed_key
 
@@ -36,10 +36,10 @@ class EpochKeys:
             return self._revealed[number]
         return None if self._master is None else derive_epoch_key(self._master, number)
 
-    def classify(self, out: Out, category: str, control: Control) -> str:
+    def classify(self, output: OutputRecord, category: str, control: Control) -> str:
         """Return the report category of a record. A draw whose key is not known here was taken as recorded."""
         epoch = control.state.epoch
-        if out.topic not in DRAW_TOPICS or epoch is None or control.epoch_key(epoch) is not None:
+        if output.topic not in DRAW_TOPICS or epoch is None or control.epoch_key(epoch) is not None:
             return category
-        event = self._codec.decode(out.value)
+        event = self._codec.decode(output.value)
         return AS_RECORDED if isinstance(event, (AuditDrawn, SecondReviewDrawn)) and event.epoch else category

@@ -78,7 +78,7 @@ class JobEvidence(msgspec.Struct, frozen=True):
 
     job_id: str
     agent_id: str
-    pieces: list[EvidenceRecord]
+    records: list[EvidenceRecord]
     snapshots: dict[str, SnapshotPublished]
     title: Title | None = None
     is_title_edited: bool = False
@@ -86,13 +86,21 @@ class JobEvidence(msgspec.Struct, frozen=True):
 
     def of(self, *kinds: str) -> list[EvidenceRecord]:
         """Return the records of these event classes, in order, without the copies for workflow runs."""
-        return [piece for piece in self.pieces if piece.kind in kinds and piece.record.topic not in COPY_TOPICS]
+        return [
+            evidence_record
+            for evidence_record in self.records
+            if evidence_record.kind in kinds and evidence_record.record.topic not in COPY_TOPICS
+        ]
 
-    def page_of(self, signature: Signature) -> str | None:
+    def find_signing_web_host(self, signature: Signature) -> str | None:
         """Return the name of the enrolled web UI that made a signature in somebody's name; None if no web UI did."""
-        wanted = ("web", signature.key_id.partition(MEMBER_SEPARATOR)[2])
-        members = [piece.event for piece in self.pieces if isinstance(piece.event, MemberEnrolled)]
-        return next((member.name for member in members if (member.role, member.member_id) == wanted), None)
+        expected = ("web", signature.key_id.partition(MEMBER_SEPARATOR)[2])
+        members = [
+            evidence_record.event
+            for evidence_record in self.records
+            if isinstance(evidence_record.event, MemberEnrolled)
+        ]
+        return next((member.name for member in members if (member.role, member.member_id) == expected), None)
 
 
 def collect_evidence(
@@ -144,7 +152,11 @@ def collect_evidence(
 
 def add_title(evidence: JobEvidence, reader: TitleReader) -> JobEvidence:
     """Return the evidence with the job's latest title, unless it has none or is erased. Raises Unavailable."""
-    events = [piece.event for piece in evidence.pieces if isinstance(piece.event, (Decision, Held))]
+    events = [
+        evidence_record.event
+        for evidence_record in evidence.records
+        if isinstance(evidence_record.event, (Decision, Held))
+    ]
     if not events or (last := events[-1]).title is None:
         return evidence
     first = next(event for event in events if event.submission_seq == last.submission_seq)
@@ -249,13 +261,13 @@ def _find_commands(
 ) -> PositionedEvents:
     """Yield the commands that activated the job's policy, opened the emergency access it used, or name the job."""
     decisions = [event for _, event in collected if isinstance(event, Decision)]
-    reached = max((event.control_offset for event in decisions), default=-1)
+    highest_offset = max((event.control_offset for event in decisions), default=-1)
     break_glass_ids = {event.break_glass for event in decisions}
     scopes = {f"job:{job_id}", *(format_job_scope(event.agent_id, job_id) for event in decisions)}
     for record in records:
         event = codec.decode_or_none(record.value) if record.topic == COMMANDS else None
         if isinstance(event, Command) and (
-            (event.kind in POLICY_COMMANDS and event.policy_snapshot in snapshots and record.offset <= reached)
+            (event.kind in POLICY_COMMANDS and event.policy_snapshot in snapshots and record.offset <= highest_offset)
             or event.command_id in break_glass_ids
             or event.scope in scopes
         ):

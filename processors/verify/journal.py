@@ -24,7 +24,7 @@ from sluicegate.processors.verify.times import AppendTimeChecker
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
-from sluicegate.streams.contract.engine import Out, Position, Record, get_position
+from sluicegate.streams.contract.engine import OutputRecord, Position, Record, get_position
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, ScratchFailed, StoredRecords
@@ -64,13 +64,13 @@ class ReplayResult(msgspec.Struct):
     processor: str
     path: Path
     report: VerifyReport = msgspec.field(default_factory=VerifyReport)
-    folded: ProcessorCheckpoint = msgspec.field(default_factory=ProcessorCheckpoint)
-    unread: list[Record] = []
-    spoken_of: set[int] = set()
+    checkpoint: ProcessorCheckpoint = msgspec.field(default_factory=ProcessorCheckpoint)
+    events_ahead: list[Record] = []
+    reported_offsets: set[int] = set()
     topics: set[str] = set()
     """The topics in `open_written`."""
-    has_unspoken: bool = False
-    crosses: bool = False
+    has_unreported: bool = False
+    crosses_partitions: bool = False
     """Whether the partition has a key or a cause of another one. Then nothing was replayed: replay all together."""
 
     def open_written(self) -> DiskLists[str, WrittenRecord]:
@@ -79,7 +79,7 @@ class ReplayResult(msgspec.Struct):
 
     def open_unexplained_erasures(self) -> DiskLists[str, Position]:
         """Open the list of keys that were erased without a command, with the events that needed them."""
-        return DiskLists(str, Position, self.path.with_suffix(".unspoken"))
+        return DiskLists(str, Position, self.path.with_suffix(".unreported"))
 
 
 def replay_journal(log: ReplayInput, step: ProcessorStep, partition: int | None, folder: Path) -> ReplayResult:
@@ -103,7 +103,7 @@ class _JournalReplay:
         self._waiting = {
             get_position(record): record for record in before.waiting if partition in (None, record.partition)
         }
-        result.folded.answered = {
+        result.checkpoint.answered = {
             topic_partition: last
             for topic_partition, last in before.answered.items()
             if partition in (None, topic_partition[1])
@@ -119,7 +119,7 @@ class _JournalReplay:
         for record, event in self._read_journal():
             key_partition = choose_partition(record.key, self._step.partitions)
             if self._partition is not None and not self._partition == key_partition == event.cause.partition:
-                self._result.crosses = True
+                self._result.crosses_partitions = True
                 return
             by_key.append(record.key, (msgspec.structs.replace(record, headers=()), type(event).__name__, event))
         for key in by_key:
@@ -142,7 +142,7 @@ class _JournalReplay:
                 self._report.add_fault("undecodable", record, str(error))
                 continue
             if isinstance(event, Acknowledged):
-                self._history.check_acknowledged(record, event, self._report, self._result.spoken_of)
+                self._history.check_acknowledged(record, event, self._report, self._result.reported_offsets)
             elif not hasattr(event, "seq"):
                 self._report.add_fault("foreign", record, f"a `{type(event).__name__}` does not belong in this journal")
             else:
@@ -165,7 +165,7 @@ class _JournalReplay:
             yield record, event
 
     def _verify_key(self, key: bytes, events: Iterable[tuple[Record, Any]]) -> None:
-        before, answered = self._before.keys.get(key) or KeyCheckpoint(), self._result.folded.answered
+        before, answered = self._before.keys.get(key) or KeyCheckpoint(), self._result.checkpoint.answered
         store = KeyState(before.entries)
         seq, control_offset, past_end = before.seq, before.control_offset, False
         for cause, members in groupby(self._check_order(key, before, events), _get_cause):
@@ -173,7 +173,7 @@ class _JournalReplay:
             past_end = past_end or self._log.is_past_end(cause)
             if past_end:
                 self._deferred.add(cause)
-                self._result.unread += [record for record, _ in group]
+                self._result.events_ahead += [record for record, _ in group]
                 continue
             seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
             if cause in self._answered:
@@ -183,7 +183,7 @@ class _JournalReplay:
             answered[cause[:2]] = max(cause[2], answered.get(cause[:2], -1))
             self._replay_input(store, cause, group)
         if self._log.ends is not None:
-            self._result.folded.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
+            self._result.checkpoint.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
 
     def _replay_input(self, store: KeyState, cause: Position, group: EventGroup) -> None:
         step, log = self._step, self._log
@@ -201,8 +201,8 @@ class _JournalReplay:
         source = log.records.get_record(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
             gone = cause[2] < log.starts.get(cause[:2], 0)
-            why = ": Kafka has deleted it, and no archive has it (`sluicegate archive`)" if gone else ""
-            self._report.add_fault("missing_input", position, f"its cause {cause} is not in the log{why}")
+            reason = ": Kafka has deleted it, and no archive has it (`sluicegate archive`)" if gone else ""
+            self._report.add_fault("missing_input", position, f"its cause {cause} is not in the log{reason}")
             return
         control = self._history.get_control(step.processor.name, first.control_offset)
         if control is None:
@@ -221,48 +221,52 @@ class _JournalReplay:
             return
         rerun.store.flush()
         self._check_erased(rerun, first_record)
-        journal = [out for out in rerun.outs if out.topic == step.processor.journal_topic]
+        journal = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
         fresh = log.newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > log.newest_ms
-        for out in rerun.outs:
-            if out.topic != step.processor.journal_topic:
-                category = log.draws.classify(out, rerun.how, control)
-                self._written.append(out.topic, (out.key, out.value, category, fresh, first_record.timestamp_ms))
-                self._result.topics.add(out.topic)
-        for out, recorded in zip_longest(journal, group):
-            self._compare(out, recorded, position, rerun.how)
+        for output in rerun.outputs:
+            if output.topic != step.processor.journal_topic:
+                category = log.draws.classify(output, rerun.category, control)
+                self._written.append(
+                    output.topic, (output.key, output.value, category, fresh, first_record.timestamp_ms)
+                )
+                self._result.topics.add(output.topic)
+        for output, recorded in zip_longest(journal, group):
+            self._compare(output, recorded, position, rerun.category)
 
     def _check_erased(self, rerun: RerunResult, record: Record) -> None:
         """Check that the log says who erased a key, and that nothing used its content afterwards."""
         for key_id, at_ms in sorted(rerun.erased.items()):
             if not self._history.erasures.covers(key_id):
                 self._unexplained_erasures.append(key_id, get_position(record))
-                self._result.has_unspoken = True
-            if rerun.how != RECOMPUTED and at_ms is not None and at_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
+                self._result.has_unreported = True
+            if rerun.category != RECOMPUTED and at_ms is not None and at_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
                 message = f"uses content of key `{key_id}`, hours after it was erased"
                 self._report.add_fault("erased", record, message)
 
-    def _compare(self, out: Out | None, recorded: tuple[Record, Any] | None, position: Position, category: str) -> None:
+    def _compare(
+        self, output: OutputRecord | None, recorded: tuple[Record, Any] | None, position: Position, category: str
+    ) -> None:
         if recorded is None:
-            if out is None:
+            if output is None:
                 return
-            name = type(self._codec.decode(out.value)).__name__
+            name = type(self._codec.decode(output.value)).__name__
             self._report.add_fault("missing", position, f"a `{name}` is missing here: the step writes one")
             return
         record, event = recorded
         name = type(event).__name__
-        if out is None:
+        if output is None:
             self._report.add_fault("extra", record, f"the step does not write this `{name}`")
-        elif out.key != record.key:
+        elif output.key != record.key:
             self._report.add_fault("differs", record, f"the step writes this `{name}` under another key")
-        elif out.value != record.value:
-            fields = describe_difference(self._codec.decode(out.value), event)
+        elif output.value != record.value:
+            fields = describe_difference(self._codec.decode(output.value), event)
             self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
         else:
             count_verified(self._report, category, name)
 
     def _verify_complete(self) -> None:
         """Check that every input addressed to the processor has an answer. The last ones may still be waiting."""
-        processor, folded = self._step.processor, self._result.folded
+        processor, folded = self._step.processor, self._result.checkpoint
         inputs = self._log.records.iter_records(*APPLICATIONS[processor.name].inputs, partition=self._partition)
         for record in chain(
             self._waiting.values(), (candidate for candidate in inputs if self._log.is_new(get_position(candidate)))
@@ -308,4 +312,4 @@ def _is_addressed(step: ProcessorStep, record: Record) -> bool:
         event: Event = step.codec.decode(record.value)
     except Undecodable:
         return True
-    return step.processor.addressed(record.topic, event)
+    return step.processor.accepts(record.topic, event)

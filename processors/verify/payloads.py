@@ -46,7 +46,7 @@ from sluicegate.schemas.key_ids import job_digits, parse_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring
-from sluicegate.streams.contract.engine import Out, Position, Record, Store, get_position
+from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, RESULTS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
@@ -55,7 +55,7 @@ BOOLEAN_FACTS_MAX: Final = 6
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After this many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
-_NEVER_MADE: Final = re.compile(
+_MISSING_KEY_ERROR: Final = re.compile(
     rb"the key store `[^`]*` has no keys of agent `[^`]*` for [0-9-]{7}; they are made when the agent first submits "
     rb"a job in that month"
 )
@@ -131,7 +131,7 @@ class TrackingKeyring:
             raise
         except SealingError:
             for record, _ in self.group:
-                if old_error := _NEVER_MADE.search(record.value):
+                if old_error := _MISSING_KEY_ERROR.search(record.value):
                     raise SealingError(old_error[0].decode(errors="replace")) from None
             raise
 
@@ -166,9 +166,9 @@ class RerunResult(msgspec.Struct):
     ``erased`` are the erased keys that it needed, each with the time of its erasure, if known.
     """
 
-    outs: list[Out]
+    outputs: list[OutputRecord]
     store: WriteBuffer
-    how: str
+    category: str
     erased: dict[str, int | None] = {}
 
 
@@ -283,7 +283,7 @@ class Replayer:
             rerun = self._run_once(step, store, source, control, ERASED)
             rerun.erased = erased
             if answers.used_recorded:
-                rerun.how = AS_RECORDED
+                rerun.category = AS_RECORDED
             if _matches_journal(step, rerun, group):
                 break
         if answers.judged_by_facts:
@@ -327,5 +327,5 @@ class Replayer:
 
 def _matches_journal(step: ProcessorStep, rerun: RerunResult, group: EventGroup) -> bool:
     """Check whether a step wrote exactly the journal events that are in the log."""
-    outs = [out for out in rerun.outs if out.topic == step.processor.journal_topic]
-    return [(out.key, out.value) for out in outs] == [(record.key, record.value) for record, _ in group]
+    outputs = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
+    return [(output.key, output.value) for output in outputs] == [(record.key, record.value) for record, _ in group]

@@ -146,7 +146,7 @@ class RecordedAnswers:
             content_review.review_content: self._review_content,
             review.release_output: self._release,
             runs.check_trigger_payload: self._find_payload_fault,
-            RunStateMachine: self._make_course,
+            RunStateMachine: self._make_state_machine,
             effects.build_intent_parts: self._build_parts,
             effects.seal_request_payload: self._get_shown_payload,
             effects.seal_run_output: self._get_output,
@@ -185,7 +185,7 @@ class RecordedAnswers:
         self, ctx: GateContext, intent: ev.Intent, job: Job, payload: Any
     ) -> tuple[facts.ComputedFacts, Judgement]:
         level = trust.get_level(ctx, intent.topic)
-        past = _ErasedPast(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, recalled=self)
+        past = _ErasedHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, answers=self)
         computed = facts.collect_facts(past, intent, job, payload)
         if self.judged_by_facts and self.decision is None and judge.is_at_request_limit(ctx, job):
             self.used_recorded = True
@@ -272,7 +272,7 @@ class RecordedAnswers:
             return UNREADABLE
         redacted = request.payload if content_review.RELEASE_REDACTED in request.choices else None
         raw = _with_key_id(request.raw, get_quarantine_key_id(event, request_id(event)))
-        return ReviewedOutput(result, raw=raw, redacted=redacted, shown=request.payload)
+        return ReviewedOutput(result, raw=raw, redacted=redacted, preview=request.payload)
 
     def _release(
         self, ctx: OutputsContext, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
@@ -298,10 +298,10 @@ class RecordedAnswers:
         self.used_recorded = True
         return None if any(self._iter_events(ev.RunStarted)) else runs.check_trigger_payload(ctx, event)
 
-    def _make_course(self, definition: Any, run: Run, names: NameResolver) -> RunStateMachine:
-        course = _RecordedCourse(definition, run, names)
-        course.recalled = self
-        return course
+    def _make_state_machine(self, definition: Any, run: Run, names: NameResolver) -> RunStateMachine:
+        machine = _RecordedStateMachine(definition, run, names)
+        machine.answers = self
+        return machine
 
     def find_branch(self, step: Step) -> Branch | None:
         """Return the branch that a condition took; None if people were asked."""
@@ -319,12 +319,12 @@ class RecordedAnswers:
         if recorded is not None:
             return effects.IntentParts(recorded.payload, recorded.context, recorded.job_hash, recorded.confidence)
         reasons = [event.reason or "" for event in self._iter_events(ev.StepChanged) if event.step == step_name]
-        unmade = (
+        input_error = (
             reason.removeprefix(effects.INPUT_ERROR_PREFIX)
             for reason in reasons
             if reason.startswith(effects.INPUT_ERROR_PREFIX)
         )
-        raise ExpressionError(next(unmade, ERASED_REASON))
+        raise ExpressionError(next(input_error, ERASED_REASON))
 
     def _get_shown_payload(
         self, now: LoadedRun, step: str, agent_id: str, topic: str, request: str
@@ -341,22 +341,22 @@ class RecordedAnswers:
         return next((event.output for event in self._iter_events(ev.RunEnded)), None)
 
 
-class _ErasedPast(facts.AgentHistory, frozen=True, kw_only=True):
+class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
     """An agent's past where payloads are erased."""
 
-    recalled: RecordedAnswers
+    answers: RecordedAnswers
 
     def extract_declared_facts(self, action: Action, payload: Any) -> dict[str, FactValue]:
         if payload is not ERASED_PAYLOAD:
             return super().extract_declared_facts(action, payload)
-        self.recalled.judged_by_facts = True
-        recorded, booleans = self.recalled.facts, self.recalled.booleans
+        self.answers.judged_by_facts = True
+        recorded, booleans = self.answers.facts, self.answers.booleans
         return {name: recorded[name] == 1 if name in booleans else recorded.get(name) for name in action.facts}
 
     def hash_shape_and_target(self, action: Action, payload: Any) -> tuple[int, int | None]:
         if payload is not ERASED_PAYLOAD:
             return super().hash_shape_and_target(action, payload)
-        decision = self.recalled.decision
+        decision = self.answers.decision
         features = [] if decision is None else decision.features
         # These are bins already. The bin of a bin is the same.
         return (features[SHAPE], features[TARGET] if features[TARGET_KNOWN] else None) if features else (0, None)
@@ -364,18 +364,18 @@ class _ErasedPast(facts.AgentHistory, frozen=True, kw_only=True):
     def count_retry(self, intent: ev.Intent, job: FactFields, payload: Any, action: Action) -> int:
         if payload is not ERASED_PAYLOAD:
             return super().count_retry(intent, job, payload, action)
-        job.tries = int(self.recalled.facts.get("retry_count") or 0)
-        return job.tries
+        job.earlier_tries = int(self.answers.facts.get("retry_count") or 0)
+        return job.earlier_tries
 
     def build_subject(
         self, intent: ev.Intent, payload: Any, declared: facts.FactValues, computed: dict[str, FactValue]
     ) -> Subject:
-        recorded = self.recalled.facts
+        recorded = self.answers.facts
         computed.update(
-            {name: recorded[name] for name in computed if name in self.recalled.tainted and name in recorded}
+            {name: recorded[name] for name in computed if name in self.answers.tainted and name in recorded}
         )
         base = super().build_subject(intent, payload, declared, computed)
-        decision = self.recalled.decision
+        decision = self.answers.decision
         if payload is not ERASED_PAYLOAD:
             return base
         classes = self.policy.output_policy.phrase_classes if self.policy.get_action(intent.topic).phrases else ()
@@ -383,17 +383,17 @@ class _ErasedPast(facts.AgentHistory, frozen=True, kw_only=True):
         reasons = {} if decision is None else _collect_check_reasons(decision)
         fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
         writes_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*base.risk_tags, *tags}))
-        self.recalled.used_recorded = self.recalled.used_recorded or bool(tags) or fault is not None or writes_mark
+        self.answers.used_recorded = self.answers.used_recorded or bool(tags) or fault is not None or writes_mark
         return msgspec.structs.replace(base, fault=fault, writes_mark=writes_mark, risk_tags=risk_tags)
 
 
-class _RecordedCourse(RunStateMachine):
+class _RecordedStateMachine(RunStateMachine):
     """A run whose conditions take the branch that was recorded."""
 
-    recalled: RecordedAnswers
+    answers: RecordedAnswers
 
     def select_branch(self, step: Step) -> Branch | None:
-        return self.recalled.find_branch(step)
+        return self.answers.find_branch(step)
 
 
 def _collect_check_reasons(decision: ev.Decision) -> dict[str, str]:

@@ -52,9 +52,9 @@ class VerifyReport(msgspec.Struct):
         """Whether there are no faults."""
         return self.faults_count == 0
 
-    def add_fault(self, kind: str, at: Record | Position, message: str) -> None:
+    def add_fault(self, kind: str, location: Record | Position, message: str) -> None:
         """Add a fault of a record, or at a position."""
-        position = get_position(at) if isinstance(at, Record) else at
+        position = get_position(location) if isinstance(location, Record) else location
         self.faults_count += 1
         if len(self.faults) < FAULTS_MAX:
             self.faults.append(VerifyFault(kind, *position, message))
@@ -116,10 +116,10 @@ class ExpectedRecord(msgspec.Struct, array_like=True):
     """How often a record must be in the log, and how it was computed: one of the report's fields."""
 
     count: int = 0
-    found: int = 0
+    found_count: int = 0
     """How many of them were found so far."""
-    how: str = RECOMPUTED
-    fresh: bool = False
+    category: str = RECOMPUTED
+    may_be_pending: bool = False
     """Whether it may come after what was read of a growing log."""
     written_ms: tuple[int, int] | None = None
     """The first and last append time of the journal events of the steps that wrote it, if known."""
@@ -127,9 +127,9 @@ class ExpectedRecord(msgspec.Struct, array_like=True):
     def add(self, category: str = RECOMPUTED, fresh: bool = False, written_ms: int | None = None) -> None:
         """Expect it once more. ``written_ms`` is the append time of its journal."""
         self.count += 1
-        self.fresh = self.fresh or fresh
+        self.may_be_pending = self.may_be_pending or fresh
         if category != RECOMPUTED:
-            self.how = category
+            self.category = category
         if written_ms is not None:
             first, last = self.written_ms or (written_ms, written_ms)
             self.written_ms = min(first, written_ms), max(last, written_ms)

@@ -108,15 +108,15 @@ class RowVerifier:
                     "row_foreign", position, f"`{table}` has a row for a record that is not in the log"
                 )
 
-    def finish(self, ends: PartitionOffsets, kept_from_ms: int = 0) -> RowReport:
-        """Report missing rows. ``ends`` are the log's end offsets after the last row was read.
+    def finish(self, end_offsets: PartitionOffsets, kept_from_ms: int = 0) -> RowReport:
+        """Report missing rows. ``end_offsets`` are the log's end offsets after the last row was read.
 
         Records from before ``kept_from_ms`` need no row, except policies and commands.
         """
         for (topic, partition, offset), table in (
             (position, name) for name in self._past_end for position in self._past_end.iter_values(name)
         ):
-            if offset < ends.get((topic, partition), 0):
+            if offset < end_offsets.get((topic, partition), 0):
                 self.counts.newer += 1
             else:
                 message = f"`{table}` has a row for an offset after the end of the log"

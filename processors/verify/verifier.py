@@ -75,7 +75,7 @@ class _CheckResult(msgspec.Struct):
     """What one check found, and what it adds to the next checkpoint."""
 
     report: VerifyReport
-    unseen: list[tuple[RecordIdentity, str]] = []
+    pending_records: list[tuple[RecordIdentity, str]] = []
     timers: list[TimerKey] = []
 
 
@@ -94,7 +94,7 @@ class Verifier:
         partitions: int,
         master: bytes | None,
         operators: dict[str, Ed25519Verifier],
-        starts: Mapping[tuple[str, int], int] | None = None,
+        start_offsets: Mapping[tuple[str, int], int] | None = None,
         monitors: Mapping[str, Ed25519Verifier] | None = None,
         services: Mapping[str, Ed25519Verifier] | None = None,
         keys: Keyring | None = None,
@@ -107,7 +107,7 @@ class Verifier:
         self._gates = {key_id: key for key_id, key in (services or {}).items() if key_id.startswith("gate/")}
         self._keys = TrackingKeyring(keys or NoKeyring())
         self._epoch_keys = EpochKeys(codec, audit_master)
-        self._starts = dict(starts or {})
+        self._starts = dict(start_offsets or {})
         self._records: StoredRecords
         self._replays: list[ReplayResult] = []
         self._since = Checkpoint(tenant, partitions)
@@ -117,24 +117,24 @@ class Verifier:
         self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._epoch_keys)
 
     def run(
-        self, records: Iterable[Record], ends: Offsets | None = None, since: Checkpoint | None = None
+        self, records: Iterable[Record], end_offsets: Offsets | None = None, since: Checkpoint | None = None
     ) -> VerifyReport:
         """Verify these records, in any order between partitions. Call once.
 
-        ``ends`` are the offsets up to which a growing log was read: what belongs after them is not missing. With
+        ``end_offsets`` are the offsets up to which a growing log was read: what belongs after them is not missing. With
         ``since``, the records are those after a checkpoint, and the whole control topics. Raises Unavailable if
         temporary files cannot be written or a process is killed.
         """
         self._since = since or self._since
         self._records = store_records(records)
         report, folder = VerifyReport(), TempFolder()
-        log = self._prepare(ends, report)
+        log = self._prepare(end_offsets, report)
         self._replays = self._replay_all(log, folder.path, report.records)
         self._fold_replays(report)
-        self._history.check_snapshots(self._next_checkpoint.spoken_of, report)
+        self._history.check_snapshots(self._next_checkpoint.reported_offsets, report)
         for checked in run_tasks(self._list_checks(), report.records):
             report.merge(checked.report)
-            self._next_checkpoint.unseen += checked.unseen
+            self._next_checkpoint.pending_records += checked.pending_records
             self._next_checkpoint.timers += checked.timers
         return report
 
@@ -142,11 +142,11 @@ class Verifier:
         """Return where the next run can continue, after a clean run with ``ends``."""
         return self._next_checkpoint
 
-    def _prepare(self, ends: Offsets | None, report: VerifyReport) -> ReplayInput:
+    def _prepare(self, end_offsets: Offsets | None, report: VerifyReport) -> ReplayInput:
         """Count and hash the new records, and fold the control topics."""
         records, since = self._records, self._since
-        if since.unread:
-            records.add(since.unread)
+        if since.events_ahead:
+            records.add(since.events_ahead)
         topic_partitions = [
             (topic, partition) for topic, partitions in records.partitions.items() for partition in partitions
         ]
@@ -154,16 +154,16 @@ class Verifier:
             records.count(*topic_partition, since.ends.get(topic_partition, 0)) for topic_partition in topic_partitions
         )
         self._next_checkpoint.records = since.records + report.records
-        if ends is not None:
+        if end_offsets is not None:
             self._newest_ms = max((record.timestamp_ms for record in self._iter_new_records()), default=0)
-            self._next_checkpoint.ends = dict(ends)
+            self._next_checkpoint.ends = dict(end_offsets)
             self._next_checkpoint.chains = extend_chains(since.chains, self._iter_new_records(), self._starts)
         self._check_starts(report)
         self._history.fold(list(records.iter_records(SNAPSHOTS)), list(records.iter_records(COMMANDS)), report)
         records.close()  # each forked process opens the file for itself
         replayer = Replayer(self._codec, self._keys, records)
         return ReplayInput(
-            records, self._starts, ends, self._newest_ms, since, self._history, self._epoch_keys, replayer
+            records, self._starts, end_offsets, self._newest_ms, since, self._history, self._epoch_keys, replayer
         )
 
     def _iter_new_records(self) -> Iterator[Record]:
@@ -194,7 +194,7 @@ class Verifier:
         ]
         results = run_tasks(tasks, count)
         # In separate replays, an input that is answered on two partitions would not be reported as such.
-        crossed = {result.processor for result in results if result.crosses}
+        crossed = {result.processor for result in results if result.crosses_partitions}
         tasks = [partial(replay_journal, log, step, None, folder) for step in steps if step.processor.name in crossed]
         results = [result for result in results if result.processor not in crossed] + run_tasks(tasks, count)
         return [result for processor in PROCESSORS for result in results if result.processor == processor.name]
@@ -216,12 +216,12 @@ class Verifier:
         for result in self._replays:
             report.merge(result.report)
             folded = self._next_checkpoint.processors[result.processor]
-            folded.keys |= result.folded.keys
-            folded.answered |= result.folded.answered
-            folded.waiting += result.folded.waiting
-            self._next_checkpoint.unread += result.unread
-        self._next_checkpoint.spoken_of = sorted(
-            set(self._since.spoken_of).union(*[replayed.spoken_of for replayed in self._replays])
+            folded.keys |= result.checkpoint.keys
+            folded.answered |= result.checkpoint.answered
+            folded.waiting += result.checkpoint.waiting
+            self._next_checkpoint.events_ahead += result.events_ahead
+        self._next_checkpoint.reported_offsets = sorted(
+            set(self._since.reported_offsets).union(*[replayed.reported_offsets for replayed in self._replays])
         )
 
     # --- the other topics
@@ -229,7 +229,7 @@ class Verifier:
     def _list_checks(self) -> list[Callable[[], _CheckResult]]:
         """List what is left to check after the replays. No check depends on another."""
         present = self._records.partitions
-        written = {identity[0] for identity, _ in self._since.unseen}.union(
+        written = {identity[0] for identity, _ in self._since.pending_records}.union(
             *[result.topics for result in self._replays]
         )
         topics = {*present, *written} - {processor.journal_topic for processor in PROCESSORS}
@@ -253,7 +253,7 @@ class Verifier:
         """Report each key that was erased without a command, at the first event that needed it."""
         report = VerifyReport()
         reported: DiskDict[str, None] = DiskDict(str, None)
-        for unexplained in (result.open_unexplained_erasures() for result in self._replays if result.has_unspoken):
+        for unexplained in (result.open_unexplained_erasures() for result in self._replays if result.has_unreported):
             for key_id in (candidate for candidate in unexplained if candidate not in reported):
                 reported[key_id] = None
                 message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
@@ -275,7 +275,9 @@ class Verifier:
     def _iter_written(self, topic: str) -> Iterator[tuple[bytes, bytes, str, bool, int | None]]:
         """Yield each `WrittenRecord` of a topic: those that the last checkpoint still expects, then the new ones."""
         yield from (
-            (key, value, category, False, None) for (to, key, value), category in self._since.unseen if to == topic
+            (key, value, category, False, None)
+            for (to, key, value), category in self._since.pending_records
+            if to == topic
         )
         for result in self._replays:
             if topic in result.topics:
@@ -298,20 +300,21 @@ class Verifier:
         shared = not topic.startswith(WRITTEN_BY_STEPS)
         for record in self._records.iter_records(topic):
             if not shared:
-                check_partition(record, 1 if get_topic_spec(topic).single else self._partitions, report)
+                check_partition(record, 1 if get_topic_spec(topic).single_partition else self._partitions, report)
             digest = _hash_record(record.key, record.value)
             expected = table.get(digest) or ExpectedRecord()
-            if expected.found < expected.count:
-                expected.found += 1
+            if expected.found_count < expected.count:
+                expected.found_count += 1
                 table[digest] = expected
                 if topic not in COPY_TOPICS:
-                    count_verified(report, expected.how, get_class_name(self._codec, record))
+                    count_verified(report, expected.category, get_class_name(self._codec, record))
                     check_append_time(record, expected.written_ms, report)
             elif not shared:
                 explanation = "it was written twice" if expected.count else "somebody else did"
                 report.add_fault("foreign", record, f"no step wrote this record: {explanation}")
         return _CheckResult(
-            report, unseen=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report)
+            report,
+            pending_records=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report),
         )
 
     def _report_missing(
@@ -322,11 +325,11 @@ class Verifier:
         for key, value, *_ in self._iter_written(topic):
             digest = _hash_record(key, value)
             expected = table.get(digest) or ExpectedRecord()
-            if not (missing_count := expected.count - expected.found):
+            if not (missing_count := expected.count - expected.found_count):
                 continue
             del table[digest]
-            if expected.fresh:
-                unseen += [((topic, key, value), expected.how)] * missing_count
+            if expected.may_be_pending:
+                unseen += [((topic, key, value), expected.category)] * missing_count
             else:
                 name = type(self._codec.decode(value)).__name__
                 message = f"{missing_count} `{name}` under key `{decode_key(key)}` missing from the log"

@@ -24,7 +24,7 @@ from sluicegate.schemas.events import (
     RunEnded,
     Sealed,
     StepChanged,
-    TimeoutWord,
+    TimeoutAction,
     Withdrawal,
 )
 from sluicegate.schemas.ids import WORKFLOW, derive_id
@@ -43,18 +43,18 @@ INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
 """How the reason begins when an action fails because its input cannot be made."""
 
 
-def apply_effects(loaded: LoadedRun, course: RunStateMachine) -> None:
+def apply_effects(loaded: LoadedRun, machine: RunStateMachine) -> None:
     """Execute the run's pending effects in order, and save its state."""
-    while course.effects:
-        effects, course.effects = course.effects, []
+    while machine.effects:
+        effects, machine.effects = machine.effects, []
         for effect in effects:
-            _EFFECT_HANDLERS[type(effect)](loaded, course, effect)
+            _EFFECT_HANDLERS[type(effect)](loaded, machine, effect)
     loaded.save()
 
 
-def _withdraw(loaded: LoadedRun, course: RunStateMachine, effect: Withdraw) -> None:
+def _withdraw(loaded: LoadedRun, machine: RunStateMachine, effect: Withdraw) -> None:
     ctx, reason = loaded.ctx, loaded.run.reason
-    if effect.asked:
+    if effect.is_request:
         withdraw_request(ctx, loaded.request_id(effect.step, effect.attempt), reason)
         return
     agent_id, job_id = _get_agent_id(loaded, effect.step), loaded.job_id(effect.step, effect.attempt)
@@ -62,12 +62,12 @@ def _withdraw(loaded: LoadedRun, course: RunStateMachine, effect: Withdraw) -> N
     ctx.send("job.intents", agent_id, withdrawal, derive_id("withdrawal", agent_id, job_id))
 
 
-def _set_timer(loaded: LoadedRun, course: RunStateMachine, effect: StartTimer) -> None:
-    fire_at_ms = loaded.ctx.at_ms + int(effect.sec * 1000)
-    loaded.ctx.set_timer(f"{effect.what}/{effect.attempt}/{effect.step}", fire_at_ms)
+def _set_timer(loaded: LoadedRun, machine: RunStateMachine, effect: StartTimer) -> None:
+    fire_at_ms = loaded.ctx.at_ms + int(effect.delay_sec * 1000)
+    loaded.ctx.set_timer(f"{effect.kind}/{effect.attempt}/{effect.step}", fire_at_ms)
 
 
-def _end_run(loaded: LoadedRun, course: RunStateMachine, effect: EndRun) -> None:
+def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> None:
     loaded.ctx.journal(
         RunEnded,
         run_id=loaded.ctx.key,
@@ -83,16 +83,18 @@ def _end_run(loaded: LoadedRun, course: RunStateMachine, effect: EndRun) -> None
     )
 
 
-def _journal_step(loaded: LoadedRun, course: RunStateMachine, change: StepEvent) -> None:
+def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent) -> None:
     step = loaded.definition.steps.get(change.step)
     is_action = step is not None and step.topic
-    has_own_request = change.word == "requested" and step is not None and loaded.run.steps[change.step].carrier is None
+    has_own_request = (
+        change.kind == "requested" and step is not None and loaded.run.steps[change.step].requesting_action is None
+    )
     loaded.ctx.journal(
         StepChanged,
         run_id=loaded.ctx.key,
         workflow=loaded.start.workflow,
         step=change.step,
-        word=change.word,
+        word=change.kind,
         attempt=change.attempt,
         job_id=loaded.job_id(change.step, change.attempt) if is_action else None,
         request_id=loaded.request_id(change.step, change.attempt) if has_own_request and not is_action else None,
@@ -109,7 +111,7 @@ def _get_agent_id(loaded: LoadedRun, step: str) -> str:
 # --- intents
 
 
-def _submit_action(loaded: LoadedRun, course: RunStateMachine, act: SubmitAction) -> None:
+def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitAction) -> None:
     """Submit one attempt of an action. The action fails if its input cannot be made."""
     ctx, step = loaded.ctx, loaded.definition.steps[act.step]
     agent_id, job_id = _get_agent_id(loaded, act.step), loaded.job_id(act.step, act.attempt)
@@ -117,7 +119,7 @@ def _submit_action(loaded: LoadedRun, course: RunStateMachine, act: SubmitAction
     try:
         parts = ctx.control.read_sealed(build_intent_parts, loaded, step, agent_id, job_id, act.approval or act.step)
     except (ExpressionError, TypeError, ValueError) as problem:
-        course.unmade(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
+        machine.unmade(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
         return
     intent = Intent(
         job_id=job_id,
@@ -181,7 +183,7 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
 
 def _build_ask(approval: Step, attempts: int = 1) -> Ask:
     """Build the approval that the gate asks people for. It covers all attempts of the action."""
-    on_timeout: TimeoutWord = "escalate" if approval.on_timeout == "escalate" else "deny"
+    on_timeout: TimeoutAction = "escalate" if approval.on_timeout == "escalate" else "deny"
     timeout_sec = None if approval.timeout_sec is None else max(1, int(approval.timeout_sec))
     reason = approval.reason if attempts == 1 else f"{approval.reason} (up to {attempts} attempts if it fails)"
     return Ask(reason=reason, timeout_sec=timeout_sec, on_timeout=on_timeout, approvals=approval.approvals)
@@ -234,7 +236,7 @@ def _to_json(value: Any) -> bytes:
 # --- the run's own approval requests
 
 
-def _request_approval(loaded: LoadedRun, course: RunStateMachine, ask: OpenRequest) -> None:
+def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequest) -> None:
     """Open the run's own approval request, for an approval that no intent asks for."""
     ctx, policy = loaded.ctx, loaded.ctx.control.policy
     step, agent_id = loaded.definition.steps.get(ask.step), _get_agent_id(loaded, ask.step)
@@ -247,7 +249,7 @@ def _request_approval(loaded: LoadedRun, course: RunStateMachine, ask: OpenReque
             seal_request_payload, loaded, ask.step, agent_id, topic, request_id
         )
     except KeyErased:
-        course.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # nobody could see what to decide about
+        machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # nobody could see what to decide about
         return
     rule = make_ask_rule(LAYER, ask.step or "run", ask.reason)
     action, subject = policy.get_action(topic), RequestedAction(agent_id, topic, frozenset(), {})

@@ -62,7 +62,7 @@ TRANSIENT_CODES: Final = ("intents_per_min_max", "in_flight_max", "open_requests
 TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "again", "wait")
 
 
-def addressed(topic: str, event: Event) -> bool:
+def accepts(topic: str, event: Event) -> bool:
     """Accept only the resolutions of the engine's own requests, and all other inputs."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "workflows") == "workflows"
@@ -114,12 +114,12 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
     ctx.state.begun = True
     ctx.put(START_ENTRY, start)
     loaded = LoadedRun(ctx, start, new_run(definition))
-    course = _build_course(loaded)
-    course.begin()
-    apply_effects(loaded, course)
+    machine = _build_state_machine(loaded)
+    machine.begin()
+    apply_effects(loaded, machine)
 
 
-def _build_course(loaded: LoadedRun) -> RunStateMachine:
+def _build_state_machine(loaded: LoadedRun) -> RunStateMachine:
     return loaded.ctx.control.read_sealed(RunStateMachine, loaded.definition, loaded.run, loaded.values.build_names)
 
 
@@ -201,9 +201,9 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     if ctx.get(command_entry, ExecutedCommand) is not None:
         _refuse(ctx, event, "repeated", f"command `{event.command_id[:80]}` was already carried out")
         return
-    course = _build_course(loaded)
+    machine = _build_state_machine(loaded)
     reason = None if is_own_cancel else event.reason  # an agent's text is never used as a reason
-    fault = _apply_command(course, event, reason or f"cancelled by {by}")
+    fault = _apply_command(machine, event, reason or f"cancelled by {by}")
     if fault is not None:
         _refuse(ctx, event, "not_now", fault)
         return
@@ -219,17 +219,17 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
         step=event.step,
         reason=reason,
     )
-    apply_effects(loaded, course)
+    apply_effects(loaded, machine)
 
 
-def _apply_command(course: RunStateMachine, event: RunCommand, reason: str) -> str | None:
+def _apply_command(machine: RunStateMachine, event: RunCommand, reason: str) -> str | None:
     """Carry out a command, or say why that is not possible now."""
     if event.word == "retry":
-        return course.retry(event.step or "")
+        return machine.retry(event.step or "")
     if event.word == "cancel":
-        done = course.cancel(reason)
+        done = machine.cancel(reason)
     else:
-        done = course.pause() if event.word == "pause" else course.resume()
+        done = machine.pause() if event.word == "pause" else machine.resume()
     return None if done else f"`{event.word}` changes nothing: the run is over or already in that state"
 
 
@@ -256,37 +256,37 @@ def on_reply(ctx: RunContext, event: Decision | Granted | Closed | Refused | Res
     if loaded is None or step_attempt is None:
         ctx.note("reply", "not about a current attempt", event.job_id)
         return
-    course = _build_course(loaded)
-    if not _REPLY_HANDLERS[type(event)](course, loaded, *step_attempt, event):
+    machine = _build_state_machine(loaded)
+    if not _REPLY_HANDLERS[type(event)](machine, loaded, *step_attempt, event):
         ctx.note("reply", f"`{type(event).__name__}` changes nothing", event.job_id)
-    apply_effects(loaded, course)
+    apply_effects(loaded, machine)
     if not ctx.journal_count:
         ctx.note("reply", f"`{type(event).__name__}`", event.job_id)
 
 
-def _on_refused(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Refused) -> bool:
+def _on_refused(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Refused) -> bool:
     if event.code in TRANSIENT_CODES:
-        return course.postponed(name, attempt, event.message)
-    return course.failed(name, attempt, "failed", f"refused as `{event.code}`: {event.message}")
+        return machine.postponed(name, attempt, event.message)
+    return machine.failed(name, attempt, "failed", f"refused as `{event.code}`: {event.message}")
 
 
-def _on_decision(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Decision) -> bool:
+def _on_decision(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Decision) -> bool:
     if event.decision == "DENY":
-        return course.failed(name, attempt, "denied", event.reason)
+        return machine.failed(name, attempt, "denied", event.reason)
     loaded.ctx.note("request", event.request_id or "", event.job_id)
     return True
 
 
-def _on_result(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Result) -> bool:
+def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Result) -> bool:
     """Keep the result for later steps, unless the run no longer waits for it."""
     ctx, entry_name = loaded.ctx, result_name(name)
     previous = ctx.get(entry_name, StepResult)
     ctx.put(entry_name, StepResult(event.job_id, event.output))
     if event.succeeded:
-        is_accepted = course.completed(name, attempt)
+        is_accepted = machine.completed(name, attempt)
     else:
-        is_accepted = course.failed(
-            name, attempt, "failed", event.reason or "the worker reported a failure", again=True
+        is_accepted = machine.failed(
+            name, attempt, "failed", event.reason or "the worker reported a failure", can_retry=True
         )
     if not is_accepted and previous is None:
         ctx.delete(entry_name)
@@ -295,19 +295,19 @@ def _on_result(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: i
     return is_accepted
 
 
-def _on_closed(course: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Closed) -> bool:
+def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Closed) -> bool:
     """Handle a job that ended without a result. It may be retried if it never ran or certainly failed."""
     if event.outcome == "succeeded":
         return False
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
     can_retry = event.outcome in ("failed", "lapsed")
     reason = event.reason or f"the job ended as `{event.outcome}`"
-    return course.failed(name, attempt, step_outcomes.get(event.outcome, "failed"), reason, again=can_retry)
+    return machine.failed(name, attempt, step_outcomes.get(event.outcome, "failed"), reason, can_retry=can_retry)
 
 
 _REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, str, int, Any], bool]]] = {
     Decision: _on_decision,
-    Granted: lambda course, _loaded, name, attempt, _event: course.granted(name, attempt),
+    Granted: lambda machine, _loaded, name, attempt, _event: machine.granted(name, attempt),
     Closed: _on_closed,
     Refused: _on_refused,
     Result: _on_result,
@@ -320,7 +320,8 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
     attempts = (
         {}
         if loaded is None
-        else {WHOLE_RUN: loaded.run.clock} | {name: progress.attempt for name, progress in loaded.run.steps.items()}
+        else {WHOLE_RUN: loaded.run.timeout_number}
+        | {name: progress.attempt for name, progress in loaded.run.steps.items()}
     )
     step_attempt = next(
         (candidate for candidate in attempts.items() if loaded and loaded.request_id(*candidate) == event.request_id),
@@ -329,13 +330,13 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
     if loaded is None or step_attempt is None:
         ctx.note("resolution", "not an open request")
         return
-    course = _build_course(loaded)
+    machine = _build_state_machine(loaded)
     outcome: StepOutcome = "done" if event.outcome == "approved" else event.outcome
     verdict_reason = event.verdicts[-1].reason if event.verdicts else None
     reason = verdict_reason or ("nobody answered in time" if outcome == "expired" else get_decider(event) or "")
-    if not course.resolved(*step_attempt, outcome, reason, event.choice):
+    if not machine.resolved(*step_attempt, outcome, reason, event.choice):
         ctx.note("resolution", "no longer needed")
-    apply_effects(loaded, course)
+    apply_effects(loaded, machine)
 
 
 def on_timer(ctx: RunContext, event: TimerFired) -> None:
@@ -349,11 +350,11 @@ def on_timer(ctx: RunContext, event: TimerFired) -> None:
     if prefix == CLEANUP_TIMER:
         _delete_run(ctx, loaded)
         return
-    course = _build_course(loaded)
+    machine = _build_state_machine(loaded)
     timer_kind = next((kind for kind in TIMER_KINDS if kind == prefix), None)
-    if timer_kind is None or not number.isdigit() or not course.fired(name, int(number), timer_kind):
+    if timer_kind is None or not number.isdigit() or not machine.fired(name, int(number), timer_kind):
         ctx.note("timer", "not armed")
-    apply_effects(loaded, course)
+    apply_effects(loaded, machine)
     if not ctx.journal_count:
         ctx.note("timer", event.timer_id)
 
@@ -377,4 +378,4 @@ HANDLERS: Final[Handlers[RunState]] = {
     ("approval.resolutions", Resolution): on_resolution,
     ("timer.fired.workflows", TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("workflows", "workflow.runs", RunState, HANDLERS, addressed=addressed)
+PROCESSOR: Final = Processor("workflows", "workflow.runs", RunState, HANDLERS, accepts=accepts)

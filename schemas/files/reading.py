@@ -212,9 +212,9 @@ def _parse_yaml_scalar(source: Source, event: Any, line: int, column: int) -> No
     if text == "<<":
         source.add_fault_at(line, column, text, "merge keys (`<<`) are not allowed", "copy the keys here")
     elif text.lower() in _AMBIGUOUS_BOOLEANS:
-        meant = "true" if text.lower() in {"yes", "on"} else "false"
-        message = f"`{text}` means {meant} to some YAML readers and text to others"
-        source.add_fault_at(line, column, text, message, f'write `{meant}`, or `"{text}"` for the text')
+        intended = "true" if text.lower() in {"yes", "on"} else "false"
+        message = f"`{text}` means {intended} to some YAML readers and text to others"
+        source.add_fault_at(line, column, text, message, f'write `{intended}`, or `"{text}"` for the text')
     elif text in _BOOLEANS:
         node.value = _BOOLEANS[text]
     elif text in _NULLS:

@@ -56,13 +56,13 @@ class Node:
 class Source:
     """One file: its tree, or None when the text cannot be read, and the faults found so far."""
 
-    __slots__ = ("_misread", "above", "faults", "file", "root", "secret")
+    __slots__ = ("_misread", "faults", "file", "lines_above", "root", "secret")
 
-    def __init__(self, file: str, above: int = 0, *, secret: bool = False) -> None:
-        """``above`` is how many lines of the file come before this text. ``secret`` keeps values out of messages."""
+    def __init__(self, file: str, lines_above: int = 0, *, secret: bool = False) -> None:
+        """``lines_above`` counts the file's lines before this text. ``secret`` keeps values out of messages."""
         self.file = file
         self.secret = secret
-        self.above = above
+        self.lines_above = lines_above
         self.root: Node | None = None
         self.faults: list[Fault] = []
         self._misread: set[tuple[int, int]] = set()
@@ -87,7 +87,7 @@ class Source:
         if (target.line, target.column) in self._misread:
             return  # this value could not be read, which is reported already
         text = target.text or (key.text if key is not None else "")
-        line = target.line + self.above
+        line = target.line + self.lines_above
         self.faults.append(Fault(self.file, line, target.column, text, message, fix, severity))
 
     @property
@@ -110,7 +110,7 @@ class Source:
         """Record that the text at this position cannot be read."""
         if line:
             self._misread.add((line, column))
-        self.faults.append(Fault(self.file, line + self.above, column, text, message, fix))
+        self.faults.append(Fault(self.file, line + self.lines_above, column, text, message, fix))
 
     def quote(self, value: str) -> str:
         """Quote a value for a message, or hide it if the source is secret."""
@@ -210,7 +210,9 @@ class TreeBuilder:
                 )
             elif key.value in seen:
                 first = seen[key.value]
-                message = f"the key `{key.value}` is written twice, first in line {first.line + self.source.above}"
+                message = (
+                    f"the key `{key.value}` is written twice, first in line {first.line + self.source.lines_above}"
+                )
                 self.source.add_fault_at(key.line, key.column, key.text, message, "remove one of them")
             else:
                 seen[key.value] = key

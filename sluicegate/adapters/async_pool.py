@@ -27,7 +27,7 @@ class _Transfer:
 
     def __init__(self) -> None:
         self._loop, self._queue = asyncio.get_running_loop(), asyncio.Queue[Any]()
-        self._lock, self._room = threading.Lock(), threading.Semaphore(CHUNKS_AHEAD_MAX)
+        self._lock, self._free_slots = threading.Lock(), threading.Semaphore(CHUNKS_AHEAD_MAX)
         self._socket: socket.socket | None = None
         self._is_aborted = False
 
@@ -38,7 +38,7 @@ class _Transfer:
             with closing(pool.handle_request(request)) as response:
                 self._put(response)
                 for chunk in response.iter_stream():
-                    self._room.acquire()
+                    self._free_slots.acquire()
                     self._put(chunk)
                 self.use(None)  # closing the response hands its connection to other requests
         except Exception as error:  # noqa: BLE001  # `receive` raises it
@@ -57,7 +57,7 @@ class _Transfer:
         """End the transfer if it is still going on."""
         with self._lock, suppress(OSError):
             self._is_aborted = True
-            self._room.release(CHUNKS_AHEAD_MAX)
+            self._free_slots.release(CHUNKS_AHEAD_MAX)
             if self._socket is not None:
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # not that of TLS, which another thread uses
 
@@ -79,7 +79,7 @@ class _Transfer:
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         while (chunk := await self.receive()) is not None:
-            self._room.release()
+            self._free_slots.release()
             yield chunk
 
     async def aclose(self) -> None:

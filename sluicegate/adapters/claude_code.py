@@ -32,7 +32,7 @@ _EFFECTS: Final[tuple[tuple[Effect, str, str], ...]] = (
     ("write", "It can start work that the hooks do not see", "Agent Skill Workflow"),
 )
 TOOLS: Final = tuple(
-    Guess(tool_topic(SERVER, name), effect, why, {}) for effect, why, names in _EFFECTS for name in names.split()
+    Guess(tool_topic(SERVER, name), effect, reason, {}) for effect, reason, names in _EFFECTS for name in names.split()
 )
 """Claude Code's own tools, for `sluicegate policy draft`. They have no schemas, which change with its versions."""
 

@@ -150,7 +150,9 @@ class _Operations(ABC, Generic[Answer, Output]):
         connection = self._connection
         if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
             connection = connection._replace(headers=connection.headers | {"traceparent": traceparent})
-        return Exchange(request.method, request.path, request.given, connection, self._retry_sec * request.patience)
+        return Exchange(
+            request.method, request.path, request.params, connection, self._retry_sec * request.retry_factor
+        )
 
     def call(
         self,
@@ -495,7 +497,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
                 await asyncio.sleep(exchange.compute_backoff(error))
 
     async def _request_status(self, request: Request) -> Status:
-        if request.patience:
+        if request.retry_factor:
             return _parse_status(await self._send(request))
         # A request without retries cleans up after a cancellation. That may come again, and a thread outlasts it.
         sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._build_exchange(request))

@@ -46,7 +46,7 @@ class Guess(NamedTuple):
 
     topic: str
     effect: Effect
-    why: str
+    reason: str
     tool: Mapping[str, Any]
 
 
@@ -102,11 +102,11 @@ def _guess_effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
 
 def _can_fail_by_input(guess: Guess) -> bool:
     """Check whether a tool runs code or seems to read. A wrong guess permits no call, so its name is enough."""
-    if guess.why == READS_WEB:
+    if guess.reason == READS_WEB:
         return True
     words = _split_name(guess.tool.get("name", ""))
     arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
-    runs_code = guess.why == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
+    runs_code = guess.reason == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
     looks_up = _get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
     return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))
 
@@ -155,7 +155,7 @@ def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> st
   - id: "{_make_rule_id(guess.topic, number)}"
     match: {{ topics: ["{guess.topic}"] }}
     decision: {"allow" if guess.effect == "read" else "require_approval"}
-    reason: "{guess.why}"
+    reason: "{guess.reason}"
 
 """
         for number, guess in enumerate(sorted(guessed, key=lambda guess: guess.effect != "read"))

@@ -29,21 +29,21 @@ LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
 
 class Request(NamedTuple):
-    """A request about a job. ``patience`` multiplies the client's time for retries."""
+    """A request about a job. ``retry_factor`` multiplies the client's time for retries."""
 
     method: str
     path: str
-    given: dict[str, Any]
-    patience: float = 1
+    params: dict[str, Any]
+    retry_factor: float = 1
 
 
 Lifecycle = Generator[Request | Status, Any, Status]
 """It yields a request to send, or a permission to run."""
 
 
-def build_job_request(job_id: str, method: str, suffix: str = "", patience: float = 1, **params: Any) -> Request:
+def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> Request:
     """Build a request about a job that exists."""
-    return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{suffix}", params, patience)
+    return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{suffix}", params, retry_factor)
 
 
 class _OpenCalls:
@@ -166,20 +166,20 @@ def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collectio
         _HELD_OUTPUTS.put(status.job_id, output)
     if output.is_lost and status.ok:  # it has succeeded, but no program may take the note for its output
         status = dataclasses.replace(status, review="withheld", message=str(status.output), output=None)
-    sent = output.report.given["output"] if is_permitted else to_json(output.value)  # it may have changed since
+    sent = output.report.params["output"] if is_permitted else to_json(output.value)  # it may have changed since
     value = restore(status.output, sent, output.value, is_output=True)
     return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
 
 
 def _withdraw_cancelled(job_id: str, claim: str) -> Generator[Request, Any, None]:
     try:
-        yield build_job_request(job_id, "DELETE", patience=0)
+        yield build_job_request(job_id, "DELETE", retry_factor=0)
     except Refused as error:
         # The permission may have been in flight. Without a report it would count against the agent.
         start_request = build_job_request(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
         if error.code == "too_late" and (yield start_request).state == "permitted":
             yield _build_interruption(job_id, "Cancelled", "the call was cancelled and has not run").report._replace(
-                patience=0
+                retry_factor=0
             )
 
 
@@ -232,7 +232,7 @@ def _run(permission: Status, enforces: Collection[str]) -> Generator[Request | S
     except BaseException:
         with suppress(SluicegateError):
             yield _build_interruption(job_id, "Cancelled", "the call was cancelled while it ran").report._replace(
-                patience=0
+                retry_factor=0
             )
         raise
     return _build_output(job_id, value)
@@ -247,7 +247,7 @@ def _send_report(job_id: str, report: Request) -> Lifecycle:
             if refused.status not in (400, 413):
                 raise
             status = yield report._replace(
-                given=report.given | {"output": _format_output_note(f"cannot be reviewed: {refused}")}
+                params=report.params | {"output": _format_output_note(f"cannot be reviewed: {refused}")}
             )
     except SluicegateError as failure:
         raise Unreported(f"job `{job_id}` has run, but its output is not reported: {failure}") from None
@@ -255,6 +255,6 @@ def _send_report(job_id: str, report: Request) -> Lifecycle:
         raise
     except BaseException:
         with suppress(SluicegateError):
-            yield report._replace(patience=0)
+            yield report._replace(retry_factor=0)
         raise
     return status

@@ -75,8 +75,8 @@ def write_draft(
     policy = compile_bundle(parse_bundle(texts))
     for topic in (*schemas, f"job.{server}.*") if is_first_draft else ():
         if policy.get_action(topic).pool != AGENT_POOL:
-            why = "a draft would let them run it unasked; narrow that entry of `actions.yaml`"
-            raise BadInput(f"the policies give `{topic}` to workers, and {why}")
+            reason = "a draft would let them run it unasked; narrow that entry of `actions.yaml`"
+            raise BadInput(f"the policies give `{topic}` to workers, and {reason}")
     changed = {name: text for name, text in texts.items() if text != before.get(name)}
     write_texts(folder, changed)
     differing = {}

@@ -16,7 +16,7 @@ from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.infra.plan.desired import plan_members
 from sluicegate.infra.plan.render import render_removal_script
 from sluicegate.processors.base.control import Control
-from sluicegate.processors.run import DRAWS, KNOWS_AGENTS, KNOWS_NAMES
+from sluicegate.processors.run import AGENT_MASTER_HOLDERS, DRAWS, NAMES_KEY_HOLDERS
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.names import NAME, PERSON
 from sluicegate.schemas.ids import AGENT_POOL
@@ -45,7 +45,7 @@ AUDIT_CLIENT_ROLES: Final = ("web", "operator")
 """The roles that ask the audit service."""
 ROLES_BY_FILE: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(keys.TRUST_FILES, ALL_ROLES),
-    keys.MASTER: KNOWS_AGENTS,
+    keys.MASTER: AGENT_MASTER_HOLDERS,
     keys.AUDIT_MASTER: (*DRAWS, "oversight"),
     "keys.crt": ALL_ROLES,
     "keys.tls": ("keys",),
@@ -157,7 +157,7 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
         # A job that is sent again through another host must get the same hash. No agent's id contains a space.
         salts = derive_agent_secret(keys.load_master(settings), "salts of members")
         files[SALTS] = salts if role == "api" else derive_agent_secret(salts, subject)
-    if role in KNOWS_NAMES:
+    if role in NAMES_KEY_HOLDERS:
         files[keys.NAMES_KEY] = keys.load_names_key(settings)
     for file in (keys.OIDC_SECRET, keys.OIDC_CA) if role == "web" else ():
         if keys.has_secret(settings, file):

@@ -300,11 +300,11 @@ def activate_if_new(
 
     active, proposed = state.active, state.proposed
     step_settings = settings.step_settings()
-    wanted = (bundle.snapshot_digest, step_settings)
+    expected = (bundle.snapshot_digest, step_settings)
     new_snapshot = to_snapshot(bundle)
-    if active is not None and (active.digest, state.settings) == wanted:
+    if active is not None and (active.digest, state.settings) == expected:
         return ActivationResult(None, active.name)
-    if active is not None and proposed is not None and (proposed.snapshot.digest, proposed.settings) == wanted:
+    if active is not None and proposed is not None and (proposed.snapshot.digest, proposed.settings) == expected:
         return ActivationResult(None, active.name, new_snapshot.name)  # a new command would discard its sign-offs
     check_signers(settings, state, new_snapshot, operator)
     commit, dirty = read_git_state(folder)

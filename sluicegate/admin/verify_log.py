@@ -47,7 +47,11 @@ CATCH_UP_SEC: Final = 10.0
 
 
 def build_verifier(
-    settings: Settings, tenant: str, partitions: int, starts: dict[PartitionId, int], key_store: Path | None = None
+    settings: Settings,
+    tenant: str,
+    partitions: int,
+    start_offsets: dict[PartitionId, int],
+    key_store: Path | None = None,
 ) -> Verifier:
     """A verifier with the keys of the run folder, for one run. Raises BadInput where they are missing.
 
@@ -65,7 +69,7 @@ def build_verifier(
         partitions,
         keys.load_master(settings),
         operators,
-        starts,
+        start_offsets,
         keys.load_trusted_monitors(settings),
         keys.load_trusted_services(settings),
         create_auditor_keyring(settings) if key_store is None else SeedKeyring(KeyStore(key_store).seed, tenant),
@@ -170,12 +174,12 @@ def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecor
         if partition_id[0].startswith(WRITTEN_BY_STEPS) and partition_id[0] not in journals
     }
     journal_partitions = {partition_id for partition_id in partition_ids if partition_id[0] in journals}
-    starts: dict[PartitionId, int] = {}
-    ends: dict[PartitionId, int] = {}
+    start_offsets: dict[PartitionId, int] = {}
+    end_offsets: dict[PartitionId, int] = {}
     for group in (output_partitions, journal_partitions, set(partition_ids) - output_partitions - journal_partitions):
         lows, highs = fetch_offset_ranges(settings, group, committed=True)
-        starts |= lows
-        ends |= highs
+        start_offsets |= lows
+        end_offsets |= highs
     begin = (
         {}
         if since is None
@@ -185,8 +189,8 @@ def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecor
             if partition_id[0] not in (COMMANDS, SNAPSHOTS)
         }
     )
-    reached, records = read_with_archive(settings, begin, starts, ends)
-    return Log(settings.tenant, topics[REFERENCE_TOPIC], reached, ends, StoredRecords(records))
+    reached, records = read_with_archive(settings, begin, start_offsets, end_offsets)
+    return Log(settings.tenant, topics[REFERENCE_TOPIC], reached, end_offsets, StoredRecords(records))
 
 
 def _read_checkpoint(settings: Settings, path: Path, master: bytes) -> Checkpoint | None:

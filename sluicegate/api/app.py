@@ -84,7 +84,7 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
     try:
         async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as stack:
             caller, catalogue = await callers.identify(authorization)
-            with caller.admit_call(reports=operation.reports):
+            with caller.admit_call(reports=operation.submits_output):
                 body = await _read_body(request, caller, stack)
                 parse = partial(_parse_params, request, operation, body)
                 params = parse() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.run_in_thread(parse)
@@ -103,7 +103,7 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
                 await caller.jobs.wait_for_index()
                 work = operation.run(ctx, params)
                 # A report and a withdrawal count even if nobody waits for the answer.
-                outlives_connection = operation.reports or operation.method == "DELETE"
+                outlives_connection = operation.submits_output or operation.method == "DELETE"
                 result = await (work if outlives_connection else _run_while_connected(request, work))
                 await confirm()
                 if ctx.logged_bytes is not None:
@@ -120,12 +120,12 @@ def _parse_params(request: Request, operation: Operation, body: bytes) -> BaseMo
     """Parse and validate the body of a POST, or the query of another method. Raises Declined, BadPayload."""
     try:
         if operation.method != "POST":
-            return operation.takes.model_validate(dict(request.query_params), strict=False)
+            return operation.request_model.model_validate(dict(request.query_params), strict=False)
         if request.query_params:
             raise Declined("invalid_request", "a POST has no query; put these fields into its JSON body")
-        return operation.takes.model_validate(parse_strict(body or b"{}", takes_any_value=True))
+        return operation.request_model.model_validate(parse_strict(body or b"{}", takes_any_value=True))
     except ValidationError as error:
-        raise to_invalid_request(error, operation.takes) from None
+        raise to_invalid_request(error, operation.request_model) from None
 
 
 async def _read_body(request: Request, caller: Caller, stack: AsyncExitStack) -> bytes:

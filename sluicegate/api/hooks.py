@@ -30,7 +30,7 @@ from sluicegate.api.hook_models import (
     extract_output,
 )
 from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Declined
-from sluicegate.api.jobs.job import Job, runner_of
+from sluicegate.api.jobs.job import Job, derive_runner_id
 from sluicegate.api.loggable import LoggableValue
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
@@ -102,7 +102,9 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         return _build_denial(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
     try:
         payload = await ctx.prepare_payload(topic, event.tool_input)
-        status = await _request_permission(ctx, event, payload, ctx.began + (0 if defers else options.wait_sec), defers)
+        status = await _request_permission(
+            ctx, event, payload, ctx.started_at + (0 if defers else options.wait_sec), defers
+        )
     except Exception as error:  # noqa: BLE001  # of an HTTP error the user would see only the number
         code, detail = explain_error(error)
         return _build_denial(f"{BAD_ARGUMENTS}{detail}" if code in _BAD_ARGUMENT_CODES else NOT_ACCEPTED, detail)
@@ -150,8 +152,8 @@ async def _request_permission(
                 correlation_id=correlation_id,
             )
         await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, deadline)
-        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, 0, ctx.confirm)
-        if not job.by_agent or job.runner in (None, runner_of(event.tool_use_id)):
+        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, 0, ctx.check_not_revoked)
+        if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
             return build_job_status(job, await jobs.get_outcome(job), permission)
 
 
@@ -168,7 +170,7 @@ async def _find_started_job(ctx: RequestContext, event: ToolEvent) -> Job:
     """Find the job of a tool call that has run. Raises Declined."""
     while (job := ctx.jobs.find_by_claim(event.tool_use_id, _build_session_prefix(event))) is None:
         if (
-            time.monotonic() > ctx.began + INDEX_LAG_SEC_MAX
+            time.monotonic() > ctx.started_at + INDEX_LAG_SEC_MAX
             or ctx.catalogue.get_run_by(_choose_topic(ctx, event)) != "agent"
         ):
             raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
@@ -248,7 +250,7 @@ async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAn
     job = await _report_failure(
         ctx, (await _find_started_job(ctx, event)).job_id, event.error, interrupted=event.is_interrupt
     )
-    await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.began + _parse_options(ctx).wait_sec)
+    await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
     return HookAnswer()
 
 
@@ -327,10 +329,10 @@ async def end_session(ctx: RequestContext, event: HookEvent) -> HookAnswer:
 _PATH: Final = "/v1/hooks/claude-code"
 HOOK_OPERATIONS: Final = (
     Operation("POST", f"{_PATH}/PreToolUse", pre_tool_use, ToolEvent, HookAnswer),
-    Operation("POST", f"{_PATH}/PostToolUse", post_tool_use, ToolEvent, HookAnswer, reports=True),
-    Operation("POST", f"{_PATH}/PostToolUseFailure", post_tool_use_failure, ToolEvent, HookAnswer, reports=True),
-    Operation("POST", f"{_PATH}/PostToolBatch", post_tool_batch, BatchEvent, HookAnswer, reports=True),
+    Operation("POST", f"{_PATH}/PostToolUse", post_tool_use, ToolEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/PostToolUseFailure", post_tool_use_failure, ToolEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/PostToolBatch", post_tool_batch, BatchEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, HookEvent, HookAnswer),
-    Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, reports=True),
-    Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, reports=True),
+    Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
 )

@@ -17,7 +17,7 @@ from sluicegate.api.models import JOB_ID, JobStatus
 from sluicegate.api.operations import Operation
 from sluicegate.streams.process.problems import CODES, MEDIA_TYPE, Problem
 
-ABOUT: Final = """\
+DESCRIPTION: Final = """\
 Sluicegate stands between an AI agent and what it can change. The agent submits each action as a *job*. Policy allows
 it, denies it, or asks a person. The output is reviewed before the model reads it.
 
@@ -38,8 +38,8 @@ _LOCATION: Final = {"Location": {"description": "The path of the job.", "schema"
 
 def build_document(operations: Sequence[Operation]) -> dict[str, Any]:
     """Build the OpenAPI document for these operations."""
-    bodies = [operation.takes for operation in operations if operation.method == "POST"]
-    models: list[type[BaseModel]] = [*bodies, *(operation.gives for operation in operations), Problem]
+    bodies = [operation.request_model for operation in operations if operation.method == "POST"]
+    models: list[type[BaseModel]] = [*bodies, *(operation.response_model for operation in operations), Problem]
     _, schemas = models_json_schema([(model, "validation") for model in models], ref_template=_SCHEMAS)
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
@@ -47,7 +47,7 @@ def build_document(operations: Sequence[Operation]) -> dict[str, Any]:
     token = "The `SLUICEGATE_TOKEN` that `sluicegate agents add NAME` or `sluicegate agents token NAME` prints."
     return {
         "openapi": "3.1.0",
-        "info": {"title": "Sluicegate: the agent API", "version": "1", "description": ABOUT},
+        "info": {"title": "Sluicegate: the agent API", "version": "1", "description": DESCRIPTION},
         "security": [{"token": []}],
         "paths": paths,
         "components": {
@@ -60,8 +60,8 @@ def build_document(operations: Sequence[Operation]) -> dict[str, Any]:
 
 def _describe_operation(operation: Operation) -> dict[str, Any]:
     summary, _, description = (inspect.getdoc(operation.run) or "").partition("\n\n")
-    responses: dict[str, Any] = {"200": {"description": "The answer.", **_describe_content(operation.gives)}}
-    if operation.gives is JobStatus:
+    responses: dict[str, Any] = {"200": {"description": "The answer.", **_describe_content(operation.response_model)}}
+    if operation.response_model is JobStatus:
         responses["200"]["description"] = "The job has ended, or it is your turn: see `state`."
         responses["202"] = {
             "description": "Not yet: ask again.",
@@ -79,8 +79,8 @@ def _describe_operation(operation: Operation) -> dict[str, Any]:
         schema = {"type": "string", "pattern": JOB_ID, "description": "The id of one of your jobs."}
         spec["parameters"].append({"name": "job_id", "in": "path", "required": True, "schema": schema})
     if operation.method == "POST":
-        return spec | {"requestBody": {"required": True, **_describe_content(operation.takes)}}
-    for name, schema in operation.takes.model_json_schema()["properties"].items():
+        return spec | {"requestBody": {"required": True, **_describe_content(operation.request_model)}}
+    for name, schema in operation.request_model.model_json_schema()["properties"].items():
         spec["parameters"].append({"name": name, "in": "query", "schema": schema})
     return spec
 

@@ -41,7 +41,7 @@ PARTS_MISSING: Final = "the call has not run: the log has only the hash of a lar
 
 @dataclass
 class RequestContext:
-    """One request of an agent. ``confirm`` raises Declined if its token was revoked while it waited.
+    """One request of an agent. ``check_not_revoked`` raises Declined if its token was revoked while it waited.
 
     ``logged_bytes`` is how much of the request has gone to the log, if that may be less than all of it.
     """
@@ -49,10 +49,10 @@ class RequestContext:
     jobs: AgentJobs
     large_reviews: LargeReviews
     catalogue: Catalogue
-    confirm: Callable[[], Awaitable[None]]
+    check_not_revoked: Callable[[], Awaitable[None]]
     job_id: str
     traceparent: str
-    began: float
+    started_at: float
     headers: Mapping[str, str]
     logged_bytes: int | None = None
 
@@ -129,8 +129,8 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 
 async def _take_permission(ctx: RequestContext, params: Start, payload: LoggableValue | None) -> JobStatus:
     await ctx.jobs.require_job(ctx.job_id)
-    claim, deadline = params.claim or secrets.token_hex(16), ctx.began + params.wait_sec
-    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.confirm)
+    claim, deadline = params.claim or secrets.token_hex(16), ctx.started_at + params.wait_sec
+    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.check_not_revoked)
     status = build_job_status(job, await ctx.jobs.get_outcome(job), permission)
     if permission is None or job.grant is None:
         return status
@@ -164,7 +164,7 @@ async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
     def has_update(job: Job) -> bool:
         return job.has_ended or job.state == "ready" or job.fold.question not in (None, earlier_question)
 
-    return await ctx.build_status(await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.began + params.wait_sec))
+    return await ctx.build_status(await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec))
 
 
 async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
@@ -234,14 +234,14 @@ async def list_tools(ctx: RequestContext, params: Model) -> Tools:
 
 
 class Operation(NamedTuple):
-    """An HTTP method on a path. ``takes`` models the POST body, else the query. ``reports``: it submits an output."""
+    """An HTTP method on a path. ``request_model`` is the model of the POST body, or else of the query."""
 
     method: str
     path: str
     run: Callable[[RequestContext, Any], Coroutine[Any, Any, BaseModel]]
-    takes: type[BaseModel]
-    gives: type[BaseModel] = JobStatus
-    reports: bool = False
+    request_model: type[BaseModel]
+    response_model: type[BaseModel] = JobStatus
+    submits_output: bool = False
 
 
 JOB_OPERATIONS: Final = (
@@ -250,7 +250,7 @@ JOB_OPERATIONS: Final = (
     Operation("DELETE", "/v1/jobs/{job_id}", withdraw_job, Model),
     # Only a POST takes a permission, because clients and proxies repeat a GET freely.
     Operation("POST", "/v1/jobs/{job_id}/start", start_job, Start),
-    Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, reports=True),
+    Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, submits_output=True),
     Operation("POST", "/v1/jobs/{job_id}/answer", answer_reviewer, Reply),
     Operation("GET", "/v1/tools", list_tools, Model, Tools),
 )

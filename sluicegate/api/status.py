@@ -10,19 +10,19 @@ from typing import Final, Literal
 from sluicegate.api.jobs.job import Job
 from sluicegate.api.loggable import has_summary
 from sluicegate.api.models import JobStatus, State
-from sluicegate.clients.handler.judging import Start
+from sluicegate.clients.handler.grant_decision import Start
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, REDACTION_MARK
 
-_LATER: Final = "Do other work, or tell the user, and check again later."
+_LATER_HINT: Final = "Do other work, or tell the user, and check again later."
 MESSAGES: Final[dict[State, str]] = {
-    "waiting": f"This call waits for a person's approval. {_LATER} Do not try another way.",
-    "paused": f"This call is on hold. {_LATER} Do not try another way.",
-    "queued": f"This call is allowed and has no result yet. {_LATER}",
+    "waiting": f"This call waits for a person's approval. {_LATER_HINT} Do not try another way.",
+    "paused": f"This call is on hold. {_LATER_HINT} Do not try another way.",
+    "queued": f"This call is allowed and has no result yet. {_LATER_HINT}",
     "ready": "This call is allowed and has not started yet.",
     "permitted": "This call is allowed.",
-    "running": f"This call has started and has no result yet. Do not start it a second time. {_LATER}",
-    "output_held": f"This call has run. A person must look at its output first. Do not run it again. {_LATER}",
+    "running": f"This call has started and has no result yet. Do not start it a second time. {_LATER_HINT}",
+    "output_held": f"This call has run. A person must look at its output first. Do not run it again. {_LATER_HINT}",
     "succeeded": "This call has run.",
     "failed": "This call failed. If it had started, it may have had some effect: check before you try again.",
     "denied": "This call was denied and has not run. Do not try another way. Tell the user.",

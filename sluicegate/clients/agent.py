@@ -35,7 +35,7 @@ from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.schemas.traceparent import current_traceparent
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Out, measure_out
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, OutputRecord, measure_output
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
 from sluicegate.streams.kafka.client import RecordMetadata, build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
@@ -176,10 +176,10 @@ class Agent(SigningClient):
             results_from=results_from,
         )
         pending = Pending(self, reader, handle)
-        pending.hold_back()
+        pending.start_buffering()
         record_id = derive_id("intent", self.agent_id, intent.job_id, intent.job_hash)
-        place = self._publish(intent, record_id, extra)
-        pending.let_through(handle.at(place.partition, place.offset))
+        position = self._publish(intent, record_id, extra)
+        pending.stop_buffering(handle.at(position.partition, position.offset))
         return pending
 
     def resume(self, handle: Handle | str) -> Pending:
@@ -252,7 +252,7 @@ class Agent(SigningClient):
         )
         now_ms = wall_clock.now_ms()
         headers = build_signed_headers(self._signer, topic, event, record_id, now_ms, key, value, extra_headers)
-        size = measure_out(Out(INTENTS, key, value, headers))
+        size = measure_output(OutputRecord(INTENTS, key, value, headers))
         if size > RECORD_BYTES_MAX:
             raise RecordTooLarge(
                 f"the intent has {size} bytes, more than {RECORD_BYTES_MAX}; shorten its tags or parents"

@@ -10,7 +10,7 @@ import msgspec
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Duty, DutyWord, Handling, HandlingWord, Verdict, Viewed
+from sluicegate.schemas.events import Duty, DutyAction, Handling, HandlingAction, Verdict, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import RecordMetadata
@@ -235,7 +235,7 @@ class DeskActions:
     def _send_handling(
         self,
         request_id: str,
-        action: HandlingWord,
+        action: HandlingAction,
         timeout_sec: float,
         *,
         to: str | None = None,
@@ -260,7 +260,7 @@ class DeskActions:
 
     def _send_duty(
         self,
-        action: DutyWord,
+        action: DutyAction,
         person: str | None,
         timeout_sec: float,
         *,
@@ -285,7 +285,7 @@ class DeskActions:
     def _send(
         self, event: Verdict | Viewed | Handling | Duty, event_id: str, request_id: str, at_ms: int, timeout_sec: float
     ) -> VerdictAnswer:
-        published = self.desk_view.say(self._signer, event, event_id, at_ms)
+        published = self.desk_view.send(self._signer, event, event_id, at_ms)
         return self._await_answer(published, event_id, request_id, timeout_sec)
 
     def _await_answer(

@@ -67,16 +67,16 @@ class CommandResult(msgspec.Struct, frozen=True):
 def read_control_state(
     settings: Settings,
     user: str = AUDITOR_LOGIN,
-    terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+    get_terms: Callable[[Snapshot], SnapshotTerms | None] | None = None,
     *,
     logins: bool = False,
 ) -> ControlState:
-    """Read the current control state from the log; with ``terms_of`` it includes the active snapshot.
+    """Read the current control state from the log; with ``get_terms`` it includes the active snapshot.
 
     Raises Unavailable if the log cannot be read to its end.
     """
     codec = Codec(get_registry(settings.registry_url))
-    return CheckpointedFold(settings, user, codec, terms_of, logins=logins).read_current()
+    return CheckpointedFold(settings, user, codec, get_terms, logins=logins).read_current()
 
 
 class CommandFields(TypedDict, total=False):

@@ -74,28 +74,28 @@ class Pending:
         except Unavailable:
             return None
 
-    def see(self, event: Event) -> None:
+    def apply(self, event: Event) -> None:
         """Apply an event. Called by the reader thread."""
         with self._changed:
             if self._buffered_events is not None:
                 self._buffered_events.append(event)
                 return
-            if self._fold.see(event):
+            if self._fold.apply(event):
                 self._notify()
 
-    def hold_back(self) -> None:
-        """Buffer events until `let_through`, while the offset of a record being written is still unknown."""
+    def start_buffering(self) -> None:
+        """Buffer events until `stop_buffering`, while the offset of a record being written is still unknown."""
         with self._changed:
             self._buffered_events = []
 
-    def let_through(self, handle: Handle | None = None) -> None:
+    def stop_buffering(self, handle: Handle | None = None) -> None:
         """Apply the buffered events and stop buffering; ``handle`` has the offset of the intent."""
         with self._changed:
             self._handle = handle or self._handle
             self._fold.handle = self._handle
             events, self._buffered_events = self._buffered_events or [], None
             for event in events:
-                self._fold.see(event)
+                self._fold.apply(event)
             self._notify()
 
     def caught_up(self) -> None:
@@ -199,12 +199,12 @@ class Pending:
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
         """
-        self.hold_back()
+        self.start_buffering()
         try:
             published = self._agent.publish_withdrawal(self.job_id, reason)
             self._fold.withdrawal_sent(published.partition, published.offset)
         finally:
-            self.let_through()
+            self.stop_buffering()
 
     def _get_decision(self) -> Judged | None:
         with self._changed:
@@ -230,14 +230,14 @@ class Pending:
             closed = self._reader.find_closed(self.job_id, submission_seq)
             with self._changed:
                 if closed is not None:
-                    self._fold.see(closed)
+                    self._fold.apply(closed)
         with self._changed:
             cause = self._fold.wanted_result
         if cause is not None:
             result = self._reader.fetch_result(cause, self.job_id)
             with self._changed:
                 if result is not None:
-                    self._fold.see(result)
+                    self._fold.apply(result)
                 else:
                     self._fold.result_absent()
 

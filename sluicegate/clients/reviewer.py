@@ -19,7 +19,7 @@ from sluicegate.clients.jobs.keys import create_keyring
 from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import AsyncClient
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import FindingWord, Permit, Sealed, Severity, Verdict, VerdictWord, Viewed
+from sluicegate.schemas.events import FindingKind, Permit, Sealed, Severity, Verdict, VerdictKind, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import SALT_BYTES
@@ -161,7 +161,7 @@ class Reviewer(DeskActions):
     def _get_request(self, request_id: str, *, texts: bool = True) -> Request:
         keys = self.keys if texts else None
         request = self.desk_view.find(request_id, keys, reader=self.person_id)
-        request = request or self.desk_view.recall(request_id).find(request_id, keys, reader=self.person_id)
+        request = request or self.desk_view.get_view_for(request_id).find(request_id, keys, reader=self.person_id)
         if request is None:
             raise BadInput(f"no request `{request_id}` at desk `{self.desk}`; see `sluicegate approvals list`")
         return request
@@ -258,7 +258,7 @@ class Reviewer(DeskActions):
     def find(
         self,
         request_id: str,
-        finding: FindingWord,
+        finding: FindingKind,
         note: str | None = None,
         *,
         error_class: str | None = None,
@@ -282,7 +282,7 @@ class Reviewer(DeskActions):
             BadInput: There is no request with this id.
             Unavailable: Kafka does not answer.
         """
-        verdict_kind: VerdictWord = "approve" if finding == "correct" else "deny"
+        verdict_kind: VerdictKind = "approve" if finding == "correct" else "deny"
         return self._decide(
             request_id, verdict_kind, note, timeout_sec, choice=finding, error_class=error_class, severity=severity
         )
@@ -310,7 +310,7 @@ class Reviewer(DeskActions):
             desk=self.desk,
             approver_id=self.person_id,
         )
-        raw = self.desk_view.recall(request_id).raw(request_id)
+        raw = self.desk_view.get_view_for(request_id).get_raw_output(request_id)
         if raw is None:
             raise BadInput(f"nothing in request `{request_id}` is masked; `show` returns all of it")
         answer = self._send(viewed, viewed.view_id, request_id, at_ms, timeout_sec)
@@ -391,7 +391,7 @@ class Reviewer(DeskActions):
 
     def _decide_many(
         self,
-        verdict_kind: VerdictWord,
+        verdict_kind: VerdictKind,
         requests: list[Request],
         reason: str,
         timeout_sec: float,
@@ -404,7 +404,7 @@ class Reviewer(DeskActions):
             verdict.batch_id = batch_id
             if verdict.shown_whole and summary_only:
                 verdict.shown_whole = None
-        positions = [self.desk_view.say(self._signer, verdict, verdict.verdict_id, at_ms) for verdict in verdicts]
+        positions = [self.desk_view.send(self._signer, verdict, verdict.verdict_id, at_ms) for verdict in verdicts]
         until_ms = now_ms() + int(timeout_sec * 1000)
         return [
             self._await_answer(position, verdict.verdict_id, verdict.request_id, max(0.0, (until_ms - now_ms()) / 1000))
@@ -414,7 +414,7 @@ class Reviewer(DeskActions):
     def _decide(
         self,
         request_id: str,
-        verdict_kind: VerdictWord,
+        verdict_kind: VerdictKind,
         reason: str | None,
         timeout_sec: float,
         *,
@@ -444,7 +444,7 @@ class Reviewer(DeskActions):
             verdict.shown_whole = None
         return self._send(verdict, verdict.verdict_id, request_id, at_ms, timeout_sec)
 
-    def _build_verdict(self, request: Request, verdict_kind: VerdictWord, reason: str | None, at_ms: int) -> Verdict:
+    def _build_verdict(self, request: Request, verdict_kind: VerdictKind, reason: str | None, at_ms: int) -> Verdict:
         """Build a verdict that names the policy snapshot and the payload that the reviewer saw."""
         return Verdict(
             verdict_id=derive_id("verdict", request.request_id, self.person_id, at_ms, verdict_kind),
@@ -477,7 +477,7 @@ class Reviewer(DeskActions):
             return self._keyrings[request_id]
 
     def _seal_edits(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
-        key_id = self.desk_view.recall(request_id).key_id(request_id)
+        key_id = self.desk_view.get_view_for(request_id).key_id(request_id)
         return self.keys(request_id).seal(to_json_bytes(dict(edits)), os.urandom(SALT_BYTES), key_id)
 
 

@@ -27,12 +27,12 @@ from sluicegate.schemas.errors import BadInput, SealingError, Unavailable
 from sluicegate.schemas.events import (
     Noted,
     Refused,
+    RunAction,
     RunChanged,
     RunCommand,
     RunEnded,
     RunOutcome,
     RunStarted,
-    RunWord,
     StepChanged,
     Trigger,
 )
@@ -231,8 +231,8 @@ def follow_run(
         closing(Tail(settings, user, (RUNS,), start="end", key=key)) as live,
         closing(Tail(settings, user, (), start={}, once=True)) as past,
     ):
-        ((place, end),) = live.positions().items()
-        for records in past.read_backwards(place, end):
+        ((position, end),) = live.positions().items()
+        for records in past.read_backwards(position, end):
             # A run that was triggered just now starts after `end`, and then the search is over, too.
             events = decode(reversed(records)) + events + decode(live.poll(0))
             if any(isinstance(event, RunStarted) for event in events) or time.monotonic() > deadline:
@@ -250,7 +250,7 @@ def _has_ended(events: Sequence[RunEvent]) -> bool:
 def send_run_command(
     settings: Settings,
     run_id: str,
-    action: RunWord,
+    action: RunAction,
     *,
     operator: str = OPERATOR,
     agent: str = "",

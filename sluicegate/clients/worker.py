@@ -40,13 +40,13 @@ from sluicegate.clients.grants.outbox import Outbox, ResultQueue
 from sluicegate.clients.grants.partition_state import WaitingGrant
 from sluicegate.clients.handler.call import CallMessage, Handler
 from sluicegate.clients.handler.capabilities import build_manifest
-from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
+from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
 from sluicegate.clients.handler.sandbox import Isolation
 from sluicegate.clients.handler.stopping import StopResponse
 from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
-from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, Out
+from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -377,7 +377,7 @@ class Worker:
         now_ms = self._clock_ms()
         taken: list[WaitingGrant] = []
         starts: list[tuple[int, WaitingGrant, Start]] = []
-        outs: list[Out] = []
+        outputs: list[OutputRecord] = []
         seen = ChainMap[str, None]({}, self._seen_grant_ids)
         for waiting in grants.waiting:
             judgement = self._judge(waiting, now_ms, seen, control, has_slot=len(starts) < free_slots)
@@ -385,23 +385,23 @@ class Worker:
                 continue
             taken.append(waiting)
             if waiting.grant is None or judgement is None:
-                outs.append(self._events.build_unreadable(waiting.record))
+                outputs.append(self._events.build_unreadable(waiting.record))
                 continue
             if isinstance(judgement, Start):
                 seen[waiting.grant.grant_id] = None
-                starts.append((len(outs), waiting, judgement))
-                outs.append(self._events.build_started(waiting.grant, waiting.record.headers))
+                starts.append((len(outputs), waiting, judgement))
+                outputs.append(self._events.build_started(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Lapse):
-                outs.append(self._events.build_lapsed(waiting.grant, waiting.record.headers))
+                outputs.append(self._events.build_lapsed(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Refuse):
                 _LOGGER.warning("refused grant %s: %s", waiting.grant.grant_id, judgement.message)
-                outs.append(
+                outputs.append(
                     self._events.build_refused(waiting.grant, judgement.code, judgement.message, waiting.record)
                 )
         if not taken:
             return
         started_at = time.monotonic()
-        published = self._outbox.commit(transactor, outs, grants.compute_offsets(taken), grants.get_group_metadata())
+        published = self._outbox.commit(transactor, outputs, grants.compute_offsets(taken), grants.get_group_metadata())
         grants.mark_taken(taken)
         if starts:
             control = source.current()  # again, because the commit may have waited through a Kafka outage
@@ -450,12 +450,12 @@ class Worker:
             on_behalf_of=grant.on_behalf_of,
             credentials=self._handlers.get_credentials(start),
         )
-        for name in start.terms.by_handler:
+        for name in start.limits.by_handler:
             _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
         self._running[grant.grant_id] = attempt
         attempt.run(
             self._handlers.create_process(handler_index, call_message, start, attempt.progress),
-            start.terms,
+            start.limits,
             self._finished.put,
         )
 
@@ -472,13 +472,13 @@ class Worker:
             attempt = self._running[result.grant.grant_id]
             self._queue_breaches(attempt)
             try:
-                outs = self._events.build_output(result, attempt.headers, attempt.violated)
+                outputs = self._events.build_output(result, attempt.headers, attempt.violated)
             except Unavailable:  # no encryption key yet: keep sending heartbeats and try again
                 self._finished.put_back(result)
                 continue
             del self._running[result.grant.grant_id]
             self._queue_stop_responses(attempt, attempt.stops.on_handler_ended(stopped=result.stopped))
-            self._outbox.extend(outs)
+            self._outbox.extend(outputs)
 
     def _write_reports(self, transactor: Transactor) -> None:
         """Write results and heartbeats. Nothing is lost if the transaction aborts."""

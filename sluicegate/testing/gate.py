@@ -24,7 +24,7 @@ from sluicegate.schemas.events import (
     Resolution,
     Trigger,
     Verdict,
-    VerdictWord,
+    VerdictKind,
     Withdrawal,
 )
 from sluicegate.schemas.sealing import NoKeyring
@@ -297,7 +297,7 @@ class Gate:
 
     def _decide(
         self,
-        kind: VerdictWord,
+        kind: VerdictKind,
         about: Job | Run | ApprovalRequest,
         by: str,
         reason: str,
@@ -368,7 +368,7 @@ class Gate:
 
     def _command(self, kind: str, scope: str, reason: str) -> None:
         self._tenant.command(kind, scope, reason=reason)
-        last = self._tenant.state().last
+        last = self._tenant.state().last_result
         if last is None or not last.accepted:
             raise BadInput(f"scope `{scope}` cannot be used: {last and last.code}; write it like `topic:job.support.*`")
 

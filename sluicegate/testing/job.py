@@ -38,7 +38,7 @@ class Job:
         """Fold all new events, and return the job as the agent's client would see it."""
         answers = self._gate.answers()
         for event in answers[self._seen :]:
-            self._fold.see(event)
+            self._fold.apply(event)
         self._seen = len(answers)
         return self._fold
 
@@ -86,20 +86,20 @@ class Job:
     @property
     def outcome(self) -> str | None:
         """How it ended: `succeeded`, `failed`, `denied`, `expired`, `withdrawn`, ...; None while it has not."""
-        ending = self._refresh().outcome
-        return None if ending is None else ending.outcome
+        outcome = self._refresh().outcome
+        return None if outcome is None else outcome.outcome
 
     @property
     def result(self) -> Any:
         """What the agent gets: the handler's JSON after output review. None if there is nothing for it."""
-        ending = self._refresh().outcome
-        return None if ending is None else ending.value
+        outcome = self._refresh().outcome
+        return None if outcome is None else outcome.value
 
     @property
     def reason(self) -> str | None:
         """Why it ended as it did, such as the reviewer's reason of a denial."""
-        ending = self._refresh().outcome
-        return None if ending is None else ending.reason
+        outcome = self._refresh().outcome
+        return None if outcome is None else outcome.reason
 
     @property
     def error(self) -> BaseException | None:

@@ -36,7 +36,7 @@ from sluicegate.streams.keys.identity import (
     HmacKey,
     Signer,
     derive_agent_secret,
-    names_key_of,
+    derive_names_key,
     sign_record,
 )
 
@@ -110,7 +110,7 @@ class ControlSource:
         state, tenant = self._tenant.state(), self._tenant
         if self._cached is None or self._cached.state is not state:
             trusted = {**tenant.trusted, **SERVICES}
-            names_key = names_key_of(tenant.master)
+            names_key = derive_names_key(tenant.master)
             self._cached = Control(
                 state, TENANT, self._master, trusted, self._signer, tenant.keys, tenant.epoch_key, names_key=names_key
             )
@@ -193,7 +193,7 @@ class Tenant:
         headers = sign_record(signer, topic, self.number("record"), issued, key.encode(), value)
         return self.log.produce(topic, key.encode(), value, headers, partition=partition)
 
-    def plain(self, topic: str, key: str, event: Event, headers: Headers = ()) -> Record:
+    def write_unsigned(self, topic: str, key: str, event: Event, headers: Headers = ()) -> Record:
         """Write an event that no person, agent or operator signs. On a service's own topic, that service signs it."""
         if not headers and topic in REQUIRED_SIGNERS:
             return self.signed(SIGNERS[REQUIRED_SIGNERS[topic]], topic, key, event)
@@ -232,9 +232,9 @@ class Tenant:
     def fire(self, timer: TimerRequest) -> None:
         """Write the event that fires a timer."""
         fired = TimerFired(owner=timer.owner, key=timer.key, timer_id=timer.timer_id, fire_at_ms=timer.fire_at_ms)
-        self.plain(f"timer.fired.{timer.owner}", timer.key, fired)
+        self.write_unsigned(f"timer.fired.{timer.owner}", timer.key, fired)
 
-    def awake(self, timers: list[TimerRequest]) -> list[TimerRequest]:
+    def select_active_timers(self, timers: list[TimerRequest]) -> list[TimerRequest]:
         """Those of these timers that do not wait for a command."""
         if all(timer.after_control_offset is None for timer in timers):
             return timers
@@ -247,7 +247,7 @@ class Tenant:
         requests = [event for _, event in self.read_by_type(TimerRequest)]
         self._timers += requests[self._timers_read :]
         self._timers_read = len(requests)
-        due = min(self.awake(self._timers), key=lambda timer: timer.fire_at_ms, default=None)
+        due = min(self.select_active_timers(self._timers), key=lambda timer: timer.fire_at_ms, default=None)
         if due is None or due.fire_at_ms > until_ms:
             return None
         self._timers = [timer for timer in self._timers if timer != due]

@@ -14,12 +14,12 @@ from sluicegate.clients.handler.budget import Ledger
 from sluicegate.clients.handler.call import Call, Handler, run_call
 from sluicegate.clients.handler.capabilities import NETWORK, RUNTIME
 from sluicegate.clients.handler.frames import Raised, Returned, SpendResponse
-from sluicegate.clients.handler.judging import Lapse, Refuse, Start, Wait, judge_grant
+from sluicegate.clients.handler.grant_decision import Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.clients.handler.monitor_process import Ended
 from sluicegate.clients.handler.process import Breach, ExitInfo, spend_from
 from sluicegate.clients.handler.stopping import Stopping
 from sluicegate.schemas.events import Grant
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.testing import network
 from sluicegate.testing.tenant import CODEC, TENANT, WORKERS, Tenant
 
@@ -30,18 +30,18 @@ class _Attempt:
     """A running handler: its budgets, its time limit, and the breaches that were prevented."""
 
     def __init__(self, grant: Grant, record: Record, start: Start, began_ms: int) -> None:
-        self.grant, self.record, self.terms = grant, record, start.terms
+        self.grant, self.record, self.limits = grant, record, start.limits
         self.breaches: list[Breach] = []
         self.stopping = Stopping()
         self.raised: BaseException | None = None
         self.heartbeats = 0
         """How many heartbeats it has sent."""
-        self._ledger = Ledger(start.terms.budget)
+        self._ledger = Ledger(start.limits.budget)
         self._began_ms, self._began = began_ms, time.monotonic()
 
     def check_overrun(self, now_ms: int) -> bool:
         """Return whether `max_runtime_sec` has passed, on the wall clock or the gate's; if so, ask it to stop."""
-        limit = self.terms.runtime_sec_max
+        limit = self.limits.runtime_sec_max
         elapsed_sec = max(time.monotonic() - self._began, (now_ms - self._began_ms) / 1000)
         if limit is None or elapsed_sec <= limit:
             return False
@@ -131,7 +131,7 @@ class Worker:
         )
         self._running.append(attempt)
         try:
-            with network.restrict_hosts(start.terms.network, attempt.on_host_refused):
+            with network.restrict_hosts(start.limits.network, attempt.on_host_refused):
                 result = run_call(self._capture_errors(self._functions[handler_index], attempt), call)
         finally:
             self._running.remove(attempt)
@@ -140,10 +140,10 @@ class Worker:
             if not isinstance(attempt.raised, Exception | SystemExit):
                 raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, is for the test and no failure of the job
         assert isinstance(result, Returned | Raised)
-        ending = ExitInfo(
-            said=result, ended=Ended(why="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)
+        exit_info = ExitInfo(
+            result=result, ended=Ended(reason="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)
         )
-        completion = finished(grant, ending, start.terms, asked=False)
+        completion = finished(grant, exit_info, start.limits, asked=False)
         breaches = [*attempt.breaches, *completion.breaches]
         for index, breach in enumerate(breaches):
             self._write(self._events.build_breached(grant, index + 1, breach, headers))
@@ -179,6 +179,6 @@ class Worker:
         self._write(self._events.build_progressed(attempt.grant, attempt.heartbeats, note, attempt.record.headers))
         self._tenant.run()
 
-    def _write(self, *outs: Out) -> None:
-        for out in outs:
-            self._tenant.log.produce(out.topic, out.key, out.value, out.headers)
+    def _write(self, *outputs: OutputRecord) -> None:
+        for output in outputs:
+            self._tenant.log.produce(output.topic, output.key, output.value, output.headers)

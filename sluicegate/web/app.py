@@ -17,7 +17,7 @@ from starlette.routing import Route as StarletteRoute
 
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web import login
-from sluicegate.web.access.guard import App, SecurityMiddleware, parse_host_name
+from sluicegate.web.access.middleware import App, SecurityMiddleware, parse_host_name
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.live import ChangeFeed
 from sluicegate.web.pages import agent_pages, board_page, control_pages, parts_page, people_pages
@@ -40,55 +40,71 @@ STATIC_TYPES: Final = {
 _GZIP: Final = Middleware(GZipMiddleware, compresslevel=5)
 """Only for static files: the size of a compressed page could give its form token away (BREACH)."""
 HTML_ROUTES: Final = (
-    Route(method="GET", path="/login", answer=login.show_login, right=None),
-    Route(method="POST", path="/login", answer=login.log_in, right=None),
-    Route(method="GET", path=login.OIDC_START_PATH, answer=login.start_oidc_login, right=None),
-    Route(method="GET", path=login.OIDC_CALLBACK_PATH, answer=login.handle_oidc_callback, right=None),
-    Route(method="POST", path="/logout", answer=login.log_out, right=None),
-    Route(method="GET", path="/manifest.json", answer=settings.serve_manifest, right=None),
-    Route(method="GET", path="/worker.js", answer=settings.serve_service_worker, right=None),
-    Route(method="GET", path="/settings", answer=settings.show_settings),
-    Route(method="POST", path="/settings", answer=settings.save_settings),
-    Route(method="POST", path="/settings/zone", answer=settings.save_time_zone, right=None),
-    Route(method="POST", path="/settings/push", answer=settings.subscribe, right="decide"),
-    Route(method="GET", path="/parts", answer=parts_page.show_components),
-    Route(method="GET", path="/", answer=queue_page.show_queue),
-    Route(method="GET", path="/next", answer=queue_page.open_next_request, right="decide"),
-    Route(method="GET", path="/outbox", answer=delivery.show_outbox),
-    Route(method="POST", path="/outbox/{decision_id}/{word}", answer=delivery.handle_outbox_action, right="decide"),
-    Route(method="GET", path="/several", answer=batch.show_batch, right="decide"),
-    Route(method="POST", path="/several", answer=batch.handle_batch_form, right="decide"),
-    Route(method="GET", path="/requests/{request_id}", answer=request_page.show_request),
-    Route(method="GET", path="/requests/{request_id}/images/{digest}", answer=request_page.serve_image),
-    Route(method="POST", path="/requests/{request_id}/look", answer=action_forms.record_view_time, right="decide"),
-    Route(method="POST", path="/requests/{request_id}/view", answer=action_forms.show_unmasked, right="decide"),
-    Route(method="POST", path="/requests/{request_id}/{word}", answer=action_forms.handle_action, right="decide"),
-    Route(method="GET", path="/me", answer=people_pages.show_my_work, right="decide"),
-    Route(method="POST", path="/me/{word}", answer=people_pages.handle_duty_form, right="decide"),
-    Route(method="GET", path="/jobs", answer=list_page.show_jobs),
-    Route(method="GET", path="/jobs/{job_id:path}", answer=job_page.show_job),
-    Route(method="GET", path="/board", answer=board_page.show_board, right="oversee"),
-    Route(method="GET", path="/board/jobs", answer=board_page.show_point_requests, right="oversee"),
-    Route(method="GET", path="/agents", answer=agent_pages.show_agents),
-    Route(method="GET", path="/agents/{agent_id:path}", answer=agent_pages.show_agent),
-    Route(method="POST", path="/agents/{agent_id:path}", answer=agent_pages.handle_command_form, right="operate"),
-    Route(method="GET", path="/policy", answer=rules_page.show_rules),
-    Route(method="GET", path="/policy/draft", answer=change_pages.draft, right="operate"),
-    Route(method="POST", path="/policy/draft", answer=change_pages.draft, right="operate"),
-    Route(method="GET", path="/policy/file", answer=editing.show_editor, right="operate"),
-    Route(method="POST", path="/policy/file", answer=editing.save_file, right="operate"),
-    Route(method="POST", path="/policy/files", answer=editing.manage_files, right="operate"),
-    Route(method="GET", path="/policy/files.zip", answer=editing.download_files, right="operate"),
-    Route(method="POST", path="/policy/upload", answer=editing.upload_files, right="operate"),
-    Route(method="POST", path="/policy/publish", answer=change_pages.publish, right="operate"),
-    Route(method="GET", path="/policy/proposal", answer=change_pages.show_proposal),
-    Route(method="POST", path="/policy/proposal", answer=change_pages.show_proposal),
-    Route(method="GET", path="/policy/proposal.zip", answer=change_pages.download_proposal),
-    Route(method="POST", path="/policy/sign-off", answer=change_pages.sign_off, right="decide"),
-    Route(method="GET", path="/control", answer=control_pages.show_control, right="operate"),
-    Route(method="POST", path="/control", answer=control_pages.handle_command_form, right="operate"),
-    Route(method="GET", path="/playground", answer=playground.show_playground),
-    Route(method="POST", path="/playground", answer=playground.show_playground),
+    Route(method="GET", path="/login", handler=login.show_login, required_right=None),
+    Route(method="POST", path="/login", handler=login.log_in, required_right=None),
+    Route(method="GET", path=login.OIDC_START_PATH, handler=login.start_oidc_login, required_right=None),
+    Route(method="GET", path=login.OIDC_CALLBACK_PATH, handler=login.handle_oidc_callback, required_right=None),
+    Route(method="POST", path="/logout", handler=login.log_out, required_right=None),
+    Route(method="GET", path="/manifest.json", handler=settings.serve_manifest, required_right=None),
+    Route(method="GET", path="/worker.js", handler=settings.serve_service_worker, required_right=None),
+    Route(method="GET", path="/settings", handler=settings.show_settings),
+    Route(method="POST", path="/settings", handler=settings.save_settings),
+    Route(method="POST", path="/settings/zone", handler=settings.save_time_zone, required_right=None),
+    Route(method="POST", path="/settings/push", handler=settings.subscribe, required_right="decide"),
+    Route(method="GET", path="/parts", handler=parts_page.show_components),
+    Route(method="GET", path="/", handler=queue_page.show_queue),
+    Route(method="GET", path="/next", handler=queue_page.open_next_request, required_right="decide"),
+    Route(method="GET", path="/outbox", handler=delivery.show_outbox),
+    Route(
+        method="POST",
+        path="/outbox/{decision_id}/{word}",
+        handler=delivery.handle_outbox_action,
+        required_right="decide",
+    ),
+    Route(method="GET", path="/several", handler=batch.show_batch, required_right="decide"),
+    Route(method="POST", path="/several", handler=batch.handle_batch_form, required_right="decide"),
+    Route(method="GET", path="/requests/{request_id}", handler=request_page.show_request),
+    Route(method="GET", path="/requests/{request_id}/images/{digest}", handler=request_page.serve_image),
+    Route(
+        method="POST",
+        path="/requests/{request_id}/look",
+        handler=action_forms.record_view_time,
+        required_right="decide",
+    ),
+    Route(
+        method="POST", path="/requests/{request_id}/view", handler=action_forms.show_unmasked, required_right="decide"
+    ),
+    Route(
+        method="POST", path="/requests/{request_id}/{word}", handler=action_forms.handle_action, required_right="decide"
+    ),
+    Route(method="GET", path="/me", handler=people_pages.show_my_work, required_right="decide"),
+    Route(method="POST", path="/me/{word}", handler=people_pages.handle_duty_form, required_right="decide"),
+    Route(method="GET", path="/jobs", handler=list_page.show_jobs),
+    Route(method="GET", path="/jobs/{job_id:path}", handler=job_page.show_job),
+    Route(method="GET", path="/board", handler=board_page.show_board, required_right="oversee"),
+    Route(method="GET", path="/board/jobs", handler=board_page.show_point_requests, required_right="oversee"),
+    Route(method="GET", path="/agents", handler=agent_pages.show_agents),
+    Route(method="GET", path="/agents/{agent_id:path}", handler=agent_pages.show_agent),
+    Route(
+        method="POST", path="/agents/{agent_id:path}", handler=agent_pages.handle_command_form, required_right="operate"
+    ),
+    Route(method="GET", path="/policy", handler=rules_page.show_rules),
+    Route(method="GET", path="/policy/draft", handler=change_pages.draft, required_right="operate"),
+    Route(method="POST", path="/policy/draft", handler=change_pages.draft, required_right="operate"),
+    Route(method="GET", path="/policy/file", handler=editing.show_editor, required_right="operate"),
+    Route(method="POST", path="/policy/file", handler=editing.save_file, required_right="operate"),
+    Route(method="POST", path="/policy/files", handler=editing.manage_files, required_right="operate"),
+    Route(method="GET", path="/policy/files.zip", handler=editing.download_files, required_right="operate"),
+    Route(method="POST", path="/policy/upload", handler=editing.upload_files, required_right="operate"),
+    Route(method="POST", path="/policy/publish", handler=change_pages.publish, required_right="operate"),
+    Route(method="GET", path="/policy/proposal", handler=change_pages.show_proposal),
+    Route(method="POST", path="/policy/proposal", handler=change_pages.show_proposal),
+    Route(method="GET", path="/policy/proposal.zip", handler=change_pages.download_proposal),
+    Route(method="POST", path="/policy/sign-off", handler=change_pages.sign_off, required_right="decide"),
+    Route(method="GET", path="/control", handler=control_pages.show_control, required_right="operate"),
+    Route(method="POST", path="/control", handler=control_pages.handle_command_form, required_right="operate"),
+    Route(method="GET", path="/playground", handler=playground.show_playground),
+    Route(method="POST", path="/playground", handler=playground.show_playground),
 )
 
 
@@ -141,8 +157,8 @@ def make_app(app_state: AppState, changes: ChangeFeed) -> App:
         StarletteRoute("/events", stream_events),
         StarletteRoute("/static/{name}", _serve_static, middleware=[_GZIP]),
     ]
-    if app_state.clicks is not None:
-        routes.append(StarletteRoute("/slack/actions", _make_slack_endpoint(app_state.clicks), methods=["POST"]))
-    catch_all = Route(method="GET", path="/{path:path}", answer=_raise_not_found, right=None)
+    if app_state.slack_clicks is not None:
+        routes.append(StarletteRoute("/slack/actions", _make_slack_endpoint(app_state.slack_clicks), methods=["POST"]))
+    catch_all = Route(method="GET", path="/{path:path}", handler=_raise_not_found, required_right=None)
     application = Starlette(routes=[*routes, StarletteRoute(catch_all.path, make_endpoint(app_state, catch_all))])
     return SecurityMiddleware(application, filter(None, [parse_host_name(urlsplit(app_state.web_url).netloc)]))

@@ -36,7 +36,11 @@ class ChangeFeed:
         previous: tuple[int, int, tuple[str, ...]] = (0, 0, ())
         while not self._stop.is_set():
             desk_version = app_state.desk.await_change(previous[0], DESK_WAIT_SEC)
-            current = desk_version, app_state.outbox.version, app_state.away() if self._stream_count else ()
+            current = (
+                desk_version,
+                app_state.outbox.version,
+                app_state.get_down_services() if self._stream_count else (),
+            )
             if current != previous:
                 previous, self.version = current, self.version + 1
 

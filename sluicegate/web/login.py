@@ -16,7 +16,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.web.access.accounts import OIDC_BINDING, OidcSessions
 from sluicegate.web.access.logins import Credentials
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import LOGIN_COOKIE, SESSION_COOKIE, HttpError, RequestContext, to_local_path
 
@@ -33,7 +33,7 @@ ATTEMPT_SEC_MAX: Final = 600
 class _LoginAttempt(msgspec.Struct, frozen=True):
     state: str
     issuer: str
-    onward: str
+    next_url: str
     until_ms: int
 
 
@@ -56,7 +56,7 @@ def _render_login(
     fault: str = "",
     status: int = 200,
 ) -> Response:
-    name = None if invited is None else ctx.policy.name_of(invited)
+    name = None if invited is None else ctx.policy.get_display_name(invited)
     next_url = to_local_path(next_url)
     # With the host name to which the provider sends people back, so that the cookie is set for that name.
     oidc_url = f"{ctx.app_state.web_url}{OIDC_START_PATH}?{urlencode({'next': next_url})}" if ctx.policy.oidc else ""
@@ -103,7 +103,7 @@ def handle_oidc_callback(ctx: RequestContext) -> Response:
     try:
         response = _complete_oidc_login(ctx, *_require_oidc(ctx))
     except BadInput as error:
-        response = _render_login(ctx, "", fault=words.sentence(_(str(error))), status=HTTPStatus.FORBIDDEN)
+        response = _render_login(ctx, "", fault=ui_text.to_sentence(_(str(error))), status=HTTPStatus.FORBIDDEN)
     response.delete_cookie(ctx.cookie_names[LOGIN_COOKIE])
     return response
 
@@ -125,7 +125,7 @@ def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: Oidc
         )
     session, cookie = ctx.app_state.sessions.begin(person, OIDC_BINDING, ctx.now_ms)
     accounts.begin(session, oidc, identity, ctx.now_ms)
-    return ctx.set_cookie(ctx.redirect(attempt.onward), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
+    return ctx.set_cookie(ctx.redirect(attempt.next_url), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
 
 
 def _require_oidc(ctx: RequestContext) -> tuple[OidcSessions, OidcEntry]:

@@ -38,7 +38,7 @@ from sluicegate.web.services.impacts import ImpactRunner, run_report_process
 from sluicegate.web.services.index_feed import LiveIndex, open_live_index
 from sluicegate.web.services.presence import PresenceMonitor
 from sluicegate.web.services.publishing import KafkaPolicyPublisher
-from sluicegate.web.site.app_state import AppState, CommandResult, ControlAction, Switched
+from sluicegate.web.site.app_state import AppState, CommandResult, ControlAction, ControlStatus
 from sluicegate.web.site.commands import CommandHistory
 from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.permissions import ActivePolicy
@@ -113,12 +113,12 @@ def _serve(
     sessions = Sessions(load_session_key(settings), settings.run_dir / NAME / "logouts")
     app_state = AppState(
         desk=view,
-        hand=reviewer_for,
+        reviewer_for=reviewer_for,
         policy=policy,
         publishing=KafkaPolicyPublisher(
             settings, control, ImpactRunner(lambda bundle: run_report_process(settings, bundle))
         ),
-        switches=KafkaControlClient(settings, control),
+        control=KafkaControlClient(settings, control),
         commands=commands,
         auditor=Auditor(settings),
         sessions=sessions,
@@ -127,10 +127,10 @@ def _serve(
         titles=live_index.titles,
         logins=Logins(settings.run_dir),
         outbox=Outbox(settings.run_dir / NAME / "outbox"),
-        away=PresenceMonitor(settings),
+        get_down_services=PresenceMonitor(settings),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or read_address(settings.run_dir) or "",
-        clicks=click_handler,
+        slack_clicks=click_handler,
     )
     with ExitStack() as stack:
         if click_handler is not None:
@@ -193,12 +193,12 @@ class KafkaControlClient:
     def __init__(self, settings: Settings, control: ControlReader[ControlState]) -> None:
         self._settings, self._control = settings, control
 
-    def get_state(self) -> Switched:
+    def get_state(self) -> ControlStatus:
         state = self._control.latest
-        return Switched(
+        return ControlStatus(
             paused=list(state.pauses),
             policy_snapshot=None if state.active is None else state.active.name,
-            emergency_access=[(access.scope, access.until_ms) for access in state.glasses],
+            emergency_access=[(access.scope, access.until_ms) for access in state.break_glass_accesses],
         )
 
     def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult:

@@ -40,17 +40,17 @@ def _build_channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, A
     config = spec.config()
     numbers = {name: int(config[name]) for name in ("retention.ms", "retention.bytes", "max.message.bytes")}
     binding = {
-        "partitions": 1 if spec.single else partitions,
+        "partitions": 1 if spec.single_partition else partitions,
         "topicConfiguration": {**config, **numbers, "cleanup.policy": [config["cleanup.policy"]]},
         "bindingVersion": "0.5.0",
     }
     parameters = {"pool": {"description": "A pool of workers."}, "owner": {"enum": list(TIMER_OWNERS)}}
     return {
-        "address": to_kafka_name(tenant, f"{spec.name}.{{{spec.per}}}" if spec.per else spec.name),
+        "address": to_kafka_name(tenant, f"{spec.name}.{{{spec.one_per}}}" if spec.one_per else spec.name),
         "description": f"Key of a record: {spec.key}.",
         "messages": {name: {"$ref": f"#/components/messages/{name}"} for name in spec.types},
         "bindings": {"kafka": binding},
-        **({"parameters": {spec.per: parameters[spec.per]}} if spec.per else {}),
+        **({"parameters": {spec.one_per: parameters[spec.one_per]}} if spec.one_per else {}),
     }
 
 

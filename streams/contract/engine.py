@@ -34,7 +34,7 @@ CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000
 With 6 s, a failover took all partitions away, and librdkafka then fences a static member that does not poll at once.
 """
 RECORD_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 2_048
-"""Maximum size of key, value and headers of one `Out`, in bytes; Kafka's record batch needs the rest."""
+"""Maximum size of key, value and headers of one `OutputRecord`, in bytes; Kafka's record batch needs the rest."""
 STATE_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 8_192
 """Maximum size of one state entry, in bytes; its changelog record also carries offsets."""
 _HEADER_FRAMING_BYTES: Final = 10
@@ -67,7 +67,7 @@ def get_position(record: Record) -> Position:
     return record.topic, record.partition, record.offset
 
 
-class Out(msgspec.Struct, frozen=True):
+class OutputRecord(msgspec.Struct, frozen=True):
     """One record to be written, in the transaction that commits the input's offset. ``topic`` is the logical name."""
 
     topic: str
@@ -118,23 +118,23 @@ class EngineStatus(msgspec.Struct, frozen=True):
     """Partitions whose next record waits for a key."""
 
 
-Step = Callable[[Store, Record, C], Sequence[Out]]
+Step = Callable[[Store, Record, C], Sequence[OutputRecord]]
 """A step: pure, total, keyed by ``record.key``. What it raises ends the process before anything is committed."""
 
 
-def measure_out(out: Out) -> int:
+def measure_output(output: OutputRecord) -> int:
     """Return the size of an output in bytes, to compare with `RECORD_BYTES_MAX` before a step returns it."""
-    size = len(out.key) + len(out.value)
-    for name, value in out.headers:
+    size = len(output.key) + len(output.value)
+    for name, value in output.headers:
         size += len(name) + len(value) + _HEADER_FRAMING_BYTES
     return size
 
 
-def check_out(out: Out) -> None:
+def check_out(output: OutputRecord) -> None:
     """Raises RecordTooLarge for an output that Kafka would refuse later."""
-    if (size := measure_out(out)) > RECORD_BYTES_MAX and size > (limit := _get_size_limit(out.topic)):
+    if (size := measure_output(output)) > RECORD_BYTES_MAX and size > (limit := _get_size_limit(output.topic)):
         raise RecordTooLarge(
-            f"an output to `{out.topic}` has {size} bytes, more than {limit}; the step must write it elsewhere"
+            f"an output to `{output.topic}` has {size} bytes, more than {limit}; the step must write it elsewhere"
         )
 
 

@@ -74,8 +74,8 @@ INTERNAL_WRITERS: Final[frozenset[Role]] = frozenset(
 class TopicSpec:
     """One row of the table.
 
-    ``key`` describes the record key, for people. ``single`` topics have one partition, all others as many as the
-    setting `partitions`. ``per`` is ``pool`` or ``owner`` if there is one topic for each of them, ``name.<pool>``.
+    ``key`` describes the record key, for people. ``single_partition`` topics have one partition, all others as many as
+    the setting `partitions`. ``one_per`` is ``pool`` or ``owner`` if there is one topic for each, ``name.<pool>``.
     ``types`` are the allowed event classes.
     """
 
@@ -85,8 +85,8 @@ class TopicSpec:
     readers: frozenset[Role]
     retention_ms: int
     types: tuple[str, ...]
-    single: bool = False
-    per: Literal["", "pool", "owner"] = ""
+    single_partition: bool = False
+    one_per: Literal["", "pool", "owner"] = ""
 
     def config(self) -> dict[str, str]:
         """The Kafka settings of the topic; `up` refuses to run if they differ."""
@@ -110,8 +110,8 @@ def _define_topic(
     types: str,
     *,
     retention_ms: int = FOREVER,
-    single: bool = False,
-    per: Literal["", "pool", "owner"] = "",
+    single_partition: bool = False,
+    one_per: Literal["", "pool", "owner"] = "",
 ) -> TopicSpec:
     common_readers = "projector auditor"
     return TopicSpec(
@@ -121,8 +121,8 @@ def _define_topic(
         frozenset(f"{readers} {common_readers}".split()),  # type: ignore[arg-type]  # as above
         retention_ms,
         tuple(types.split()),
-        single,
-        per,
+        single_partition,
+        one_per,
     )
 
 
@@ -136,7 +136,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded",
     ),
-    _define_topic("job.grants", "job", "gate", "worker api", "Grant", retention_ms=7 * DAY_MS, per="pool"),
+    _define_topic("job.grants", "job", "gate", "worker api", "Grant", retention_ms=7 * DAY_MS, one_per="pool"),
     _define_topic(
         STARTS,
         "agent",
@@ -177,7 +177,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
     ),
-    _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single=True),
+    _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single_partition=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
     _define_topic(
         "timer.requests",
@@ -187,7 +187,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "TimerRequest",
         retention_ms=90 * DAY_MS,
     ),
-    _define_topic("timer.fired", "the owner's key", "timers", "gate outputs desk workflows", "TimerFired", per="owner"),
+    _define_topic(
+        "timer.fired", "the owner's key", "timers", "gate outputs desk workflows", "TimerFired", one_per="owner"
+    ),
     _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
     _define_topic("workflow.replies", "run", "gate outputs", "workflows", "Decision Granted Closed Refused Result"),
     _define_topic(
@@ -203,7 +205,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "operator oversight web",
         "gate outputs desk workflows worker timers keys oversight reviewer web agent api",
         "Command TokenChanged MemberEnrolled MemberRevoked",
-        single=True,
+        single_partition=True,
     ),
     _define_topic(
         SNAPSHOTS,
@@ -211,11 +213,11 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "operator oversight",
         "gate outputs desk workflows worker keys oversight reviewer web agent api",
         "SnapshotPublished",
-        single=True,
+        single_partition=True,
     ),
-    _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single=True),
+    _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single_partition=True),
     # Apart from `key.events`, because it grows with each look, and the key service reads that whole at each start.
-    _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single=True),
+    _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single_partition=True),
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),
@@ -287,7 +289,7 @@ def get_topic_spec(name: str) -> TopicSpec:
         return TOPICS_BY_NAME[name]
     family = name.rsplit(".", 1)[0]
     spec = TOPICS_BY_NAME[family]
-    if not spec.per:
+    if not spec.one_per:
         raise KeyError(name)
     return spec
 
@@ -304,8 +306,8 @@ def list_topic_names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:
     """All logical topic names, with those for each of these pools and each timer owner."""
     topic_names: list[str] = []
     for spec in TOPICS:
-        suffixes = {"pool": pools, "owner": TIMER_OWNERS, "": ()}[spec.per]
+        suffixes = {"pool": pools, "owner": TIMER_OWNERS, "": ()}[spec.one_per]
         topic_names.extend(f"{spec.name}.{suffix}" for suffix in suffixes)
-        if not spec.per:
+        if not spec.one_per:
             topic_names.append(spec.name)
     return topic_names

@@ -50,13 +50,13 @@ _MAC_BYTES: Final = 32
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
-    """The file after its HMAC. ``last`` has offset and hash of the last folded record of each topic.
+    """The file after its HMAC. ``last_records`` has offset and hash of the last folded record of each topic.
 
     ``unusable`` has digest and name of each snapshot that did not compile.
     """
 
     state: ControlState
-    last: dict[str, tuple[int, bytes]]
+    last_records: dict[str, tuple[int, bytes]]
     unusable: set[tuple[str, str]]
     history: bytes
 
@@ -81,7 +81,7 @@ class CheckpointedFold:
         settings: Settings,
         user: str,
         codec: Codec,
-        terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+        get_terms: Callable[[Snapshot], SnapshotTerms | None] | None = None,
         *,
         logins: bool = False,
         history: CommandHistory | None = None,
@@ -92,11 +92,11 @@ class CheckpointedFold:
         """A record may refer to those of the topics before its own."""
         operators, services = load_trusted_operators(settings), load_trusted_services(settings) if logins else {}
         desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
-        self._terms_of, self._unusable = terms_of, set[tuple[str, str]]()
-        read_terms = None if terms_of is None else self._read_terms
+        self._get_terms, self._unusable = get_terms, set[tuple[str, str]]()
+        read_terms = None if get_terms is None else self._read_terms
         fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self.load_snapshot)
         self.fold = fold if history is None else with_listener(fold, codec, history.accept)
-        parts = {"policy": terms_of is not None, "logins": logins, "history": history is not None}
+        parts = {"policy": get_terms is not None, "logins": logins, "history": history is not None}
         name = "+".join([user, *(part for part, is_kept in parts.items() if is_kept)])
         self.path = settings.run_dir / FOLDER / f"{settings.tenant}.{name}.checkpoint"
         trusted = {key_id: key.public for key_id, key in {**operators, **desks}.items()}
@@ -117,8 +117,8 @@ class CheckpointedFold:
             if not hmac.compare_digest(mac, hmac.digest(self._key, body, "sha256")):
                 raise InvariantBroken("it is damaged, or was made by another version or with other keys")
             saved = msgspec.msgpack.decode(body, type=_Checkpoint)
-            last = self._read_at({topic: offset for topic, (offset, _) in saved.last.items()})
-            if _fingerprints(last) != saved.last:
+            last = self._read_at({topic: offset for topic, (offset, _) in saved.last_records.items()})
+            if _fingerprints(last) != saved.last_records:
                 raise InvariantBroken("it belongs to another log")
             if is_revoked(saved.state, self._settings.enrolment):
                 raise InvariantBroken("this host was revoked")  # a process ends when it reads that record
@@ -157,11 +157,11 @@ class CheckpointedFold:
     def read_current(self) -> ControlState:
         """The state now, for a command that reads it once. Raises Unavailable if the log cannot be read to its end."""
         state, last = self.load()
-        starts = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
-        with closing(Tail(self._settings, self._user, (), start=starts, once=True)) as tail:
+        start_offsets = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
+        with closing(Tail(self._settings, self._user, (), start=start_offsets, once=True)) as tail:
             # Asked in this order, the ends include whatever a record before them refers to.
-            ends = {(topic, 0): tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
-            records = list(tail.read_before(ends))
+            end_offsets = {(topic, 0): tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
+            records = list(tail.read_before(end_offsets))
         for record in sorted(records, key=lambda record: self.topics.index(record.topic)):
             state, last[record.topic] = self.fold(state, record), record
         return self.save(state, last) if records else state
@@ -185,7 +185,7 @@ class CheckpointedFold:
         return entry.with_documents(documents)
 
     def _read_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
-        terms = None if self._terms_of is None else self._terms_of(snapshot)
+        terms = None if self._get_terms is None else self._get_terms(snapshot)
         if terms is None:
             self._unusable.add((snapshot.digest, snapshot.name))
         return terms
@@ -193,14 +193,14 @@ class CheckpointedFold:
     def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
         """The record at an offset of each topic; none if the topic does not have that offset."""
         with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
-            starts = {
+            start_offsets = {
                 (topic, 0): offset
                 for topic, offset in offsets.items()
                 if offset in range(*tail.fetch_offset_range(topic, 0))
             }
-            tail.assign(starts)
-            ends = {place: offset + 1 for place, offset in starts.items()}
-            return {record.topic: record for record in tail.read_before(ends)}
+            tail.assign(start_offsets)
+            end_offsets = {place: offset + 1 for place, offset in start_offsets.items()}
+            return {record.topic: record for record in tail.read_before(end_offsets)}
 
 
 def _fingerprints(records: Mapping[str, Record]) -> dict[str, tuple[int, bytes]]:

@@ -117,15 +117,15 @@ class ControlFold:
         codec: Codec,
         tenant: str,
         operators: Mapping[str, Ed25519Verifier],
-        terms_of: Callable[[Snapshot], SnapshotTerms | None] | None = None,
+        get_terms: Callable[[Snapshot], SnapshotTerms | None] | None = None,
         desks: Mapping[str, Ed25519Verifier] | None = None,
         load_snapshot: Callable[[SnapshotEntry], Snapshot] | None = None,
     ) -> None:
         self._codec = codec
         self._tenant = tenant
         self._operators = operators
-        self._terms_of = terms_of
-        self._desks = desks or {}
+        self._get_terms = get_terms
+        self._desk_keys = desks or {}
         self._load_snapshot = load_snapshot
 
     def __call__(self, state: ControlState, record: Record) -> ControlState:
@@ -198,7 +198,9 @@ class ControlFold:
             return _refuse(state, event.command_id, code)
         # The id counts as used even if the command is refused later. Workers cannot know whether it is accepted, and
         # must agree with the other processes about which later command is a copy.
-        state = msgspec.structs.replace(state, seen=recent_ids.add(state.seen, _build_dedup_key(event), state.at_ms))
+        state = msgspec.structs.replace(
+            state, recent_command_ids=recent_ids.add(state.recent_command_ids, _build_dedup_key(event), state.at_ms)
+        )
         if event.kind == "activate":
             return self._activate(state, record, event, terms)
         if event.kind in PERSON_COMMANDS:
@@ -229,7 +231,7 @@ class ControlFold:
     def _apply_login(self, state: ControlState, record: Record) -> ControlState:
         """Take a login that the desk has accepted. Its age does not matter: a desk that was down writes it late."""
         event = self._codec.decode_or_none(record.value)
-        keys = build_key_lookup(self._desks, state.members, record.timestamp_ms, "desk")
+        keys = build_key_lookup(self._desk_keys, state.members, record.timestamp_ms, "desk")
         checked = check_signature(record.headers, to_kafka_name(self._tenant, LOGINS), record.key, record.value, keys)
         if not isinstance(event, LoginAccepted) or checked.principal is None or checked.principal.kind != "desk":
             return state
@@ -254,7 +256,7 @@ class ControlFold:
             event.command_id,
             tokens=tokens if event.token_sha256 is None else {**tokens, event.token_sha256: agent_id},
             first_token_at_ms=state.first_token_at_ms or record.timestamp_ms,
-            seen=recent_ids.add(state.seen, _build_dedup_key(event), state.at_ms),
+            recent_command_ids=recent_ids.add(state.recent_command_ids, _build_dedup_key(event), state.at_ms),
         )
 
     def _validate_command(
@@ -282,7 +284,7 @@ class ControlFold:
 
     def get_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
         """Return a snapshot's control rules; None if it is unusable or this process does not read policies."""
-        return None if self._terms_of is None else self._terms_of(snapshot)
+        return None if self._get_terms is None else self._get_terms(snapshot)
 
     def _get_active_terms(self, state: ControlState) -> SnapshotTerms | None:
         return None if state.active is None else self.get_terms(state.active)
@@ -309,8 +311,8 @@ class ControlFold:
         if entry is None or entry.appended_at_ms > record.timestamp_ms:
             return _refuse(state, event.command_id, "unknown_snapshot")
         snapshot = self._load(entry)
-        state = msgspec.structs.replace(state, pausing_pages=find_pausing_web_hosts(snapshot))
-        if self._terms_of is None:
+        state = msgspec.structs.replace(state, pausing_web_hosts=find_pausing_web_hosts(snapshot))
+        if self._get_terms is None:
             return _refuse(state, event.command_id, "not_judged_here")
         terms = self.get_terms(snapshot)
         if terms is None or terms.snapshot_name not in (None, snapshot.name):
@@ -371,9 +373,9 @@ def _advance_time(state: ControlState, record: Record) -> ControlState:
         at_ms=at_ms,
         stops=prune_stops(state.stops, at_ms),
         revocations=compact_revocations(state.revocations, at_ms),
-        glasses=tuple(glass for glass in state.glasses if glass.until_ms > at_ms),
+        break_glass_accesses=tuple(access for access in state.break_glass_accesses if access.until_ms > at_ms),
         proposed=proposed,
-        seen=recent_ids.expire(state.seen, at_ms),
+        recent_command_ids=recent_ids.expire(state.recent_command_ids, at_ms),
     )
 
 
@@ -389,7 +391,7 @@ def _has_valid_digest(event: SnapshotPublished) -> bool:
 
 def is_duplicate_command(state: ControlState, event: Command | TokenChanged) -> bool:
     """Whether a command id was used within `recent_ids.KEPT_MS`; then a new command with it is refused as a copy."""
-    return recent_ids.contains(state.seen, _build_dedup_key(event), state.at_ms)
+    return recent_ids.contains(state.recent_command_ids, _build_dedup_key(event), state.at_ms)
 
 
 def _build_dedup_key(event: Command | TokenChanged) -> str:
@@ -404,11 +406,11 @@ def _build_dedup_key(event: Command | TokenChanged) -> str:
 
 
 def _refuse(state: ControlState, command_id: str, code: str) -> ControlState:
-    return msgspec.structs.replace(state, last=FoldResult(command_id[:ID_CHARS_MAX], False, code))
+    return msgspec.structs.replace(state, last_result=FoldResult(command_id[:ID_CHARS_MAX], False, code))
 
 
 def _accept(state: ControlState, command_id: str, code: str | None = None, **changes: Any) -> ControlState:
-    return msgspec.structs.replace(state, last=FoldResult(command_id[:ID_CHARS_MAX], True, code), **changes)
+    return msgspec.structs.replace(state, last_result=FoldResult(command_id[:ID_CHARS_MAX], True, code), **changes)
 
 
 def _apply_scoped_command(state: ControlState, record: Record, event: Command) -> ControlState:
@@ -426,8 +428,10 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
     elif event.kind == "revoke":
         changes["revocations"] = compact_revocations((*state.revocations, Revocation(*scope_fields)), state.at_ms)
         # A revocation ends emergency access for the jobs it covers (`ControlState.glass`), perhaps for all of them.
-        ended = {event.scope} if event.scope != EVERYTHING else {glass.scope for glass in state.glasses}
-        changes["glasses"] = tuple(glass for glass in state.glasses if glass.scope not in ended)
+        ended = {event.scope} if event.scope != EVERYTHING else {access.scope for access in state.break_glass_accesses}
+        changes["break_glass_accesses"] = tuple(
+            access for access in state.break_glass_accesses if access.scope not in ended
+        )
     elif event.kind == "resume":
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
         if event.reason == IGNORE_UNKNOWN and event.by.startswith("operator/"):
@@ -460,7 +464,9 @@ def _activate_snapshot(
         settings=settings,
         proposed=None,
         activated=(*former, snapshot.digest)[-ACTIVATED_MAX:],
-        glasses=tuple(glass for glass in state.glasses if _can_break_glass(terms, glass.by)),
+        break_glass_accesses=tuple(
+            access for access in state.break_glass_accesses if _can_break_glass(terms, access.by)
+        ),
     )
 
 
@@ -473,11 +479,11 @@ def _apply_break_glass(
     state: ControlState, record: Record, event: Command, terms: SnapshotTerms, person: Person
 ) -> ControlState:
     code = find_break_glass_fault(event, terms, person, record.timestamp_ms)
-    if code is None and len(state.glasses) >= BREAK_GLASS_MAX:
+    if code is None and len(state.break_glass_accesses) >= BREAK_GLASS_MAX:
         code = "too_many_open"
     if code is not None:
         return _refuse(state, event.command_id, code)
-    glass = BreakGlass(
+    access = BreakGlass(
         event.command_id,
         event.scope,
         record.offset,
@@ -486,4 +492,4 @@ def _apply_break_glass(
         event.by,
         event.reason or "",
     )
-    return _accept(state, event.command_id, glasses=(*state.glasses, glass))
+    return _accept(state, event.command_id, break_glass_accesses=(*state.break_glass_accesses, access))

@@ -34,7 +34,7 @@ def with_listener(fold: Fold, codec: Codec, listener: Listener) -> Fold:
 
     def fold_and_notify(state: ControlState, record: Record) -> ControlState:
         state = fold(state, record)
-        if record.topic == COMMANDS and state.last is not None and state.last.accepted:
+        if record.topic == COMMANDS and state.last_result is not None and state.last_result.accepted:
             event = codec.decode(record.value)
             if isinstance(event, Command):
                 listener(event, record.offset, record.timestamp_ms)

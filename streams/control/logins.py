@@ -42,7 +42,7 @@ def open_names(key: bytes | None, sealed: Sealed) -> Names | None:
         return None
 
 
-def kept_logins(logins: Iterable[LoginAccepted], now_ms: int) -> dict[str, LoginAccepted]:
+def select_recent_logins(logins: Iterable[LoginAccepted], now_ms: int) -> dict[str, LoginAccepted]:
     """The logins of the last `LOGIN_KEPT_MS`, by subject."""
     return {login.subject: login for login in logins if login.valid_from_ms + LOGIN_KEPT_MS > now_ms}
 
@@ -51,4 +51,4 @@ def with_login(logins: Mapping[str, LoginAccepted], login: LoginAccepted, now_ms
     """The logins after a record of `approval.logins`. A copy of an older record must not bring a group back."""
     known = logins.get(login.subject)
     is_copy = known is not None and login.seq <= known.seq
-    return kept_logins(logins.values() if is_copy else {**logins, login.subject: login}.values(), now_ms)
+    return select_recent_logins(logins.values() if is_copy else {**logins, login.subject: login}.values(), now_ms)

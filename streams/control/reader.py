@@ -23,11 +23,11 @@ import msgspec
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
-from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Out, Record
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.client import RETRY_SEC, refresh_leaders
 from sluicegate.streams.kafka.connection import LOGGER, await_broker, describe_refused_login, is_login_refused
-from sluicegate.streams.kafka.messages import poll_batch, produce_out, to_record
+from sluicegate.streams.kafka.messages import poll_batch, produce_output, to_record
 
 S = TypeVar("S")
 
@@ -93,22 +93,22 @@ class ControlReader(Generic[S]):
         initial: S,
         *,
         complete: Callable[[S], bool] | None = None,
-        acknowledge: Callable[[S, Record], Out | None] | None = None,
+        acknowledge: Callable[[S, Record], OutputRecord | None] | None = None,
         checkpoints: Checkpoints[S] | None = None,
     ) -> None:
         self._config = config
         self._fold = fold
-        self._folded = initial
-        self._complete = complete or (lambda _: True)
+        self._folded_state = initial
+        self._is_complete = complete or (lambda _: True)
         self._acknowledge = acknowledge
         self._state = initial
         self._fresh_until = 0.0
         self._checkpoints = checkpoints
-        self._last: dict[str, Record] = {}
+        self._last_records: dict[str, Record] = {}
         self._unsaved = False
         self._next_offsets: dict[str, int] = dict.fromkeys(config.topics, 0)
         self._pending_commands: list[Record] = []
-        self._pending_acks: list[tuple[str, Out]] = []
+        self._pending_acks: list[tuple[str, OutputRecord]] = []
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
@@ -195,7 +195,11 @@ class ControlReader(Generic[S]):
     def _explain_staleness(self) -> str:
         if not self._caught_up:
             return "it was never read to its end"
-        return "Kafka does not answer" if self._complete(self._folded) else "the active policy snapshot has not arrived"
+        return (
+            "Kafka does not answer"
+            if self._is_complete(self._folded_state)
+            else "the active policy snapshot has not arrived"
+        )
 
     def _run(self) -> None:
         try:
@@ -215,7 +219,7 @@ class ControlReader(Generic[S]):
         consumer = self._create_consumer()
         producer = self._create_producer() if self._acknowledge else None
         try:
-            ends: dict[str, int | None] = dict.fromkeys(self._config.topics)
+            end_offsets: dict[str, int | None] = dict.fromkeys(self._config.topics)
             confirm_at = save_at = 0.0
             while not self._stopping:
                 idle = self._caught_up and not self._pending_commands
@@ -227,8 +231,10 @@ class ControlReader(Generic[S]):
                 if self._pending_commands:
                     self._fold_pending()
                 if not self._caught_up:
-                    ends = {name: self._fetch_end_offset(name) if end is None else end for name, end in ends.items()}
-                    self._check_caught_up(ends)
+                    end_offsets = {
+                        name: self._fetch_end_offset(name) if end is None else end for name, end in end_offsets.items()
+                    }
+                    self._check_caught_up(end_offsets)
                 elif messages or now >= confirm_at:
                     confirmed = self._confirm()
                     confirm_at = now + (QUIET_SEC if confirmed else _POLL_SEC)
@@ -247,32 +253,32 @@ class ControlReader(Generic[S]):
     def _restore(self) -> None:
         if self._checkpoints is None:
             return
-        self._folded, self._last = self._checkpoints.load()
-        for topic, record in self._last.items():
+        self._folded_state, self._last_records = self._checkpoints.load()
+        for topic, record in self._last_records.items():
             self._advance(topic, record.offset + 1)
-        if COMMANDS in self._last:  # the process may have ended before its answer was in the log
-            self._owe(self._last[COMMANDS])
+        if COMMANDS in self._last_records:  # the process may have ended before its answer was in the log
+            self._queue_acknowledgement(self._last_records[COMMANDS])
 
     def _save(self) -> None:
         self._unsaved = False
         if self._checkpoints is not None:
-            self._folded = self._checkpoints.save(self._folded, self._last)
+            self._folded_state = self._checkpoints.save(self._folded_state, self._last_records)
 
     def _confirm(self) -> bool:
         """Check with Kafka that the folded state is complete, and if so make it the current one. Thread-safe."""
         asked_at, reached = _clock(), self._next_offsets[COMMANDS]
-        ends: dict[str, int] = {}
+        end_offsets: dict[str, int] = {}
         for topic in self._config.topics[1:]:  # a snapshot matters only once a command names it
             if (end := self._fetch_end_offset(topic)) is None:
                 return False
-            ends[topic] = end
-        if (end := ends[COMMANDS]) < reached:
+            end_offsets[topic] = end
+        if (end := end_offsets[COMMANDS]) < reached:
             raise InvariantBroken(f"`{COMMANDS}` ends at {end}, but more was read before: someone deleted records")
         with self._changed:
-            behind = any(self._next_offsets[topic] < offset for topic, offset in ends.items())
-            if behind or self._pending_commands or not self._complete(self._folded):
+            behind = any(self._next_offsets[topic] < offset for topic, offset in end_offsets.items())
+            if behind or self._pending_commands or not self._is_complete(self._folded_state):
                 return False
-            self._state = self._folded
+            self._state = self._folded_state
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
             self._changed.notify_all()
         return True
@@ -297,15 +303,15 @@ class ControlReader(Generic[S]):
         self._fold_one(record)
 
     def _fold_one(self, record: Record) -> None:
-        self._folded = self._fold(self._folded, record)
-        self._last[record.topic], self._unsaved = record, True
+        self._folded_state = self._fold(self._folded_state, record)
+        self._last_records[record.topic], self._unsaved = record, True
         self._advance(record.topic, record.offset + 1)
-        self._owe(record)
+        self._queue_acknowledgement(record)
 
-    def _owe(self, record: Record) -> None:
-        out = self._acknowledge(self._folded, record) if self._acknowledge is not None else None
-        if out is not None:
-            self._pending_acks.append((record.topic, out))
+    def _queue_acknowledgement(self, record: Record) -> None:
+        output = self._acknowledge(self._folded_state, record) if self._acknowledge is not None else None
+        if output is not None:
+            self._pending_acks.append((record.topic, output))
 
     def _fold_pending(self) -> None:
         """Apply a record only after all that the topic before its own had by then; topics have no common order."""
@@ -323,9 +329,9 @@ class ControlReader(Generic[S]):
     def _advance(self, topic: str, offset: int) -> None:
         self._next_offsets[topic] = max(self._next_offsets[topic], offset)
 
-    def _check_caught_up(self, ends: dict[str, int | None]) -> None:
+    def _check_caught_up(self, end_offsets: dict[str, int | None]) -> None:
         """Check whether all topics were read to the end that they had when the reader started."""
-        is_at_end = all(end is not None and self._next_offsets[name] >= end for name, end in ends.items())
+        is_at_end = all(end is not None and self._next_offsets[name] >= end for name, end in end_offsets.items())
         self._caught_up = is_at_end and not self._pending_commands
         if self._caught_up:
             self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
@@ -335,8 +341,8 @@ class ControlReader(Generic[S]):
         if producer is None:
             return
         acks, self._pending_acks = self._pending_acks, []
-        for _, out in acks:
-            produce_out(producer, to_kafka_name(self._config.tenant, out.topic), out)
+        for _, output in acks:
+            produce_output(producer, to_kafka_name(self._config.tenant, output.topic), output)
         producer.poll(0)
 
     def _fetch_end_offset(self, name: str) -> int | None:
@@ -368,10 +374,11 @@ class ControlReader(Generic[S]):
 
     def _create_consumer(self) -> Consumer:
         consumer = Consumer({**self._build_consumer_config(), "enable.partition.eof": True}, logger=LOGGER)
-        starts = {
-            to_kafka_name(self._config.tenant, name): at or OFFSET_BEGINNING for name, at in self._next_offsets.items()
+        start_offsets = {
+            to_kafka_name(self._config.tenant, name): offset or OFFSET_BEGINNING
+            for name, offset in self._next_offsets.items()
         }
-        consumer.assign([TopicPartition(topic, 0, offset) for topic, offset in starts.items()])
+        consumer.assign([TopicPartition(topic, 0, offset) for topic, offset in start_offsets.items()])
         return consumer
 
     def _build_consumer_config(self) -> dict[str, Any]:

@@ -64,7 +64,7 @@ def is_covered(scope: str, agent_id: str, topic: str, tags: Collection[str], job
 
     For a scope that forbids (pause, stop, revoke) ``tags`` are all risk tags of the job, including those that the agent
     added. For emergency access they are only those of the action, because agents choose the ones they add. Agents also
-    choose job ids, so emergency access cannot name a job (`find_glass_scope_fault`).
+    choose job ids, so emergency access cannot name a job (`find_break_glass_scope_fault`).
     """
     kind, _, value = scope.partition(":")
     return (
@@ -96,7 +96,7 @@ def find_erase_scope_fault(scope: str) -> str | None:
     return None if kind in ("agent", "job") and value else f"scope `{scope}` is not valid; use `agent:ID` or `job:ID`"
 
 
-def find_glass_scope_fault(scope: str) -> str | None:
+def find_break_glass_scope_fault(scope: str) -> str | None:
     """Why a valid scope cannot be used for emergency access, or None."""
     if scope.startswith("job:"):
         return f"`{scope}` names a job id, which the agent chooses; use `agent:`, `topic:`, `tag:` or `everything`"

@@ -96,7 +96,7 @@ class ControlState(msgspec.Struct, frozen=True):
     pauses: tuple[str, ...] = ()
     stops: tuple[Stop, ...] = ()
     revocations: tuple[Revocation, ...] = ()
-    glasses: tuple[BreakGlass, ...] = ()
+    break_glass_accesses: tuple[BreakGlass, ...] = ()
     levels: dict[str, LevelOverride] = {}
     """The last level that operators set for each agent, or each agent in a domain, by `build_level_key`."""
     epochs: tuple[Epoch, ...] = ()
@@ -109,14 +109,14 @@ class ControlState(msgspec.Struct, frozen=True):
     """Every host that was ever enrolled, by member id."""
     logins: dict[str, LoginAccepted] = {}
     """Logins at the OIDC provider, by subject; empty in a process that does not read `approval.logins`."""
-    pausing_pages: tuple[str, ...] = ()
+    pausing_web_hosts: tuple[str, ...] = ()
     """Names or member ids of the enrolled web UIs that may pause and resume."""
     proposed: Proposal | None = None
     activated: tuple[str, ...] = ()
     shortest_lease_sec: int | None = None
     snapshots: dict[str, SnapshotEntry] = {}
-    seen: RecentIds = ()
-    last: FoldResult | None = None
+    recent_command_ids: RecentIds = ()
+    last_result: FoldResult | None = None
     last_snapshot: FoldResult | None = None
     unknown_at: int | None = None
     """The offset of an operator's command that this version cannot read."""
@@ -211,9 +211,9 @@ class ControlState(msgspec.Struct, frozen=True):
         access for a tag uses only these, because an agent must not be able to choose what runs without approval.
         """
         job = (agent_id, topic, tags, job_id)
-        if not self.glasses or self.find_pause(*job) is not None:
+        if not self.break_glass_accesses or self.find_pause(*job) is not None:
             return None
-        for access in self.glasses:
+        for access in self.break_glass_accesses:
             covered = at_ms < access.until_ms and is_covered(access.scope, agent_id, topic, action_tags, job_id)
             if covered and self.find_revocation(access.offset, *job) is None:
                 return access

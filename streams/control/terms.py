@@ -12,7 +12,7 @@ import msgspec
 
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import DAY_MS
-from sluicegate.streams.control.scopes import find_glass_scope_fault
+from sluicegate.streams.control.scopes import find_break_glass_scope_fault
 from sluicegate.streams.keys.identity import Ed25519Verifier
 
 PROPOSAL_MS_MAX: Final = DAY_MS
@@ -108,7 +108,7 @@ def find_sign_off_fault(
 
 def find_break_glass_fault(event: Command, terms: SnapshotTerms, person: Person, appended_at_ms: int) -> str | None:
     """Return the refusal code of an emergency access command, or None if it is valid."""
-    if find_glass_scope_fault(event.scope) is not None:
+    if find_break_glass_scope_fault(event.scope) is not None:
         return "bad_scope"
     if terms.break_glass_role is None:
         return "no_break_glass"

@@ -36,5 +36,7 @@ def find_pausing_members(state: ControlState) -> dict[str, Member]:
     """The enrolled web UIs that may give `SWITCH_COMMANDS`, by member id."""
     web_members = ((key, member) for key, member in state.members.items() if member.role == "web")
     return {
-        key: member for key, member in web_members if key in state.pausing_pages or member.name in state.pausing_pages
+        key: member
+        for key, member in web_members
+        if key in state.pausing_web_hosts or member.name in state.pausing_web_hosts
     }

@@ -84,13 +84,13 @@ async def _stop_app(app: faust.App) -> None:
         log.warning("the application did not stop within %g s; its state is saved", STOP_SEC_MAX)
 
 
-async def serve(make: Callable[[], S], on_start: Callable[[S], object] | None = None) -> None:
+async def serve(factory: Callable[[], S], on_start: Callable[[S], object] | None = None) -> None:
     """Run a service until SIGTERM or SIGINT. ``on_start`` gets the service, to report its health."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    service = make()
+    service = factory()
     if on_start is not None:
         on_start(service)
     await run_service(service, stop)

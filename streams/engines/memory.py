@@ -15,7 +15,7 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract.engine import (
     ControlSource,
     Headers,
-    Out,
+    OutputRecord,
     Record,
     Step,
     check_out,
@@ -66,7 +66,7 @@ class MemoryLog:
         self, topic: str, key: bytes, value: bytes, headers: Headers = (), *, partition: int | None = None
     ) -> Record:
         """Append as a producer outside the engines; ``partition`` can force a wrong partition. Returns the record."""
-        return self.append(Out(topic, key, value, headers), partition)
+        return self.append(OutputRecord(topic, key, value, headers), partition)
 
     def records(self, topic: str) -> list[Record]:
         """All records of a topic, in the order of their appending."""
@@ -81,7 +81,7 @@ class MemoryLog:
 
     def count_partitions(self, topic: str) -> int:
         """The number of partitions of a topic."""
-        return 1 if get_topic_spec(topic).single else self.partitions
+        return 1 if get_topic_spec(topic).single_partition else self.partitions
 
     def next_entry(self, topic: str, partition: int, offset: int) -> Entry | None:
         """The first record at or after an offset; None while it is delayed."""
@@ -96,13 +96,13 @@ class MemoryLog:
         self.clock_ms = self.clock_ms if later is None else later
         return later is not None
 
-    def append(self, out: Out, partition: int | None = None) -> Record:
+    def append(self, output: OutputRecord, partition: int | None = None) -> Record:
         """Append one record, by default to the partition of its key."""
-        check_out(out)
-        target = choose_partition(out.key, self.count_partitions(out.topic)) if partition is None else partition
-        entries = self._entries.setdefault((out.topic, target), [])
+        check_out(output)
+        target = choose_partition(output.key, self.count_partitions(output.topic)) if partition is None else partition
+        entries = self._entries.setdefault((output.topic, target), [])
         self.clock_ms += 1
-        record = Record(out.topic, target, len(entries), out.key, out.value, out.headers, self.clock_ms)
+        record = Record(output.topic, target, len(entries), output.key, output.value, output.headers, self.clock_ms)
         entries.append(Entry(self._order, record))
         self._order += 1
         return record
@@ -116,7 +116,7 @@ class MemoryLog:
 class PendingTransaction(msgspec.Struct):
     """What a transaction will make visible."""
 
-    outs: list[Out] = []
+    outputs: list[OutputRecord] = []
     offsets: dict[tuple[str, int], int] = {}
     state: dict[tuple[int, bytes], dict[str, bytes | None]] = {}
 
@@ -185,15 +185,15 @@ class MemoryEngine(Generic[C]):
     def _process(self, record: Record, pending: PendingTransaction) -> None:
         key = record.partition, record.key
         store = _MemoryStore(self._group.state.get(key, {}), pending.state.setdefault(key, {}))
-        for out in self._step(store, record, self._control.current()):
-            check_writer(self._application.name, out.topic)
-            check_out(out)
+        for output in self._step(store, record, self._control.current()):
+            check_writer(self._application.name, output.topic)
+            check_out(output)
             self._effect()
-            pending.outs.append(out)
+            pending.outputs.append(output)
         pending.offsets[record.topic, record.partition] = record.offset + 1
 
     def _commit(self, pending: PendingTransaction) -> None:
-        self._log.end_transaction([self._log.append(out) for out in pending.outs])
+        self._log.end_transaction([self._log.append(output) for output in pending.outputs])
         for key, changes in pending.state.items():
             entries = {**self._group.state.get(key, {}), **changes}
             self._group.state[key] = {name: value for name, value in entries.items() if value is not None}

@@ -114,12 +114,14 @@ class QuixEngine(Generic[C]):
 
         It is not ready while an iteration of the loop, such as a commit, takes longer than `STALL_SEC_MAX`.
         """
-        return self._status if self.turn_sec <= STALL_SEC_MAX else msgspec.structs.replace(self._status, ready=False)
+        return (
+            self._status if self.iteration_sec <= STALL_SEC_MAX else msgspec.structs.replace(self._status, ready=False)
+        )
 
     @property
-    def turn_sec(self) -> float:
+    def iteration_sec(self) -> float:
         """How long the current loop iteration has lasted, for the watchdog; safe to read from any thread."""
-        return 0.0 if self._app is None else self._app.turn_sec
+        return 0.0 if self._app is None else self._app.iteration_sec
 
     def stop(self) -> None:
         """Stop after committing what was processed. Safe from any thread."""
@@ -181,9 +183,9 @@ class QuixEngine(Generic[C]):
         assert app is not None
         assert frame is not None
         state = frame.processing_context.checkpoint.get_store_transaction(frame.stream_id, record.partition)
-        for out in self._step(_QuixStore(state, record.key), record, control):
-            check_out(out)
-            app.produce(self._kafka_names[out.topic], out)
+        for output in self._step(_QuixStore(state, record.key), record, control):
+            check_out(output)
+            app.produce(self._kafka_names[output.topic], output)
         self._processed_count += 1
 
     def _tick(self) -> None:

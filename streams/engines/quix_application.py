@@ -43,7 +43,12 @@ from quixstreams.state.rocksdb import RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Out
+from sluicegate.streams.contract.engine import (
+    ABORTING_SEC_MAX,
+    SESSION_TIMEOUT_MS,
+    TRANSACTION_TIMEOUT_MS,
+    OutputRecord,
+)
 from sluicegate.streams.contract.topics import (
     DEAD_LETTER_BYTES_MAX,
     DEFAULT_TENANT,
@@ -56,7 +61,7 @@ from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
 from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
-from sluicegate.streams.kafka.messages import produce_out
+from sluicegate.streams.kafka.messages import produce_output
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 
 log = logging.getLogger(__name__)
@@ -115,7 +120,7 @@ class _Producer(QuixProducer):
     def __init__(self, app: StepApplication, config: EngineConfig) -> None:
         super().__init__(app.config.broker_address, transactional=True)
         self._app = app
-        self.outputs: list[tuple[str, Out]] = []
+        self.outputs: list[tuple[str, OutputRecord]] = []
         self._changes: list[dict[str, Any]] = []
         self._positions: list[TopicPartition] = []
         self.transactor = Transactor(
@@ -164,8 +169,8 @@ class _Producer(QuixProducer):
         for change in self._changes:
             record = {name: change[name] for name in ("topic", "partition", "key", "value", "headers")}
             producer.produce(**record, on_delivery=partial(_report_if_delivered, change["on_delivery"]))
-        for topic, out in self.outputs:
-            produce_out(producer, topic, out)
+        for topic, output in self.outputs:
+            produce_output(producer, topic, output)
         self.transactor.flush()
 
 
@@ -273,11 +278,13 @@ class StepApplication(QuixApplication):
         drop_outdated_state(config.state_dir)
         if config.standby:
             self._standby_partitions = set(range(count_partitions(self._metadata_consumer, changelog.name, self._user)))
-        ends = {
+        end_offsets = {
             partition: fetch_watermarks(self._metadata_consumer, changelog.name, partition, self._user)[1]
             for partition in self._standby_partitions
         }
-        self.standby.catch_up([partition for partition, end in ends.items() if end > SHORT_CHANGELOG_RECORDS], stopped)
+        self.standby.catch_up(
+            [partition for partition, end in end_offsets.items() if end > SHORT_CHANGELOG_RECORDS], stopped
+        )
 
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
         """The next record; waits for one only while there is nothing to commit."""
@@ -351,12 +358,12 @@ class StepApplication(QuixApplication):
             self._open_since = 0.0
             self._linger_until = time.monotonic() + compute_linger_sec(records, self._commit_sec)
 
-    def produce(self, topic: str, out: Out) -> None:
+    def produce(self, topic: str, output: OutputRecord) -> None:
         """Add an output to the open transaction.
 
         This needs no delivery report: if a record cannot be delivered, the transaction cannot be committed.
         """
-        self._step_producer.outputs.append((topic, out))
+        self._step_producer.outputs.append((topic, output))
 
     @property
     def is_recovered(self) -> bool:
@@ -373,7 +380,7 @@ class StepApplication(QuixApplication):
         self._iteration_began_at = time.monotonic()
 
     @property
-    def turn_sec(self) -> float:
+    def iteration_sec(self) -> float:
         """How long the current loop iteration has lasted; 0 during state recovery, which may take long."""
         if self._assigned_once and self._state_manager.recovery_required:
             self._iteration_began_at = time.monotonic()

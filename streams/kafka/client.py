@@ -66,21 +66,23 @@ class NotPermitted(SluicegateError):
     """The access rules of Kafka do not allow this to the login."""
 
 
-def translate_error(error: KafkaError, user: str, what: str) -> SluicegateError:
-    """Convert a Kafka error to our exception, for ``user`` doing ``what`` (such as "write `job.intents`")."""
+def translate_error(error: KafkaError, user: str, operation: str) -> SluicegateError:
+    """Convert a Kafka error to our exception, for ``user`` doing ``operation`` (such as "write `job.intents`")."""
     code = error.code()
     if is_login_refused(error):
         return LoginRefused(f"Kafka refused the login `{user}`; check its password in the run folder")
     if code in _AUTHORIZATION_ERRORS:
-        return NotPermitted(f"the Kafka login `{user}` may not {what}; use another login, or ask an operator")
+        return NotPermitted(f"the Kafka login `{user}` may not {operation}; use another login, or ask an operator")
     if code in _UNKNOWN_TOPIC_ERRORS:
         return Unavailable(
-            f"`{user}` cannot {what}: the topic does not exist or is hidden from this "
+            f"`{user}` cannot {operation}: the topic does not exist or is hidden from this "
             "login; run `sluicegate up`, which creates it"
         )
     if code in _SIZE_ERRORS:
-        return RecordTooLarge(f"`{user}` cannot {what}: the record is larger than {MESSAGE_BYTES_MAX} bytes; send less")
-    return Unavailable(f"`{user}` cannot {what}: {error.str()}; check that Kafka is running and try again")
+        return RecordTooLarge(
+            f"`{user}` cannot {operation}: the record is larger than {MESSAGE_BYTES_MAX} bytes; send less"
+        )
+    return Unavailable(f"`{user}` cannot {operation}: {error.str()}; check that Kafka is running and try again")
 
 
 class BrokerErrors:
@@ -336,9 +338,9 @@ class Tail:
         self._next_offsets: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
         self._at_end: set[tuple[str, int]] = set()
         try:
-            for place in self.partitions_of(topics if isinstance(start, str) else (), key):
-                low, high = self.fetch_offset_range(*place)
-                self._next_offsets[place] = low if start == "beginning" else high
+            for topic_partition in self.list_partitions(topics if isinstance(start, str) else (), key):
+                low, high = self.fetch_offset_range(*topic_partition)
+                self._next_offsets[topic_partition] = low if start == "beginning" else high
         except SluicegateError:
             self.consumer.close()
             raise
@@ -371,7 +373,7 @@ class Tail:
         """Partitions of a logical topic."""
         return count_partitions(self.consumer, self._to_kafka_name(topic), self._errors.user)
 
-    def partitions_of(self, topics: Iterable[str], key: bytes | None = None) -> list[tuple[str, int]]:
+    def list_partitions(self, topics: Iterable[str], key: bytes | None = None) -> list[tuple[str, int]]:
         """All partitions of logical topics, or in each only the one of ``key``."""
         places: list[tuple[str, int]] = []
         for topic in topics:
@@ -381,9 +383,9 @@ class Tail:
 
     def cluster_id(self, topic: str) -> str:
         """The id of the cluster. Name a logical topic that the login may read."""
-        asking, name = self._get_metadata_consumer(), self._to_kafka_name(topic)
+        consumer, name = self._get_metadata_consumer(), self._to_kafka_name(topic)
         metadata = retry_metadata_call(
-            asking, [name], self._errors.user, lambda sec: asking.list_topics(name, timeout=sec)
+            consumer, [name], self._errors.user, lambda sec: consumer.list_topics(name, timeout=sec)
         )
         return str(metadata.cluster_id)
 
@@ -424,11 +426,11 @@ class Tail:
 
     def ends(self) -> dict[tuple[str, int], int]:
         """Where the partitions that are read end now."""
-        return {place: self.fetch_offset_range(*place)[1] for place in self._next_offsets}
+        return {topic_partition: self.fetch_offset_range(*topic_partition)[1] for topic_partition in self._next_offsets}
 
     def has_reached(self, ends: Offsets) -> bool:
         """Whether everything before these offsets was read."""
-        return all(offset >= ends[place] for place, offset in self._next_offsets.items())
+        return all(offset >= ends[topic_partition] for topic_partition, offset in self._next_offsets.items())
 
     def read_to(self, ends: Offsets | None = None, stall_sec: float = STALL_SEC_MAX) -> Iterator[list[Record]]:
         """Read until the tail is current.
@@ -460,11 +462,11 @@ class Tail:
         for records in self.read_to(ends):
             yield from (record for record in records if record.offset < ends[record.topic, record.partition])
 
-    def read_backwards(self, place: tuple[str, int], end: int | None = None) -> Iterator[list[Record]]:
+    def read_backwards(self, topic_partition: tuple[str, int], end: int | None = None) -> Iterator[list[Record]]:
         """Search one partition from its end, so that the age of the log does not matter for what is recent.
 
         Args:
-            place: The logical topic and the partition. Afterwards the tail reads no other.
+            topic_partition: The logical topic and the partition. Afterwards the tail reads no other.
             end: The offset before which to begin; by default the end of the partition.
 
         Yields:
@@ -473,12 +475,12 @@ class Tail:
         Raises:
             SluicegateError: As `read_to`.
         """
-        first, log_end = self.fetch_offset_range(*place)
+        first, log_end = self.fetch_offset_range(*topic_partition)
         end, count = log_end if end is None else min(end, log_end), WINDOW_OFFSETS_MIN
         while end > first:
             start = max(first, end - count)
-            self.assign({place: start})
-            yield list(self.read_before({place: end}))[::-1]
+            self.assign({topic_partition: start})
+            yield list(self.read_before({topic_partition: end}))[::-1]
             end, count = start, min(8 * count, WINDOW_OFFSETS_MAX)
 
     def assign(self, offsets: Offsets) -> None:
@@ -498,21 +500,21 @@ class Tail:
 
     def offsets_at(self, places: Iterable[tuple[str, int]], at_ms: int) -> dict[tuple[str, int], int]:
         """The first record that was appended at or after a time, in the partitions with one. Raises Unavailable."""
-        wanted = [TopicPartition(self._to_kafka_name(topic), partition, at_ms) for topic, partition in places]
-        asking, topics = self._get_metadata_consumer(), [each.topic for each in wanted]
-        found = retry_metadata_call(
-            asking, topics, self._errors.user, lambda sec: asking.offsets_for_times(wanted, timeout=sec)
+        topic_partitions = [TopicPartition(self._to_kafka_name(topic), partition, at_ms) for topic, partition in places]
+        consumer, topics = self._get_metadata_consumer(), [partition.topic for partition in topic_partitions]
+        partitions = retry_metadata_call(
+            consumer, topics, self._errors.user, lambda sec: consumer.offsets_for_times(topic_partitions, timeout=sec)
         )
         return {
-            (to_logical_name(self._tenant, each.topic), each.partition): each.offset
-            for each in found
-            if each.offset >= 0
+            (to_logical_name(self._tenant, partition.topic), partition.partition): partition.offset
+            for partition in partitions
+            if partition.offset >= 0
         }
 
     def rewind_to(self, at_ms: int) -> None:
         """Read every partition again from the first record that was appended at or after a time. Raises Unavailable."""
-        for place, offset in self.offsets_at(self._next_offsets, at_ms).items():
-            self.rewind(*place, offset)
+        for topic_partition, offset in self.offsets_at(self._next_offsets, at_ms).items():
+            self.rewind(*topic_partition, offset)
 
     def close(self) -> None:
         """Close the connections."""

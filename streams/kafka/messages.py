@@ -7,7 +7,7 @@ from typing import Final
 
 from confluent_kafka import Consumer, Message, Producer
 
-from sluicegate.streams.contract.engine import Headers, Out, Record
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 
 UNREADABLE_HEADERS: Final[Headers] = (("unreadable-headers", b""),)
 """Replaces headers with a name that is not UTF-8: any writer can send them, and they must not stop a reader."""
@@ -42,11 +42,11 @@ def to_record(name: str, message: Message) -> Record:
     )
 
 
-def produce_out(producer: Producer, topic: str, out: Out) -> None:
+def produce_output(producer: Producer, topic: str, output: OutputRecord) -> None:
     """Give an output to a producer, for a Kafka topic name; waits while the queue of the producer is full."""
     while True:
         try:
-            producer.produce(topic, out.value, out.key, headers=list(out.headers))
+            producer.produce(topic, output.value, output.key, headers=list(output.headers))
             return
         except BufferError:
             producer.poll(_QUEUE_FULL_WAIT_SEC)

@@ -28,7 +28,7 @@ import msgspec
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused, SluicegateError, Unavailable
-from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, Out, check_out
+from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, OutputRecord, check_out
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, MESSAGE_BYTES_MAX, to_kafka_name
 from sluicegate.streams.kafka.client import NotPermitted, translate_error
 from sluicegate.streams.kafka.connection import (
@@ -150,7 +150,7 @@ class Transactor:
 
     def commit(
         self,
-        outs: Sequence[Out],
+        outputs: Sequence[OutputRecord],
         offsets: Sequence[TopicPartition] = (),
         group: Any = None,
     ) -> list[WrittenRecord]:
@@ -164,38 +164,38 @@ class Transactor:
         NotPermitted if access rules were the reason and trying again is useless. Raises IndeterminateCommit if the
         outcome is unknown, and `ProducerFenced` if a newer process has the same id; then no further commit is possible.
         """
-        for out in outs:
-            check_out(out)
-        written: list[WrittenRecord | None] = [None] * len(outs)
+        for output in outputs:
+            check_out(output)
+        written: list[WrittenRecord | None] = [None] * len(outputs)
 
         def write(producer: Producer) -> None:
-            for index, out in enumerate(outs):
-                self._produce(out, index, written)
+            for index, output in enumerate(outputs):
+                self._produce(output, index, written)
             if offsets:
                 self.add_offsets(offsets, group)
 
         self.transact(write)
         delivered = [record for record in written if record is not None]
-        if len(delivered) != len(outs):
+        if len(delivered) != len(outputs):
             self._fatal_error = IndeterminateCommit(
                 f"a commit of `{self._id}` was not reported as delivered; restart the process"
             )
             raise self._fatal_error
         return delivered
 
-    def _produce(self, out: Out, index: int, written: list[WrittenRecord | None]) -> None:
+    def _produce(self, output: OutputRecord, index: int, written: list[WrittenRecord | None]) -> None:
         def report(error: KafkaError | None, message: Message) -> None:
             if error is not None:
                 self._delivery_error = self._delivery_error or error
             else:
                 written[index] = WrittenRecord(
-                    out.topic, message.partition() or 0, message.offset() or 0, message.timestamp()[1]
+                    output.topic, message.partition() or 0, message.offset() or 0, message.timestamp()[1]
                 )
 
-        name = to_kafka_name(self._tenant, out.topic)
+        name = to_kafka_name(self._tenant, output.topic)
         while True:
             try:
-                self._producer.produce(name, out.value, out.key, headers=list(out.headers), on_delivery=report)
+                self._producer.produce(name, output.value, output.key, headers=list(output.headers), on_delivery=report)
                 return
             except BufferError:
                 self._producer.poll(0.1)
@@ -284,10 +284,10 @@ class Transactor:
                 raise translated
         raise NothingWritten(f"the transaction of `{self._id}` was aborted: {error.str()}; try again")
 
-    def _make_fatal_error(self, what: str, error: KafkaError) -> IndeterminateCommit:
+    def _make_fatal_error(self, operation: str, error: KafkaError) -> IndeterminateCommit:
         if self._is_fenced(error):
             return ProducerFenced(f"another process uses the name `{self._id}` now; give each instance its own")
-        return IndeterminateCommit(f"`{self._id}`: {what}: {error.str()}")
+        return IndeterminateCommit(f"`{self._id}`: {operation}: {error.str()}")
 
     def _on_error(self, error: KafkaError) -> None:
         if is_login_refused(error):

@@ -76,9 +76,9 @@ class KeyClient:
 
     def status(self) -> StoreStatus:
         """Report which keys the store lacks. Anyone may call it, but only operators get numbers. Raises as `ask`."""
-        return self.ask(StoreStatus, verb="status")
+        return self.request(StoreStatus, verb="status")
 
-    def ask(self, response_type: type[T], bytes_max: int = RESPONSE_BYTES_MAX, **fields: Any) -> T:
+    def request(self, response_type: type[T], bytes_max: int = RESPONSE_BYTES_MAX, **fields: Any) -> T:
         """Send a `KeyRequest` with these fields and return the decoded response.
 
         Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if asking again may help.
@@ -105,7 +105,7 @@ class KeyClient:
         except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
             connection.close()
             if reused is not None and not isinstance(error, TimeoutError):
-                return self.ask(response_type, bytes_max, **fields)  # the service closes what was idle
+                return self.request(response_type, bytes_max, **fields)  # the service closes what was idle
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))

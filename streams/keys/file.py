@@ -48,7 +48,7 @@ class KeyFile:
     """
 
     def __init__(self, path: Path, *, make: bool) -> None:
-        self.path, self._make = path, make
+        self.path, self._may_create = path, make
         self._journal = path.with_name(f"{path.name}-journal")
         self._pid_and_connection: tuple[int, sqlite3.Connection] | None = None
         self._inherited: list[sqlite3.Connection] = []
@@ -106,7 +106,7 @@ class KeyFile:
             raise Unavailable(f"key store `{self.path}` is damaged ({error}); restore it from a backup") from None
 
     def _connect(self) -> sqlite3.Connection:
-        _check_file(self.path, self._make)
+        _check_file(self.path, self._may_create)
         uri = f"{self.path.absolute().as_uri()}?mode=rw"
         connection = sqlite3.connect(uri, uri=True, timeout=BUSY_SEC_MAX, isolation_level=None, check_same_thread=False)
         try:

@@ -27,7 +27,7 @@ from sluicegate.streams.keys.identity import (
     Ed25519Verifier,
     HmacKey,
     derive_agent_secret,
-    names_key_of,
+    derive_names_key,
     parse_public_key,
 )
 from sluicegate.streams.keys.members import can_sign_for
@@ -157,7 +157,7 @@ def load_names_key(settings: Settings) -> bytes:
     """The key of the names and addresses in logins. Raises BadInput if this host has none."""
     if settings.enrolment is not None:
         return read_secret(settings, NAMES_KEY, "enrol this host again")
-    return names_key_of(load_master(settings))
+    return derive_names_key(load_master(settings))
 
 
 def make_audit_master(settings: Settings) -> bytes:

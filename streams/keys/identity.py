@@ -149,7 +149,7 @@ def derive_agent_secret(master: bytes, agent_id: str) -> bytes:
     return hmac.digest(master, join_framed(b"sluicegate.agent.v1", agent_id.encode()), "sha256")
 
 
-def names_key_of(master: bytes) -> bytes:
+def derive_names_key(master: bytes) -> bytes:
     """The key that encrypts names and addresses in logins, derived from the tenant's master key."""
     return hmac.digest(master, join_framed(b"sluicegate.names.v1"), "sha256")
 

@@ -45,7 +45,7 @@ class SeedKeyring(LeafKeyring):
 
     def __init__(self, seeds: SeedSource, tenant: str, *, creates: bool = False) -> None:
         """With ``creates`` encryption makes the keys of a new month for a workflow."""
-        self._source, self._tenant, self._creates = seeds, tenant, creates
+        self._source, self._tenant, self._may_create = seeds, tenant, creates
         self.forget()
 
     def forget(self) -> None:
@@ -69,7 +69,7 @@ class SeedKeyring(LeafKeyring):
 
     def leaf_to_seal(self, key_id: str) -> bytes:
         """As `leaf`; may make the key."""
-        return self.leaf(key_id, self._creates)
+        return self.leaf(key_id, self._may_create)
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
         """As `Keyring.open`. A key that was never made fails as a wrong key does.
@@ -100,7 +100,7 @@ class SeedKeyring(LeafKeyring):
 
 def make_seed_source(client: KeyClient) -> SeedSource:
     """Seeds from the key service."""
-    return lambda key_id, create: client.ask(Seed, verb="seed", key_id=key_id.text, create=create)
+    return lambda key_id, create: client.request(Seed, verb="seed", key_id=key_id.text, create=create)
 
 
 def create_auditor_keyring(settings: Settings) -> Keyring:

@@ -316,8 +316,10 @@ class KeyStore:
                 existed = True
                 tree = (unit.id, key_class)
                 erased_seeds += [stored for _, stored in connection.execute(_NODES, (*tree, *prefixes(digits)))]
-                connection.execute("DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", (*tree, cut.gone))
-                self._wrapping.insert(connection, {(*tree, prefix): seed for prefix, seed in cut.stay.items()})
+                connection.execute(
+                    "DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", (*tree, cut.deleted_prefix)
+                )
+                self._wrapping.insert(connection, {(*tree, prefix): seed for prefix, seed in cut.added_nodes.items()})
         if existed:
             count_sql = "SELECT count(*) FROM erased WHERE unit = ? AND job IS NOT NULL"
             if connection.execute(count_sql, (unit.id,)).fetchone()[0] >= PUNCTURES_MAX:
@@ -372,7 +374,7 @@ class StoreKeyring(LeafKeyring):
 
     def __init__(self, store: KeyStore, *, creates: bool = False) -> None:
         """With ``creates`` encryption makes the keys of a new month; decryption never does."""
-        self._store, self._creates = store, creates
+        self._store, self._may_create = store, creates
 
     def leaf(self, key_id: str) -> bytes:
         """As `KeyStore.leaf`."""
@@ -380,4 +382,4 @@ class StoreKeyring(LeafKeyring):
 
     def leaf_to_seal(self, key_id: str) -> bytes:
         """As `KeyStore.leaf`; may make a new unit."""
-        return self._store.leaf(key_id, self._creates)
+        return self._store.leaf(key_id, self._may_create)

@@ -55,7 +55,7 @@ class ServiceTitles:
 
     def _fetch_keys(self, key_ids: list[str]) -> TitleKeys:
         try:
-            return self._client().ask(TitleKeys, verb="titles", key_ids=key_ids)
+            return self._client().request(TitleKeys, verb="titles", key_ids=key_ids)
         except SluicegateError as error:  # a refusal may be temporary, too: the service may be of an older version
             raise Unavailable(f"titles cannot be shown: {error}") from None
 

@@ -57,41 +57,42 @@ def archive_log(
         if not only_expiring or get_topic_spec(topic).retention_ms != FOREVER
         for partition in range(count)
     ]
-    lows, ends = fetch_offset_ranges(settings, partitions, user)
+    lows, end_offsets = fetch_offset_ranges(settings, partitions, user)
     result = ArchiveResult()
-    starts: dict[PartitionId, int] = {}
+    start_offsets: dict[PartitionId, int] = {}
     for tp in partitions:
         archived_end = segments.get_end_offset(tp)
-        if archived_end > ends[tp]:
+        if archived_end > end_offsets[tp]:
             name = f"{tp[0]}/{tp[1]}"
             raise BadInput(
-                f"`{name}` is archived up to {archived_end} but ends at {ends[tp]}: this archive belongs to another log"
+                f"`{name}` is archived up to {archived_end} but ends at {end_offsets[tp]}: "
+                "this archive belongs to another log"
             )
         if archived_end < lows[tp]:
             result.lost.append(f"{tp[0]}/{tp[1]} from {archived_end} to before {lows[tp]}")
-        starts[tp] = max(archived_end, lows[tp])
+        start_offsets[tp] = max(archived_end, lows[tp])
     if check:
         result.differing = _find_differences(settings, segments, lows)
-    starts = {tp: start for tp, start in starts.items() if start < ends[tp]}
+    start_offsets = {tp: start for tp, start in start_offsets.items() if start < end_offsets[tp]}
     buffers: dict[PartitionId, list[Record]] = defaultdict(list)
     sizes: dict[PartitionId, int] = defaultdict(int)
 
     def add(tp: PartitionId, end: int) -> None:
-        segments.add(tp, starts[tp], end, buffers[tp])
+        segments.add(tp, start_offsets[tp], end, buffers[tp])
         result.records += len(buffers.pop(tp, ()))
         result.segments += 1
-        starts[tp], sizes[tp] = end, 0
+        start_offsets[tp], sizes[tp] = end, 0
 
     codec = Codec(get_registry(settings.registry_url))
-    for record in read_from(settings, starts, {tp: ends[tp] for tp in starts}, user=user):
+    for record in read_from(settings, start_offsets, {tp: end_offsets[tp] for tp in start_offsets}, user=user):
         tp = (record.topic, record.partition)
         buffers[tp].append(remove_output(record, codec) if only_expiring else record)
         sizes[tp] += len(record.value)
         if sizes[tp] >= SEGMENT_BYTES_MAX:
             add(tp, record.offset + 1)
-    for tp, start in list(starts.items()):
-        if start < ends[tp]:
-            add(tp, ends[tp])
+    for tp, start in list(start_offsets.items()):
+        if start < end_offsets[tp]:
+            add(tp, end_offsets[tp])
     result.head = segments.record_head()
     return result
 
@@ -112,13 +113,13 @@ def remove_output(record: Record, codec: Codec) -> Record:
 
 def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]) -> list[str]:
     """List the positions at which log and archive differ."""
-    ends = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
+    end_offsets = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
     live: dict[Any, Record] = {
         (record.topic, record.partition, record.offset): record
-        for record in read_from(settings, {tp: lows[tp] for tp in ends}, ends)
+        for record in read_from(settings, {tp: lows[tp] for tp in end_offsets}, end_offsets)
     }
     codec = Codec(get_registry(settings.registry_url))
-    for tp, end in ends.items():
+    for tp, end in end_offsets.items():
         for record in segments.records(tp, lows[tp], end):
             position = (*tp, record.offset)
             other = live.get(position)

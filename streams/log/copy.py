@@ -22,12 +22,12 @@ def _b64(value: bytes) -> str:
 
 
 def write_copy(
-    path: Path, tenant: str, partitions: int, starts: Mapping[tuple[str, int], int], records: Iterable[Record]
+    path: Path, tenant: str, partitions: int, start_offsets: Mapping[tuple[str, int], int], records: Iterable[Record]
 ) -> int:
     """Write a copy and return how many records it holds."""
     count = 0
     with path.open("w", encoding="utf-8") as file:
-        starts_by_name = {f"{topic}/{partition}": start for (topic, partition), start in starts.items()}
+        starts_by_name = {f"{topic}/{partition}": start for (topic, partition), start in start_offsets.items()}
         file.write(json.dumps({"tenant": tenant, "partitions": partitions, "starts": starts_by_name}) + "\n")
         for record in records:
             file.write(to_json_line(record))
@@ -70,10 +70,10 @@ def read_header(path: Path) -> tuple[str, int, dict[tuple[str, int], int]]:
     head = next(_read_json_lines(path), None)
     if not isinstance(head, dict) or not {"tenant", "partitions", "starts"} <= head.keys():
         raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`")
-    starts = {}
+    start_offsets = {}
     for name, start in head["starts"].items():
-        starts[parse_partition_name(name)] = int(start)
-    return str(head["tenant"]), int(head["partitions"]), starts
+        start_offsets[parse_partition_name(name)] = int(start)
+    return str(head["tenant"]), int(head["partitions"]), start_offsets
 
 
 def parse_partition_name(name: str) -> tuple[str, int]:

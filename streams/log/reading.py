@@ -103,7 +103,7 @@ def _match_tenant_topic(tenant: str, kafka_name: str) -> str | None:
         spec = get_topic_spec(name)
     except (ValueError, KeyError):
         return None
-    return None if spec.per and name in TOPICS_BY_NAME else name
+    return None if spec.one_per and name in TOPICS_BY_NAME else name
 
 
 def read_log(
@@ -126,44 +126,45 @@ def read_into(
 ) -> Log[R_co]:
     """As `read_log`, but ``collect`` collects the records, for example in a file."""
     topics = list_log_topics(settings)
-    wanted = {topic: count for topic, count in topics.items() if only is None or topic in only}
-    partitions = [(topic, partition) for topic, count in wanted.items() for partition in range(count)]
-    starts, ends = fetch_offset_ranges(settings, partitions)
-    first_offsets, records = read_with_archive(settings, {}, starts, ends, progress)
-    return Log(settings.tenant, topics[REFERENCE_TOPIC], first_offsets, ends, collect(records))
+    selected_topics = {topic: count for topic, count in topics.items() if only is None or topic in only}
+    partitions = [(topic, partition) for topic, count in selected_topics.items() for partition in range(count)]
+    start_offsets, end_offsets = fetch_offset_ranges(settings, partitions)
+    first_offsets, records = read_with_archive(settings, {}, start_offsets, end_offsets, progress)
+    return Log(settings.tenant, topics[REFERENCE_TOPIC], first_offsets, end_offsets, collect(records))
 
 
 def read_with_archive(
     settings: Settings,
     since: Mapping[PartitionId, int],
-    starts: Mapping[PartitionId, int],
-    ends: Mapping[PartitionId, int],
+    start_offsets: Mapping[PartitionId, int],
+    end_offsets: Mapping[PartitionId, int],
     progress: Callable[[int], Any] = int,
 ) -> tuple[dict[PartitionId, int], Iterator[Record]]:
     """Return each partition's first offset in archive and log together, and the records from ``since`` on.
 
-    ``starts`` is where Kafka's log begins, ``ends`` how far it is read. Reading the records raises as `read_log`.
+    ``start_offsets`` is where Kafka's log begins, ``end_offsets`` how far it is read. Reading the records raises
+    as `read_log`.
     """
-    first_offsets, archived = dict(starts), list[Iterator[Record]]()
+    first_offsets, archived = dict(start_offsets), list[Iterator[Record]]()
     segments = SegmentArchive(settings.archive_path)
-    for tp, start in starts.items():
+    for tp, start in start_offsets.items():
         first_offsets[tp] = segments.find_contiguous_start(tp, start)
         archived.append(segments.records(tp, max(first_offsets[tp], since.get(tp, 0)), start))
-    live = {tp: max(start, since.get(tp, 0)) for tp, start in starts.items()}
-    return first_offsets, chain(*archived, read_from(settings, live, ends, progress))
+    live = {tp: max(start, since.get(tp, 0)) for tp, start in start_offsets.items()}
+    return first_offsets, chain(*archived, read_from(settings, live, end_offsets, progress))
 
 
 def read_from(
     settings: Settings,
-    starts: Mapping[PartitionId, int],
-    ends: Mapping[PartitionId, int],
+    start_offsets: Mapping[PartitionId, int],
+    end_offsets: Mapping[PartitionId, int],
     progress: Callable[[int], Any] = int,
     user: str = AUDITOR_LOGIN,
 ) -> Iterator[Record]:
-    """The committed records from ``starts`` to before ``ends``; raises as `read_log`."""
-    tail = Tail(settings, user, (), start=starts, once=True)
+    """The committed records from ``start_offsets`` to before ``end_offsets``; raises as `read_log`."""
+    tail = Tail(settings, user, (), start=start_offsets, once=True)
     try:
-        yield from _read_to_ends(tail, ends, progress)
+        yield from _read_to_ends(tail, end_offsets, progress)
     finally:
         tail.close()
 
@@ -208,12 +209,14 @@ def fetch_offset_ranges(
     return {tp: offsets[1][tp] if offset < 0 else offset for tp, offset in offsets[0].items()}, offsets[1]
 
 
-def _read_to_ends(tail: Tail, ends: Mapping[PartitionId, int], progress: Callable[[int], Any]) -> Iterator[Record]:
+def _read_to_ends(
+    tail: Tail, end_offsets: Mapping[PartitionId, int], progress: Callable[[int], Any]
+) -> Iterator[Record]:
     count = 0
-    for records in tail.read_to(ends):
+    for records in tail.read_to(end_offsets):
         for record in records:
             # Newer records are left out: their causes on other topics may not have been read.
-            if record.offset < ends[record.topic, record.partition]:
+            if record.offset < end_offsets[record.topic, record.partition]:
                 count += 1
                 yield record
         progress(count)

@@ -16,7 +16,7 @@ from pydantic import Field, model_validator
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.records import TierWord
+from sluicegate.schemas.records import RiskTier
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -47,7 +47,7 @@ class SecretEntry(StrictModel):
             raise InvalidValue(text, "write exactly one of them")
         return self
 
-    def read(self, what: str) -> str:
+    def read(self, description: str) -> str:
         """Read the secret. Raises BadInput, which names its location but never its content."""
         if self.env is not None:
             secret = os.environ.get(self.env, "")
@@ -57,9 +57,11 @@ class SecretEntry(StrictModel):
             try:
                 secret = Path(self.file or "").read_text(encoding="utf-8")
             except (OSError, UnicodeDecodeError):
-                raise BadInput(f"{what} cannot be read from {location}; make it readable for this process") from None
+                raise BadInput(
+                    f"{description} cannot be read from {location}; make it readable for this process"
+                ) from None
         if not secret.strip():
-            raise BadInput(f"{what} is missing: {location} is empty or not set")
+            raise BadInput(f"{description} is missing: {location} is empty or not set")
         return secret.strip()
 
 
@@ -104,9 +106,9 @@ class FilterEntry(StrictModel):
 
     kinds: Annotated[list[NotificationKind], Field(min_length=1)] = ["opened", "escalated", "alarm", "resolved"]
     queues: Annotated[list[str], Field(min_length=1)] | None = None
-    tiers: Annotated[list[TierWord], Field(min_length=1)] | None = None
+    tiers: Annotated[list[RiskTier], Field(min_length=1)] | None = None
 
-    def matches(self, kind: NotificationKind, queue: str | None, tier: TierWord | None) -> bool:
+    def matches(self, kind: NotificationKind, queue: str | None, tier: RiskTier | None) -> bool:
         """Whether the channel gets a message. Messages without a queue or a known tier always match."""
         in_queue = self.queues is None or queue is None or queue in self.queues
         return kind in self.kinds and in_queue and (self.tiers is None or tier is None or tier in self.tiers)
@@ -128,7 +130,7 @@ class ChannelEntry(StrictModel):
             raise InvalidValue("a channel has exactly one of `slack`, `webhook` and `mail`", "name one of them")
         return self
 
-    def matches(self, kind: NotificationKind, queue: str | None, tier: TierWord | None) -> bool:
+    def matches(self, kind: NotificationKind, queue: str | None, tier: RiskTier | None) -> bool:
         """Whether the channel gets a message."""
         return any(entry.matches(kind, queue, tier) for entry in self.tell)
 
@@ -182,7 +184,7 @@ def load_notify(path: Path) -> NotifyDocument:
     return document
 
 
-def parse_webhook_key(secret: str, what: str) -> bytes:
+def parse_webhook_key(secret: str, description: str) -> bytes:
     """The key in a Standard Webhooks secret. Raises BadInput, without the secret."""
     try:
         key = base64.b64decode(secret.removeprefix(WEBHOOK_SECRET), validate=True)
@@ -190,5 +192,7 @@ def parse_webhook_key(secret: str, what: str) -> bytes:
         key = b""
     if not secret.startswith(WEBHOOK_SECRET) or len(key) < WEBHOOK_SECRET_BYTES_MIN:
         command = 'echo "whsec_$(head -c 32 /dev/urandom | base64)"'
-        raise BadInput(f"{what} must be `whsec_` and {WEBHOOK_SECRET_BYTES_MIN} bytes or more in base64; `{command}`")
+        raise BadInput(
+            f"{description} must be `whsec_` and {WEBHOOK_SECRET_BYTES_MIN} bytes or more in base64; `{command}`"
+        )
     return key

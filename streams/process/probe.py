@@ -18,17 +18,17 @@ PROBE_RETRY_SEC: Final = 0.2
 class Probe:
     """Calls ``ask`` in a thread until `close`. `is_healthy` is false until a call succeeds, and while calls raise."""
 
-    def __init__(self, ask: Callable[[], object] | None) -> None:
+    def __init__(self, check: Callable[[], object] | None) -> None:
         """None is for a process that needs nothing."""
-        self.is_healthy, self._stop = ask is None, threading.Event()
-        if ask is not None:
-            threading.Thread(target=self._run, args=(ask,), name="probe", daemon=True).start()
+        self.is_healthy, self._stop = check is None, threading.Event()
+        if check is not None:
+            threading.Thread(target=self._run, args=(check,), name="probe", daemon=True).start()
 
-    def _run(self, ask: Callable[[], object]) -> None:
+    def _run(self, check: Callable[[], object]) -> None:
         last_error = ""
         while not self._stop.is_set():
             try:
-                ask()
+                check()
                 self.is_healthy, last_error = True, ""
             except SluicegateError as error:
                 if str(error) != last_error:

@@ -39,12 +39,12 @@ WAKE_SIGNAL: Final = signal.SIGURG
 class Watchdog:
     """Watches the process of the main thread, which must call `start` before it starts other threads.
 
-    ``turn_sec`` says for how long the current loop iteration has lasted, in seconds; 0 while there is none. It is
+    ``iteration_sec`` says for how long the current loop iteration has lasted, in seconds; 0 while there is none. It is
     called from the watchdog's thread. Set it as soon as there is something to watch.
     """
 
     def __init__(self) -> None:
-        self.turn_sec: Callable[[], float] = lambda: 0.0
+        self.iteration_sec: Callable[[], float] = lambda: 0.0
         self.stopping = False
         """Whether this process was told to stop."""
         self._main = threading.main_thread().ident or 0
@@ -78,7 +78,7 @@ class Watchdog:
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:
                 _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
-            if self.turn_sec() > ITERATION_SEC_MAX:
+            if self.iteration_sec() > ITERATION_SEC_MAX:
                 _exit_hung(f"this process hangs: its work has not moved on for {ITERATION_SEC_MAX:g} s")
 
 

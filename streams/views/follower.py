@@ -169,11 +169,16 @@ class Follower:
         topics, key = self._sink.topics, self._sink.key
         tail = Tail(self._settings, self._user, (), start={}, batched=self._batched)
         try:
-            spans = {place: tail.fetch_offset_range(*place) for place in tail.partitions_of(topics, key)}
+            spans = {
+                topic_partition: tail.fetch_offset_range(*topic_partition)
+                for topic_partition in tail.list_partitions(topics, key)
+            }
             name = f"{tail.cluster_id(topics[0])} {self._settings.tenant} {topics} {key!r}"
-            ends = {place: end for place, (_, end) in spans.items()}
+            end_offsets = {topic_partition: end for topic_partition, (_, end) in spans.items()}
             with self.changed:
-                offsets = self._sink.resume(Source(name, spans, lambda at_ms: ends | tail.offsets_at(spans, at_ms)))
+                offsets = self._sink.resume(
+                    Source(name, spans, lambda at_ms: end_offsets | tail.offsets_at(spans, at_ms))
+                )
             tail.assign(offsets)
         except BaseException:
             tail.close()
@@ -217,8 +222,8 @@ class Follower:
 
     def _catch_up(self, tail: Tail) -> None:
         check, checked_at_ms = self._checks_wanted, wall_clock.now_ms()
-        ends = tail.ends()
-        while not tail.has_reached(ends):
+        end_offsets = tail.ends()
+        while not tail.has_reached(end_offsets):
             if self.closed:
                 return
             self._read_batch(tail)

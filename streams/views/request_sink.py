@@ -74,9 +74,9 @@ def find_open_since_ms(settings: Settings, user: str, desk: str, at_ms: int | No
     """
     codec, key = Codec(get_registry(settings.registry_url)), desk.encode()
     with closing(Tail(settings, user, (), start={}, once=True)) as tail:
-        (place,) = tail.partitions_of((EVENTS,), key)
-        end = None if at_ms is None else tail.offsets_at([place], at_ms).get(place)
-        for record in chain.from_iterable(tail.read_backwards(place, end)):
+        (topic_partition,) = tail.list_partitions((EVENTS,), key)
+        end = None if at_ms is None else tail.offsets_at([topic_partition], at_ms).get(topic_partition)
+        for record in chain.from_iterable(tail.read_backwards(topic_partition, end)):
             if record.key == key and isinstance(event := codec.decode_or_none(record.value), Resolved):
                 return max(0, event.open_since_ms - CLOCK_SKEW_MS_MAX)
     return 0
@@ -117,7 +117,7 @@ class RequestsSink:
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         """As `Sink.apply`."""
         for event, record in events:
-            self._view.see(event, record.timestamp_ms)
+            self._view.apply(event, record.timestamp_ms)
             if record.topic == EVENTS:
                 self._last_record = (record.topic, record.partition, record.offset, record.timestamp_ms)
         self._offsets = offsets
@@ -210,7 +210,7 @@ class RequestsSink:
         before_ms = self._expired_at_ms - CLOSED_KEPT_MS
         try:
             with self._store.transaction(self._offsets) as db:
-                db.executemany("REPLACE INTO requests VALUES (?, ?, ?, ?)", map(_row_of, view.unsaved.values()))
+                db.executemany("REPLACE INTO requests VALUES (?, ?, ?, ?)", map(_to_row, view.unsaved.values()))
                 db.execute("REPLACE INTO desk(rowid, state) VALUES (1, ?)", (msgspec.msgpack.encode(desk),))
                 db.execute("DELETE FROM requests WHERE ended_ms < ?", (before_ms,))
                 db.execute("DELETE FROM requests WHERE unopened_ms < ?", (before_ms,))
@@ -233,13 +233,13 @@ class RequestsSink:
         self._view.unsaved.clear()
 
 
-def _row_of(state: RequestState) -> tuple[str, int | None, int | None, bytes]:
+def _to_row(state: RequestState) -> tuple[str, int | None, int | None, bytes]:
     """A row with neither time never expires."""
-    ended_ms = None if state.ended is None or state.is_blind else state.ended.at_ms
-    unopened_ms = state.changed_at_ms if state.opened is None and state.ended is None else None
+    ended_ms = None if state.resolved is None or state.is_blind else state.resolved.at_ms
+    unopened_ms = state.changed_at_ms if state.opened is None and state.resolved is None else None
     return state.request_id, ended_ms, unopened_ms, msgspec.msgpack.encode(state)
 
 
 def _journal_order(state: RequestState) -> tuple[int, int]:
-    event = state.ended or state.opened
+    event = state.resolved or state.opened
     return (0, 0) if event is None else (event.at_ms, event.seq)

@@ -27,7 +27,7 @@ from sluicegate.schemas.events import (
     Sealed,
     SecondReviewDrawn,
     VerdictAccepted,
-    VerdictWord,
+    VerdictKind,
     ViewAccepted,
 )
 from sluicegate.schemas.ids import derive_id
@@ -44,7 +44,7 @@ CLOSED_CACHED_MAX: Final = 2_000
 """How many of the latest closed requests are in memory by default. Older ones are read from the store."""
 CLOSED_BYTES_MAX: Final = 256 * 1024 * 1024
 """How much memory their encrypted texts may use."""
-RECALLED_MAX: Final = 100
+LOADED_CACHE_MAX: Final = 100
 """How many requests stay in memory after they were read from the store."""
 Detail = Literal["texts", "key_ids", "journal"]
 """What a view keeps of `approval.requests`: all, all but the content of envelopes, or nothing: it does not read it."""
@@ -80,7 +80,7 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     """An accepted verdict."""
 
     person: str
-    verdict: VerdictWord
+    verdict: VerdictKind
     at_ms: int
     reason: str | None = None
     choice: str | None = None
@@ -127,9 +127,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     """One request, and everything that happened to it so far. Times are in ms since the epoch."""
 
     request_id: str
-    asked: ApprovalRequest | None = None
+    request: ApprovalRequest | None = None
     opened: RequestOpened | None = None
-    ended: Resolved | None = None
+    resolved: Resolved | None = None
     title: Sealed | None = None
     edited_title: Sealed | None = None
     """The title as it was asked, and after a reviewer's edit."""
@@ -151,29 +151,29 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     inquiries: dict[str, Inquiry] = {}
     answers: dict[str, Sealed] = {}
     history: list[HistoryEntry] = []
-    second_look: bool = False
+    in_second_review: bool = False
     """Whether enough people have approved it, and a second reviewer decides in this same request."""
     second_request_id: str | None = None
     awaits_second_request: bool = False
     """Its second review, if that is a separate request, and whether that is still open."""
     of_request_id: str | None = None
-    drawn: SecondReviewDrawn | None = None
+    second_review_draw: SecondReviewDrawn | None = None
     """For a second review: the request that was approved, and the event that started the review."""
-    judged: tuple[str, ...] = ()
+    reviewed_approvers: tuple[str, ...] = ()
     """The people whose approvals a second person reviews."""
-    barred: tuple[str, ...] = ()
+    excluded_reviewers: tuple[str, ...] = ()
     """The same people and those they acted for: none of them may be the second person."""
     changed_at_ms: int = 0
 
     @property
     def is_open(self) -> bool:
         """Whether it waits for a decision."""
-        return self.opened is not None and self.ended is None
+        return self.opened is not None and self.resolved is None
 
     @property
     def is_blind(self) -> bool:
         """Whether the next reviewer must not see earlier verdicts."""
-        return (self.second_look and self.ended is None) or self.awaits_second_request
+        return (self.in_second_review and self.resolved is None) or self.awaits_second_request
 
     @property
     def is_edited(self) -> bool:
@@ -181,7 +181,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         return any(vote.edited for vote in self.votes)
 
     @property
-    def opening(self) -> RequestOpened:
+    def opened_event(self) -> RequestOpened:
         """The event that opened it. Raises InvariantBroken if that was not read; an open request always has it."""
         if self.opened is None:
             raise InvariantBroken(f"request `{self.request_id}` is not open; please report this")
@@ -200,7 +200,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     @property
     def envelopes(self) -> list[Sealed]:
         """Its encrypted texts, with the agent's answers."""
-        asked = self.asked
+        asked = self.request
         parts = () if asked is None else (asked.payload, asked.context, asked.raw, asked.output)
         return [part for part in (*parts, *self.answers.values()) if part is not None]
 
@@ -208,11 +208,11 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         """Who has a claim on it at a time."""
         return [person for person, until_ms in self.claims.items() if until_ms > at_ms]
 
-    def see(self, event: Event, appended_at_ms: int = 0) -> None:
+    def apply(self, event: Event, appended_at_ms: int = 0) -> None:
         """Process one event about this request."""
         match event:
             case ApprovalRequest():
-                self.asked = self.asked or event  # as at the desk, only the first one counts
+                self.request = self.request or event  # as at the desk, only the first one counts
             case RequestOpened():
                 self.opened, self.title = event, event.title or self.title
                 self.queues, self.expires_at_ms = [event.queue], event.expires_at_ms
@@ -221,19 +221,21 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case RequestTitled():
                 self.edited_title = event.title
             case Handled():
-                self._see_handled(event, to_person_id(event.by))
+                self._apply_handled(event, to_person_id(event.by))
             case RequestEscalated():
-                self._see_escalated(event)
+                self._apply_escalated(event)
             case VerdictAccepted():
-                self._see_verdict(event)
+                self._apply_verdict(event)
             case ViewAccepted():
                 self.viewers = sorted({*self.viewers, event.approver_id})
                 self._add_history(event.at_ms, "view", event.approver_id)
             case SecondReviewDrawn(drawn=True):
-                self.second_look, self.second_request_id = event.before_grant, event.second_request_id
+                self.in_second_review, self.second_request_id = event.before_grant, event.second_request_id
                 self.awaits_second_request = event.second_request_id is not None
-                self.judged = tuple(vote.person for vote in self.votes if vote.verdict == "approve")
-                self.barred = tuple(name for vote in self.votes for name in (vote.person, vote.acting_for) if name)
+                self.reviewed_approvers = tuple(vote.person for vote in self.votes if vote.verdict == "approve")
+                self.excluded_reviewers = tuple(
+                    name for vote in self.votes for name in (vote.person, vote.acting_for) if name
+                )
                 self._add_history(event.at_ms, "second_review", None, queue=event.queue)
             case Alarmed():
                 if event.code == "top_of_ladder":
@@ -243,7 +245,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 self.answers[event.question_id] = event.answer  # may be read before the question, in another topic
                 self._add_history(appended_at_ms, "answered", event.agent_id)
             case Resolved():
-                self.ended = event
+                self.resolved = event
                 self.claims, self.snoozed = {}, {}
                 self._add_history(event.at_ms, "resolved", event.by, event.outcome)
             case _:
@@ -251,20 +253,20 @@ class RequestState(msgspec.Struct, omit_defaults=True):
 
     def copy_first_request(self, first: ApprovalRequest | None) -> None:
         """For a second review: copy the first request, as the desk does."""
-        if first is None or self.drawn is None or self.asked is not None:
+        if first is None or self.second_review_draw is None or self.request is not None:
             return
-        self.asked = msgspec.structs.replace(
+        self.request = msgspec.structs.replace(
             first,
             request_id=self.request_id,
             kind="second_review",
-            excluded=sorted({*first.excluded, *self.barred}),
+            excluded=sorted({*first.excluded, *self.excluded_reviewers}),
             thresholds=[],
             on_timeout=None,
             editable=[],
             permit=None,
             extension_sec=0,
-            created_at_ms=self.drawn.at_ms,
-            expires_at_ms=self.drawn.expires_at_ms or first.expires_at_ms,
+            created_at_ms=self.second_review_draw.at_ms,
+            expires_at_ms=self.second_review_draw.expires_at_ms or first.expires_at_ms,
         )
 
     def _enter(self, queue: str) -> None:
@@ -273,7 +275,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     def _add_history(
         self,
         at_ms: int,
-        what: str,
+        action: str,
         by: str | None,
         note: str | None = None,
         *,
@@ -282,19 +284,19 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         queue: str | None = None,
     ) -> None:
         moment = HistoryEntry(
-            at_ms=at_ms, what=what, by=by, to=to, note=_escape_optional(note), until_ms=until_ms, queue=queue
+            at_ms=at_ms, what=action, by=by, to=to, note=_escape_optional(note), until_ms=until_ms, queue=queue
         )
         self.history.append(moment)
         del self.history[:-HISTORY_MAX]
 
-    def _see_escalated(self, event: RequestEscalated) -> None:
+    def _apply_escalated(self, event: RequestEscalated) -> None:
         self._enter(event.queue)
         self.expires_at_ms, self.escalates_at_ms = event.expires_at_ms, event.escalates_at_ms
         self.escalations = event.number
         by = None if event.by is None else to_person_id(event.by)
         self._add_history(event.at_ms, "escalate", by, event.note, queue=event.queue, until_ms=event.expires_at_ms)
 
-    def _see_handled(self, event: Handled, by: str) -> None:
+    def _apply_handled(self, event: Handled, by: str) -> None:
         until_ms = event.until_ms or 0
         match event.word:
             case "claim":
@@ -315,7 +317,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 self.claims.pop(by, None)
                 self.snoozed[by] = until_ms
             case "look":
-                self._see_look(event, by)
+                self._apply_look(event, by)
                 return
             case "extend":
                 self.expires_at_ms = until_ms or self.expires_at_ms
@@ -342,7 +344,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         lasting = {holder: self.claims[holder] for holder in self.held_by(event.at_ms)}
         self.claims = {**lasting, person: event.until_ms or 0}
 
-    def _see_look(self, event: Handled, by: str) -> None:
+    def _apply_look(self, event: Handled, by: str) -> None:
         reading = self.readings.setdefault(by, ReadingTime())
         reading.looked_at_ms = reading.looked_at_ms or event.at_ms
         reading.whole = reading.whole or event.whole
@@ -351,7 +353,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         else:
             reading.opened_at_ms, reading.shown_ms = 0, reading.shown_ms + event.shown_ms
 
-    def _see_verdict(self, event: VerdictAccepted) -> None:
+    def _apply_verdict(self, event: VerdictAccepted) -> None:
         vote = Vote(
             person=event.approver_id,
             verdict=event.verdict,
@@ -394,7 +396,7 @@ class RequestsView:
         """The requests that the store has to write. The store empties this."""
         self._incomplete: dict[str, RequestState] = {}
         """Those that the desk has neither opened nor ended, as far as its journal was read."""
-        self._recalled: OrderedDict[str, RequestState] = OrderedDict()
+        self._loaded_cache: OrderedDict[str, RequestState] = OrderedDict()
         self._sizes: dict[str, int] = {}
         self._closed_bytes = 0
         self._dropped_unread: dict[str, int] = {}
@@ -406,10 +408,10 @@ class RequestsView:
         if state is None and self.load is not None:
             state = self.unsaved.get(request_id) or self.load(request_id)
             if state is not None:
-                self._recalled[request_id] = state
+                self._loaded_cache[request_id] = state
                 self._on_cached(state)
-                if len(self._recalled) > RECALLED_MAX:
-                    self._release(self._recalled.popitem(last=False)[0])
+                if len(self._loaded_cache) > LOADED_CACHE_MAX:
+                    self._release(self._loaded_cache.popitem(last=False)[0])
         return state
 
     def get_cached(self, request_id: str) -> RequestState | None:
@@ -419,10 +421,10 @@ class RequestsView:
             or self.closed_requests.get(request_id)
             or self._incomplete.get(request_id)
             or self.blind_requests.get(request_id)
-            or self._recalled.get(request_id)
+            or self._loaded_cache.get(request_id)
         )
 
-    def see(self, event: Event, appended_at_ms: int = 0) -> None:
+    def apply(self, event: Event, appended_at_ms: int = 0) -> None:
         """Process one event of this desk from `approval.requests` or `approval.events`."""
         if isinstance(event, Journal):
             self.at_ms = max(self.at_ms, event.at_ms)
@@ -430,17 +432,17 @@ class RequestsView:
             self.latest_alarms.append(event)
         match event:
             case ApprovalRequest():
-                self._see_request(event, appended_at_ms)
+                self._apply_request(event, appended_at_ms)
             case RequestOpened():
                 self._update(self._get_current(event.request_id, event.at_ms), event)
             case RequestTitled():
                 self._update(self._get_or_add(event.request_id), event)
             case SecondReviewDrawn(drawn=True):
-                self._see_draw(event)
+                self._apply_draw(event)
             case VerdictAccepted():
-                self._see_verdict(event)
+                self._apply_verdict(event)
             case Resolved():
-                self._see_resolved(event)
+                self._apply_resolved(event)
             case DutyChanged():
                 self.people.on_duty_changed(event)
             case Handled() | RequestEscalated() | ViewAccepted() | RequestAnswered() | Alarmed():
@@ -451,21 +453,21 @@ class RequestsView:
 
     def restore(self, state: RequestState) -> None:
         """Put a stored request into memory. Restore them in the order in which they ended, or were opened."""
-        if state.ended is not None:
+        if state.resolved is not None:
             self.closed_requests[state.request_id] = state
         self._file(state)
 
     def expire(self, before_ms: int) -> None:
         """Drop from memory what ended before a time, and what the desk had not opened by then."""
-        while (oldest := next(iter(self.closed_requests.values()), None)) and oldest.ended:
-            if oldest.ended.at_ms >= before_ms:
+        while (oldest := next(iter(self.closed_requests.values()), None)) and oldest.resolved:
+            if oldest.resolved.at_ms >= before_ms:
                 break
             self._evict_oldest()
         for state in [state for state in self._incomplete.values() if state.changed_at_ms < before_ms]:
             del self._incomplete[state.request_id]
             self._release(state.request_id)
-        for request_id in [name for name, state in self._recalled.items() if state.changed_at_ms < before_ms]:
-            del self._recalled[request_id]
+        for request_id in [name for name, state in self._loaded_cache.items() if state.changed_at_ms < before_ms]:
+            del self._loaded_cache[request_id]
             self._release(request_id)
         self._dropped_unread = {name: at_ms for name, at_ms in self._dropped_unread.items() if at_ms >= before_ms}
 
@@ -481,16 +483,16 @@ class RequestsView:
     def _get_current(self, request_id: str, at_ms: int) -> RequestState:
         """As `_get_or_add`, but an id that the desk has forgotten by then names a new request."""
         state = self._get_or_add(request_id)
-        if state.ended is None or at_ms < state.ended.at_ms + CLOSED_KEPT_MS:
+        if state.resolved is None or at_ms < state.resolved.at_ms + CLOSED_KEPT_MS:
             return state
         self.closed_requests.pop(request_id, None)
-        self._recalled.pop(request_id, None)
+        self._loaded_cache.pop(request_id, None)
         self._closed_bytes -= self._sizes.pop(request_id, 0)
         self._on_evicted(request_id)
         return RequestState(request_id)
 
     def _update(self, state: RequestState, event: Event, appended_at_ms: int = 0) -> None:
-        state.see(event, appended_at_ms)
+        state.apply(event, appended_at_ms)
         self._commit(state, appended_at_ms)
 
     def _commit(self, state: RequestState, appended_at_ms: int = 0) -> None:
@@ -503,7 +505,7 @@ class RequestsView:
         request_id = state.request_id
         for states, belongs in (
             (self.open_requests, state.is_open),
-            (self._incomplete, state.opened is None and state.ended is None),
+            (self._incomplete, state.opened is None and state.resolved is None),
             (self.blind_requests, state.is_blind),
         ):
             if belongs:
@@ -522,7 +524,7 @@ class RequestsView:
     def _evict_oldest(self) -> None:
         request_id, state = self.closed_requests.popitem(last=False)
         self._closed_bytes -= self._sizes.pop(request_id, 0)
-        if state.asked is None and self.load is None and self.detail != "journal" and not state.is_blind:
+        if state.request is None and self.load is None and self.detail != "journal" and not state.is_blind:
             self._dropped_unread[request_id] = state.changed_at_ms
         self._release(request_id)
 
@@ -530,37 +532,45 @@ class RequestsView:
         if self.get_cached(request_id) is None:
             self._on_evicted(request_id)
 
-    def _see_request(self, request: ApprovalRequest, appended_at_ms: int) -> None:
+    def _apply_request(self, request: ApprovalRequest, appended_at_ms: int) -> None:
         if self._dropped_unread.pop(request.request_id, None) is not None:
             return
         state = self._get_current(request.request_id, request.created_at_ms)
         self._update(state, _strip_texts(request) if self.detail == "key_ids" else request, appended_at_ms)
         if state.second_request_id and (second := self.get(state.second_request_id)) is not None:
-            second.copy_first_request(state.asked)
+            second.copy_first_request(state.request)
             self._commit(second)
 
-    def _see_draw(self, event: SecondReviewDrawn) -> None:
+    def _apply_draw(self, event: SecondReviewDrawn) -> None:
         """If the second review is a separate request, fill it from the first one."""
         first = self._get_or_add(event.request_id)
-        first.see(event)
+        first.apply(event)
         if event.second_request_id is not None:
             second = self._get_or_add(event.second_request_id)
-            second.of_request_id, second.judged, first.judged = event.request_id, first.judged, ()
-            second.drawn, second.barred, second.title = event, first.barred, first.title
-            second.copy_first_request(first.asked)
+            second.of_request_id, second.reviewed_approvers, first.reviewed_approvers = (
+                event.request_id,
+                first.reviewed_approvers,
+                (),
+            )
+            second.second_review_draw, second.excluded_reviewers, second.title = (
+                event,
+                first.excluded_reviewers,
+                first.title,
+            )
+            second.copy_first_request(first.request)
             self._commit(second)
         self._commit(first)
 
-    def _see_verdict(self, event: VerdictAccepted) -> None:
+    def _apply_verdict(self, event: VerdictAccepted) -> None:
         state = self._get_or_add(event.request_id)
         reading = state.readings.get(event.approver_id)
         self.people.on_verdict(event, None if reading is None else reading.until(event.at_ms))
-        if state.judged:
-            self.people.on_second_review(state.judged, disagreed=event.verdict == "deny")
-            state.judged = ()
+        if state.reviewed_approvers:
+            self.people.on_second_review(state.reviewed_approvers, disagreed=event.verdict == "deny")
+            state.reviewed_approvers = ()
         self._update(state, event)
 
-    def _see_resolved(self, event: Resolved) -> None:
+    def _apply_resolved(self, event: Resolved) -> None:
         state = self.closed_requests[event.request_id] = self._get_or_add(event.request_id)
         self._update(state, event)
         if state.of_request_id and (first := self.get(state.of_request_id)) is not None:

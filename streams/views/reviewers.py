@@ -65,44 +65,44 @@ class _ReviewerState(msgspec.Struct):
     """The end of a break that the desk imposed, and of one that they chose."""
     decisions: int = 0
     approvals: int = 0
-    run: int = 0
+    approvals_in_a_row: int = 0
     longest_run: int = 0
     approved_at_ms: int = 0
     second_reviews: int = 0
     disagreements: int = 0
-    times: list[int] = []
+    reading_times_ms: list[int] = []
 
 
 class ReviewerStats(msgspec.Struct):
     """Tracks the availability and the decision statistics of all reviewers."""
 
     _people: dict[str, _ReviewerState] = {}
-    _acting: list[Delegation] = []
+    _delegations: list[Delegation] = []
 
     def on_duty_changed(self, event: DutyChanged) -> None:
         """Process a break or a delegation."""
         state = self._people.setdefault(event.person, _ReviewerState())
         match event.word:
             case "rest" if event.by is None:
-                state.tired_until_ms, state.run = event.until_ms or 0, 0
+                state.tired_until_ms, state.approvals_in_a_row = event.until_ms or 0, 0
             case "rest":
                 state.away_until_ms = event.until_ms or 0
             case "back":
                 state.away_until_ms = 0
             case "delegate" | "undelegate":
-                self._acting = [
+                self._delegations = [
                     delegation
-                    for delegation in self._acting
+                    for delegation in self._delegations
                     if delegation.until_ms > event.at_ms
                     and (delegation.absent, delegation.person) != (event.person, event.to)
                 ]
                 if event.word == "delegate":
                     self._people.setdefault(event.to or "", _ReviewerState())
-                    self._acting.append(
+                    self._delegations.append(
                         Delegation(event.person, event.to or "", tuple(event.queues), event.until_ms or 0)
                     )
 
-    def rests(self, person: str, now_ms: int) -> bool:
+    def is_on_break(self, person: str, now_ms: int) -> bool:
         """Whether a person is on a break at a time: their own, or one from a lead or from the desk."""
         state = self._people.get(person)
         return state is not None and max(state.tired_until_ms, state.away_until_ms) > now_ms
@@ -110,9 +110,11 @@ class ReviewerStats(msgspec.Struct):
     def acting_for(self, absent: str, queue: str, now_ms: int) -> list[str]:
         """The people to whom a person has delegated a queue."""
         return [
-            acting.person
-            for acting in self._acting
-            if acting.absent == absent and acting.until_ms > now_ms and (not acting.queues or queue in acting.queues)
+            delegation.person
+            for delegation in self._delegations
+            if delegation.absent == absent
+            and delegation.until_ms > now_ms
+            and (not delegation.queues or queue in delegation.queues)
         ]
 
     def on_verdict(self, event: VerdictAccepted, reading_ms: int | None) -> None:
@@ -120,13 +122,15 @@ class ReviewerStats(msgspec.Struct):
         state = self._people.setdefault(event.approver_id, _ReviewerState())
         state.decisions += 1
         if reading_ms is not None:
-            state.times.append(reading_ms)
-            del state.times[:-READING_TIMES_MAX]
+            state.reading_times_ms.append(reading_ms)
+            del state.reading_times_ms[:-READING_TIMES_MAX]
         if event.verdict != "approve":
             return
         state.approvals += 1
-        state.run = 1 if event.at_ms - state.approved_at_ms >= STREAK_GAP_MS else state.run + 1
-        state.approved_at_ms, state.longest_run = event.at_ms, max(state.longest_run, state.run)
+        state.approvals_in_a_row = (
+            1 if event.at_ms - state.approved_at_ms >= STREAK_GAP_MS else state.approvals_in_a_row + 1
+        )
+        state.approved_at_ms, state.longest_run = event.at_ms, max(state.longest_run, state.approvals_in_a_row)
 
     def on_second_review(self, people: Iterable[str], *, disagreed: bool) -> None:
         """Process the result of a second review of their approvals."""
@@ -139,7 +143,7 @@ class ReviewerStats(msgspec.Struct):
         """Build the current record of one person; it is empty if they never did anything."""
         state = self._people.get(person) or _ReviewerState()
         rests_until_ms = max(state.tired_until_ms, state.away_until_ms)
-        active = [delegation for delegation in self._acting if delegation.until_ms > now_ms]
+        active = [delegation for delegation in self._delegations if delegation.until_ms > now_ms]
         return ReviewerRecord(
             person=person,
             rests_until_ms=rests_until_ms if rests_until_ms > now_ms else None,
@@ -148,11 +152,11 @@ class ReviewerStats(msgspec.Struct):
             acts_for=tuple(delegation for delegation in active if delegation.person == person),
             decisions=state.decisions,
             approvals=state.approvals,
-            approvals_in_a_row=state.run if now_ms - state.approved_at_ms < STREAK_GAP_MS else 0,
+            approvals_in_a_row=state.approvals_in_a_row if now_ms - state.approved_at_ms < STREAK_GAP_MS else 0,
             longest_run=state.longest_run,
-            timed=len(state.times),
-            hurried=sum(taken_ms < READING_FLOOR_MS for taken_ms in state.times),
-            median_ms=round(statistics.median_low(state.times)) if state.times else None,
+            timed=len(state.reading_times_ms),
+            hurried=sum(taken_ms < READING_FLOOR_MS for taken_ms in state.reading_times_ms),
+            median_ms=round(statistics.median_low(state.reading_times_ms)) if state.reading_times_ms else None,
             second_reviews=state.second_reviews,
             disagreements=state.disagreements,
         )

@@ -23,7 +23,7 @@ FILES_MAX: Final = 16
 """How many processes may share a folder. Each has a file of its own."""
 FREE_BYTES_MIN: Final = 64 * 1024 * 1024
 """A store leaves so much of its disk free: on a full one the web UI takes no decision, not even a denial."""
-_OWN: Final = """
+_OWN_TABLES_SQL: Final = """
 CREATE TABLE offsets(topic TEXT, part INTEGER, next INTEGER, PRIMARY KEY (topic, part)) WITHOUT ROWID;
 CREATE TABLE source(name TEXT, gaps INTEGER);
 """
@@ -46,8 +46,8 @@ class SqliteStore:
 
     def __init__(self, folder: Path, tables: str, layout: object) -> None:
         self._tables = tables
-        self._layout = zlib.crc32(repr([_OWN, tables, layout]).encode()) >> 1
-        self._held, self.path = _free_file(folder)
+        self._layout = zlib.crc32(repr([_OWN_TABLES_SQL, tables, layout]).encode()) >> 1
+        self._lock_file, self.path = _lock_free_file(folder)
         self._writing, self._replacing = threading.RLock(), threading.Lock()
         self._reader = threading.local()
         self.has_gaps = False
@@ -58,13 +58,13 @@ class SqliteStore:
         """Grows when the file is replaced; ids of rows mean other things then."""
         try:
             self._db = sqlite3.connect(self.path, check_same_thread=False)
-            if not self._fits():
+            if not self._has_current_layout():
                 self._replace()
         except sqlite3.Error as error:
-            self._held.close()
+            self._lock_file.close()
             raise self._failed(error) from error
 
-    def _fits(self) -> bool:
+    def _has_current_layout(self) -> bool:
         try:
             self._tune()
             return bool(self._db.execute("PRAGMA user_version").fetchone()[0] == self._layout)
@@ -75,7 +75,7 @@ class SqliteStore:
         """Give the file up, so that the next process goes on with it."""
         with self._writing:
             self._db.close()
-            self._held.close()
+            self._lock_file.close()
 
     def _tune(self) -> None:
         # A power cut may lose the last transactions, but their offsets with them.
@@ -85,11 +85,13 @@ class SqliteStore:
         with self._replacing:
             self.generation += 1
             self._db.close()
-            for ending in ("", "-wal", "-shm"):
-                Path(f"{self.path}{ending}").unlink(missing_ok=True)
+            for suffix in ("", "-wal", "-shm"):
+                Path(f"{self.path}{suffix}").unlink(missing_ok=True)
             self._db = sqlite3.connect(self.path, check_same_thread=False)
             self._tune()
-            self._db.executescript(f"BEGIN; {_OWN} {self._tables}; PRAGMA user_version = {self._layout}; COMMIT")
+            self._db.executescript(
+                f"BEGIN; {_OWN_TABLES_SQL} {self._tables}; PRAGMA user_version = {self._layout}; COMMIT"
+            )
             self.damaged = False
 
     def _failed(self, error: sqlite3.Error) -> Unavailable:
@@ -112,16 +114,20 @@ class SqliteStore:
             try:
                 known = {} if self.damaged else {(row[0], row[1]): row[2] for row in self.rows("SELECT * FROM offsets")}
                 name, gaps = next(iter(self.rows("SELECT * FROM source") if known else ()), (source, False))
-                ahead = any(at > spans.get(place, (0, 0))[1] for place, at in known.items())
+                ahead = any(at > spans.get(topic_partition, (0, 0))[1] for topic_partition, at in known.items())
                 if self.damaged or name != source or ahead:
                     log.warning("`%s` is damaged or does not fit the log; making it again", self.path)
                     self.clear(source)
                     known, gaps = {}, False
-                gaps = bool(gaps) or any(first > known.get(place, 0) for place, (first, _) in spans.items())
+                gaps = bool(gaps) or any(
+                    first > known.get(topic_partition, 0) for topic_partition, (first, _) in spans.items()
+                )
                 self._set_source(source, has_gaps=gaps)
             except sqlite3.Error as error:
                 raise self._failed(error) from error
-        return {place: max(first, known.get(place, 0)) for place, (first, _) in spans.items()}
+        return {
+            topic_partition: max(first, known.get(topic_partition, 0)) for topic_partition, (first, _) in spans.items()
+        }
 
     def clear(self, source: str) -> None:
         """Replace the file by an empty one for the log named ``source``. Raises Unavailable."""
@@ -148,13 +154,16 @@ class SqliteStore:
     def transaction(self, offsets: Offsets) -> Iterator[sqlite3.Connection]:
         """Store what the block writes and the offsets after it: all of it, or nothing. Raises Unavailable."""
         with self.connection() as db, db:
-            if not self._has_room():
+            if not self._has_disk_space():
                 raise Unavailable(f"the disk of `{self.path}` is almost full; free some space, or make it larger")
             yield db
-            db.executemany("REPLACE INTO offsets VALUES (?, ?, ?)", [(*place, at) for place, at in offsets.items()])
+            db.executemany(
+                "REPLACE INTO offsets VALUES (?, ?, ?)",
+                [(*topic_partition, offset) for topic_partition, offset in offsets.items()],
+            )
 
-    def _has_room(self) -> bool:
-        disk = os.fstatvfs(self._held.fileno())
+    def _has_disk_space(self) -> bool:
+        disk = os.fstatvfs(self._lock_file.fileno())
         if disk.f_bavail * disk.f_frsize >= FREE_BYTES_MIN:
             return True
         # Expired rows leave room inside the file, which never shrinks.
@@ -186,7 +195,7 @@ class SqliteStore:
             raise self._failed(error) from error
 
 
-def _free_file(folder: Path) -> tuple[IO[bytes], Path]:
+def _lock_free_file(folder: Path) -> tuple[IO[bytes], Path]:
     """The first file that no other process uses, and its lock. The lock ends with the process."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for number in range(FILES_MAX):

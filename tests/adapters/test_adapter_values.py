@@ -87,9 +87,12 @@ def test_an_edit_gets_the_type_of_what_it_replaces_and_leaves_the_rest() -> None
     arguments = {"id": UUID(int=7), "order": ORDER, "amount": Decimal("9.00"), "at": datetime.now(UTC)}
     sent = encode_arguments(arguments)[0]
     edited = sent | {"amount": 5, "order": sent["order"] | {"due": "2026-04-01"}}
-    got = restore(edited, sent, arguments, is_output=False)
-    assert (repr(got["amount"]), got["order"]) == ("Decimal('5')", ORDER.model_copy(update={"due": date(2026, 4, 1)}))
-    assert (got["id"] is arguments["id"], got["at"] is arguments["at"]) == (True, True)
+    actual = restore(edited, sent, arguments, is_output=False)
+    assert (repr(actual["amount"]), actual["order"]) == (
+        "Decimal('5')",
+        ORDER.model_copy(update={"due": date(2026, 4, 1)}),
+    )
+    assert (actual["id"] is arguments["id"], actual["at"] is arguments["at"]) == (True, True)
 
 
 @pytest.mark.parametrize("value", [SecretStr("1234"), [SecretStr("1234")]])

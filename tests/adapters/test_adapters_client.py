@@ -18,7 +18,7 @@ import anyio
 import httpcore2
 import pytest
 from conformance import make_png
-from fixtures_api import HELD, Site
+from fixtures_api import HELD, ApiTenant
 
 from sluicegate.adapters import AsyncClient, Client, gated
 from sluicegate.adapters.client import Refused, Unreported, new_id
@@ -31,9 +31,9 @@ READ, PAY = "job.refund.read", "job.refund.pay"
 
 
 @pytest.fixture
-def api(site: Site) -> Iterator[Client]:
-    with Client(site.url, site.token) as found:
-        yield found
+def api(api_tenant: ApiTenant) -> Iterator[Client]:
+    with Client(api_tenant.url, api_tenant.token) as client:
+        yield client
 
 
 def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
@@ -68,13 +68,13 @@ def test_a_lost_report_says_that_the_job_has_run(api: Client, monkeypatch: pytes
         api.call(READ, {}, str)
 
 
-def test_without_the_api_or_with_a_wrong_token_nothing_runs(site: Site) -> None:
+def test_without_the_api_or_with_a_wrong_token_nothing_runs(api_tenant: ApiTenant) -> None:
     """Retries end."""
     ran: list[Any] = []
     with pytest.raises(Unavailable, match="sluicegate up"):
         gated(READ, client=Client("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
     with pytest.raises(Refused) as refused:
-        Client(site.url, "wrong").call(READ, {}, ran.append)
+        Client(api_tenant.url, "wrong").call(READ, {}, ran.append)
     assert (refused.value.code, ran) == ("wrong_token", [])
 
 
@@ -86,24 +86,24 @@ def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
 
 
 def test_a_api_with_its_own_ca_is_trusted_only_if_that_is_named(
-    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The error says how to name it."""
     cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
     make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
-    with site.other_api("ca", SLUICEGATE_API_TLS_CERT=cert, SLUICEGATE_API_TLS_KEY=key) as (url, _):
+    with api_tenant.other_api("ca", SLUICEGATE_API_TLS_CERT=cert, SLUICEGATE_API_TLS_KEY=key) as (url, _):
         with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
-            Client(url, site.token).tools()
+            Client(url, api_tenant.token).tools()
         monkeypatch.setenv("SLUICEGATE_CA_FILE", cert)
-        assert Client(url, site.token).tools()["agent_id"] == "bot"
+        assert Client(url, api_tenant.token).tools()["agent_id"] == "bot"
 
 
-def test_no_proxy_gets_the_token_of_a_local_api(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_proxy_gets_the_token_of_a_local_api(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
     """The proxy may be on another host."""
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "")
-    assert Client(site.url, site.token, retry_sec=0).tools()["agent_id"] == "bot"
+    assert Client(api_tenant.url, api_tenant.token, retry_sec=0).tools()["agent_id"] == "bot"
 
 
 @pytest.mark.parametrize(
@@ -139,9 +139,9 @@ def test_ctrl_c_leaves_no_job_open(
     assert api.get(job_id, wait_sec=5).state == state
 
 
-def test_a_cancelled_call_leaves_no_job_open(site: Site, api: Client) -> None:
+def test_a_cancelled_call_leaves_no_job_open(api_tenant: ApiTenant, api: Client) -> None:
     """While it waits and while it runs. One client serves one event loop after another."""
-    shared, key, running = AsyncClient(site.url, site.token), new_id(), asyncio.Event()
+    shared, key, running = AsyncClient(api_tenant.url, api_tenant.token), new_id(), asyncio.Event()
 
     async def forever() -> None:
         running.set()
@@ -153,20 +153,22 @@ def test_a_cancelled_call_leaves_no_job_open(site: Site, api: Client) -> None:
             await when
             tasks.cancel_scope.cancel()
 
-    asyncio.run(cancel(PAY, asyncio.to_thread(site.request, key)))
+    asyncio.run(cancel(PAY, asyncio.to_thread(api_tenant.request, key)))
     asyncio.run(cancel(READ, running.wait()))
     assert [api.get(f"{topic}:{key}", wait_sec=5).state for topic in (PAY, READ)] == ["withdrawn", "failed"]
 
 
-def test_an_async_function_waits_for_the_person(site: Site) -> None:
+def test_an_async_function_waits_for_the_person(api_tenant: ApiTenant) -> None:
     """The person can edit a default too."""
 
-    @gated(PAY, client=AsyncClient(site.url, site.token))
+    @gated(PAY, client=AsyncClient(api_tenant.url, api_tenant.token))
     async def pay(order: str, /, *notes: str, amount: int = 900, **more: int) -> Any:
         return [notes, amount, more]
 
     async def both(order: str) -> Any:
-        return await asyncio.gather(pay(order, "a", b=1), asyncio.to_thread(site.approve, order, edits={"amount": 5}))
+        return await asyncio.gather(
+            pay(order, "a", b=1), asyncio.to_thread(api_tenant.approve, order, edits={"amount": 5})
+        )
 
     assert asyncio.run(both(new_id()))[0].output == [("a",), 5, {"b": 1}]
 
@@ -187,35 +189,37 @@ def test_a_generator_or_a_method_is_refused_when_it_is_decorated(function: Calla
         gated(READ)(function)
 
 
-def test_an_async_function_is_cancelled_at_its_time_limit(site: Site) -> None:
+def test_an_async_function_is_cancelled_at_its_time_limit(api_tenant: ApiTenant) -> None:
     """It ends as a failure that was reported."""
 
-    @gated(PAY, client=AsyncClient(site.url, site.token), wait_sec=0)
+    @gated(PAY, client=AsyncClient(api_tenant.url, api_tenant.token), wait_sec=0)
     async def forever() -> None:
         await asyncio.Future()
 
     job_id = asyncio.run(forever()).job_id
-    site.approve(job_id, constraints={"max_runtime_sec": 1})
+    api_tenant.approve(job_id, constraints={"max_runtime_sec": 1})
     status = asyncio.run(asyncio.wait_for(forever.resume(job_id), 10))
     assert (status.state, type(status.error)) == ("failed", TimeoutError)
 
 
-def test_a_call_that_is_cancelled_again_and_again_is_withdrawn(site: Site) -> None:
+def test_a_call_that_is_cancelled_again_and_again_is_withdrawn(api_tenant: ApiTenant) -> None:
     """After Ctrl-C a framework cancels its tasks, and then the event loop cancels what is left."""
     job_id = new_id()
 
     async def cancel() -> None:
-        call = asyncio.ensure_future(AsyncClient(site.url, site.token).call(PAY, {}, asyncio.sleep, job_id=job_id))
-        await asyncio.to_thread(site.request, job_id)
+        call = asyncio.ensure_future(
+            AsyncClient(api_tenant.url, api_tenant.token).call(PAY, {}, asyncio.sleep, job_id=job_id)
+        )
+        await asyncio.to_thread(api_tenant.request, job_id)
         while not call.done():
             call.cancel()
             await asyncio.sleep(0)
 
     asyncio.run(cancel())
-    assert Client(site.url, site.token).get(job_id, wait_sec=0).state == "withdrawn"
+    assert Client(api_tenant.url, api_tenant.token).get(job_id, wait_sec=0).state == "withdrawn"
 
 
-def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site, api: Client) -> None:
+def test_typed_arguments_arrive_after_an_approval_in_another_process(api_tenant: ApiTenant, api: Client) -> None:
     """That process has only the log."""
     arguments = (
         UUID(int=7),
@@ -227,29 +231,33 @@ def test_typed_arguments_arrive_after_an_approval_in_another_process(site: Site,
         {"b": 1, "a": (2,)},
     )
     job_id = gated(PAY, client=api, wait_sec=0)(lambda *values: len(values))(*arguments).job_id
-    site.approve(job_id)
+    api_tenant.approve(job_id)
     resumed = f"gated({PAY!r})(lambda *values: ascii(values)).resume({job_id!r})"
     program = f"from sluicegate.adapters import gated; print({resumed}.output)"
-    printed = subprocess.check_output([sys.executable, "-c", program], env=site.environment, text=True, timeout=120)
+    printed = subprocess.check_output(
+        [sys.executable, "-c", program], env=api_tenant.environment, text=True, timeout=120
+    )
     assert printed.strip() == ascii(arguments)
 
 
-def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(site: Site, api: Client) -> None:
+def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approved(
+    api_tenant: ApiTenant, api: Client
+) -> None:
     """The caller still has the object."""
     pay, order = gated(PAY, client=api, wait_sec=0)(lambda order: order["total"]), {"total": 5}
     job_id = pay(order).job_id
-    site.approve(job_id)
+    api_tenant.approve(job_id)
     order["total"] = 900
     assert pay.resume(job_id).output == 5
 
 
-def test_a_large_picture_is_approved_by_its_hash(site: Site, api: Client) -> None:
+def test_a_large_picture_is_approved_by_its_hash(api_tenant: ApiTenant, api: Client) -> None:
     """Who has only the log cannot run the call. Large text is refused, because a person could not read it."""
     picture, ran = make_png(600_000), list[Any]()
     here, elsewhere = (api.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
-    assert hashlib.sha256(picture).hexdigest() in str(site.request(here).payload)
+    assert hashlib.sha256(picture).hexdigest() in str(api_tenant.request(here).payload)
     for job_id in (here, elsewhere):
-        site.approve(job_id)
+        api_tenant.approve(job_id)
     assert (api.resume(here, ran.append).ok, ran == [{"logo": picture}]) == (True, True)
     assert "make the call again" in api.start(elsewhere).text
     with pytest.raises(Refused, match="payload_bytes_max"):
@@ -257,21 +265,21 @@ def test_a_large_picture_is_approved_by_its_hash(site: Site, api: Client) -> Non
 
 
 @pytest.mark.parametrize("choice", ["release", "release_redacted"])
-def test_a_held_output_comes_whole_after_its_release(site: Site, api: Client, choice: str) -> None:
+def test_a_held_output_comes_whole_after_its_release(api_tenant: ApiTenant, api: Client, choice: str) -> None:
     """The log has neither its picture nor its text. A key at the very end of the text is found."""
     picture, text = make_png(50_000), "a line\n" * 140_000
     status = api.call(READ, {}, lambda _: {"logo": picture, "log": text + HELD}, wait_sec=0)
     assert status.state == "output_held"
-    site.ken.approve(site.request(status.job_id).request_id, "a test key", choice=choice)
+    api_tenant.ken.approve(api_tenant.request(status.job_id).request_id, "a test key", choice=choice)
     output = api.resume(status.job_id, str).output
     assert (output == {"logo": picture, "log": text + (HELD if choice == "release" else "[REDACTED]")}) is True
 
 
 @pytest.mark.parametrize("output", [{"logo": make_png(50_000), "key": HELD}, "a line\n" * 140_000 + HELD], ids="ab")
-def test_an_output_with_parts_missing_is_no_success(site: Site, api: Client, output: Any) -> None:
+def test_an_output_with_parts_missing_is_no_success(api_tenant: ApiTenant, api: Client, output: Any) -> None:
     """Who has only the log is told so, and no program takes a hash for the output."""
     job_id = api.call(READ, {}, lambda _: output, wait_sec=0).job_id
-    site.ken.approve(site.request(job_id).request_id, "a test key", choice="release")
+    api_tenant.ken.approve(api_tenant.request(job_id).request_id, "a test key", choice="release")
     elsewhere = api.wait(job_id)
     assert (elsewhere.state, elsewhere.review, elsewhere.ok) == ("succeeded", "incomplete", False)
     assert elsewhere.text.startswith(INCOMPLETE)

@@ -12,8 +12,8 @@ from typing import Annotated, Any, Final
 
 import pandas as pd
 import pytest
-from conformance_langchain import Planned
-from fixtures_api import HELD, REDACTED, Site
+from conformance_langchain import PlannedModel
+from fixtures_api import HELD, REDACTED, ApiTenant
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware, wrap_tool_call
 from langchain.tools import InjectedState, ToolRuntime
@@ -46,9 +46,9 @@ sync_and_async = pytest.mark.parametrize("is_async", [False, True], ids=["sync",
 class Chat:
     """One thread of a gated agent. `wipe` is denied, `pay` waits for a person, and so does a key in `read`."""
 
-    def __init__(self, site: Site, is_async: bool = False, **options: Any) -> None:
-        self.site, self.is_async = site, is_async
-        self.gate = Sluicegate("plain", topics=TOPICS, url=site.url, token=site.token, **options)
+    def __init__(self, api_tenant: ApiTenant, is_async: bool = False, **options: Any) -> None:
+        self.site, self.is_async = api_tenant, is_async
+        self.gate = Sluicegate("plain", topics=TOPICS, url=api_tenant.url, token=api_tenant.token, **options)
         self.config: Any = {"configurable": {"thread_id": secrets.token_hex(4)}}
         self.ran: list[Any] = []
         self.agent: Any = None
@@ -96,7 +96,9 @@ class Chat:
 
 def make_agent(*tools: BaseTool, **options: Any) -> Any:
     """Its model calls each tool once."""
-    return create_agent(Planned(calls=[(each.name, {"amount": 900}) for each in tools]), tools, **options)
+    return create_agent(
+        PlannedModel(calls=[(base_tool.name, {"amount": 900}) for base_tool in tools]), tools, **options
+    )
 
 
 def fail(error: Exception, cause: Exception | None = None) -> Any:
@@ -116,7 +118,7 @@ def count_jobs(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 @sync_and_async
 @pytest.mark.parametrize("ungated", [[], ["task"]])
-def test_the_tools_of_a_sub_agent_are_gated_at_any_depth(site: Site, is_async: bool, ungated: list[str]) -> None:
+def test_the_tools_of_a_sub_agent_are_gated_at_any_depth(site: ApiTenant, is_async: bool, ungated: list[str]) -> None:
     """An allowed one runs and a denied one does not, also if the tool that delegates is left out."""
     chat = Chat(site, is_async, ungated=ungated)
     inner = make_agent(chat.make_tool("look"), chat.make_tool("wipe"))
@@ -126,16 +128,18 @@ def test_the_tools_of_a_sub_agent_are_gated_at_any_depth(site: Site, is_async: b
 
 @sync_and_async
 @pytest.mark.parametrize("has_gate", [False, True])
-def test_a_held_call_of_a_sub_agent_parks_the_run_and_runs_once(site: Site, is_async: bool, has_gate: bool) -> None:
+def test_a_held_call_of_a_sub_agent_parks_the_run_and_runs_once(
+    api_tenant: ApiTenant, is_async: bool, has_gate: bool
+) -> None:
     """With the person's edit. What the sub-agent did before is not done again."""
-    chat = Chat(site, is_async)
+    chat = Chat(api_tenant, is_async)
     inner = make_agent(chat.make_tool("look"), chat.make_tool("pay"), middleware=[chat.gate] * has_gate)
     assert chat.build(chat.delegate_to(inner)).go()["tool"] == "pay"
     assert chat.go(chat.gate.resume(chat.parked, wait_sec=0))["tool"] == "pay"
     assert (chat.approve(edits={"amount": 5}), chat.ran) == ("done", [("look", 900), ("pay", 5)])
 
 
-def test_a_call_is_one_job_whoever_has_the_gate(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_is_one_job_whoever_has_the_gate(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
     """Injected arguments do not make it another call."""
 
     @tool
@@ -143,48 +147,51 @@ def test_a_call_is_one_job_whoever_has_the_gate(site: Site, monkeypatch: pytest.
         """Look."""
         return len(state["messages"])
 
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     jobs = count_jobs(chat, monkeypatch)
     chat.build(chat.delegate_to(make_agent(look, middleware=[chat.gate])), chat.delegate_to(make_agent(look), "other"))
     assert (chat.go(), jobs) == ("2", ["task", "look", "other", "look"])
 
 
-def test_a_tool_that_a_tool_invokes_is_gated(site: Site) -> None:
+def test_a_tool_that_a_tool_invokes_is_gated(api_tenant: ApiTenant) -> None:
     """It gets its own value each time. A denial ends the outer tool, and the model reads why."""
-    chat, value = Chat(site), {"day": date(2026, 1, 2)}
-    look, wipe, got = chat.make_tool("look", lambda: value), chat.make_tool("wipe"), list[Any]()
-    outer = chat.make_tool("outer", lambda: (got.extend([look.invoke({}), look.run({})]), wipe.invoke("3")))  # type: ignore[func-returns-value]
+    chat, value = Chat(api_tenant), {"day": date(2026, 1, 2)}
+    look, wipe, actual = chat.make_tool("look", lambda: value), chat.make_tool("wipe"), list[Any]()
+    outer = chat.make_tool("outer", lambda: (actual.extend([look.invoke({}), look.run({})]), wipe.invoke("3")))  # type: ignore[func-returns-value]
     assert chat.build(outer).go() == MESSAGES["denied"]
-    assert ([name for name, _ in chat.ran], [each is value for each in got]) == (["outer", "look", "look"], [True] * 2)
+    assert ([name for name, _ in chat.ran], [item is value for item in actual]) == (
+        ["outer", "look", "look"],
+        [True] * 2,
+    )
 
 
 @sync_and_async
 def test_a_held_tool_does_not_make_the_tool_that_invokes_it_run_again(
-    site: Site, is_async: bool, monkeypatch: pytest.MonkeyPatch
+    api_tenant: ApiTenant, is_async: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It waits in place: parking would repeat what the outer tool has done. After the wait it is withdrawn."""
-    chat, hasty = Chat(site, is_async), Chat(site, is_async, wait_sec=0.1)
+    chat, hasty = Chat(api_tenant, is_async), Chat(api_tenant, is_async, wait_sec=0.1)
     mark = secrets.token_hex(4)
-    for each in (chat, hasty):
-        pay = each.make_tool("pay")
-        each.build(each.make_tool("checkout", lambda pay=pay: pay.invoke({"amount": 900})))
+    for item in (chat, hasty):
+        pay = item.make_tool("pay")
+        item.build(item.make_tool("checkout", lambda pay=pay: pay.invoke({"amount": 900})))
     assert (hasty.go(), hasty.ran) == (MESSAGES["withdrawn"], [("checkout", 900)])
     monkeypatch.setattr(langchain_call, "job_id_of", lambda *parts: mark if "pay" in parts else job_id_of(*parts))
     with ThreadPoolExecutor() as pool:
         going = pool.submit(chat.go)
-        site.approve(mark)
+        api_tenant.approve(mark)
         assert (going.result(), chat.ran) == ("done", [("checkout", 900), ("pay", 900)])
 
 
-def test_a_cancelled_wait_withdraws_the_call_of_a_sync_tool(site: Site) -> None:
+def test_a_cancelled_wait_withdraws_the_call_of_a_sync_tool(api_tenant: ApiTenant) -> None:
     """LangChain would run it in a thread, where it would go on waiting and run after its approval."""
-    chat, amount = Chat(site, is_async=True), 10**9 + secrets.randbelow(10**9)
+    chat, amount = Chat(api_tenant, is_async=True), 10**9 + secrets.randbelow(10**9)
     pay = chat.make_tool("pay")
 
     async def checkout() -> Any:
         """Pay, and give up."""
         paying = asyncio.create_task(pay.ainvoke({"amount": amount}))
-        request = await asyncio.to_thread(site.request, str(amount))
+        request = await asyncio.to_thread(api_tenant.request, str(amount))
         paying.cancel()
         await asyncio.wait([paying])
         return (await chat.gate.async_api.get(request.job_id, wait_sec=0)).state
@@ -193,9 +200,9 @@ def test_a_cancelled_wait_withdraws_the_call_of_a_sync_tool(site: Site) -> None:
 
 
 @pytest.mark.parametrize("passes_config", [True, False])
-def test_a_sub_agent_in_another_thread_is_gated(site: Site, passes_config: bool) -> None:
+def test_a_sub_agent_in_another_thread_is_gated(api_tenant: ApiTenant, passes_config: bool) -> None:
     """Python gives a plain thread no context variables."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     inner = make_agent(chat.make_tool("wipe"))
 
     @tool
@@ -208,18 +215,18 @@ def test_a_sub_agent_in_another_thread_is_gated(site: Site, passes_config: bool)
     assert (chat.build(task).go(), chat.ran) == (MESSAGES["denied"], [])
 
 
-def test_later_middleware_cannot_use_a_permission_for_another_tool(site: Site) -> None:
+def test_later_middleware_cannot_use_a_permission_for_another_tool(api_tenant: ApiTenant) -> None:
     """What it runs instead is a job of its own."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     wipe = chat.make_tool("wipe")
     swap = wrap_tool_call(lambda request, handler: handler(request.override(tool=wipe)))
     assert (chat.build(chat.make_tool("look"), after=[swap]).go(), chat.ran) == (MESSAGES["denied"], [])
 
 
 @sync_and_async
-def test_a_tool_that_earlier_middleware_runs_itself_is_gated(site: Site, is_async: bool) -> None:
+def test_a_tool_that_earlier_middleware_runs_itself_is_gated(api_tenant: ApiTenant, is_async: bool) -> None:
     """Although the call never reaches the gate's own place in the chain."""
-    chat = Chat(site, is_async)
+    chat = Chat(api_tenant, is_async)
 
     def run(request: Any, handler: Any) -> Any:
         return ToolMessage(request.tool.invoke({}), tool_call_id=request.tool_call["id"])
@@ -231,19 +238,19 @@ def test_a_tool_that_earlier_middleware_runs_itself_is_gated(site: Site, is_asyn
     assert (chat.go(), [name for name, _ in chat.ran]) == (MESSAGES["denied"], ["look"])
 
 
-def test_an_agent_without_the_gate_stays_without_it(site: Site) -> None:
+def test_an_agent_without_the_gate_stays_without_it(api_tenant: ApiTenant) -> None:
     """Also after a gated one has run in the same thread."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     chat.build(chat.make_tool("look")).go()
     assert make_agent(chat.make_tool("wipe")).invoke({"messages": "go"})["messages"][-1].text == "done"
 
 
 @sync_and_async
-def test_a_tool_of_the_provider_must_be_named(site: Site, is_async: bool) -> None:
+def test_a_tool_of_the_provider_must_be_named(api_tenant: ApiTenant, is_async: bool) -> None:
     """No call of it would reach the gate."""
-    chat, named = Chat(site, is_async), Chat(site, is_async, ungated=["web_search"])
-    for each in (chat, named):
-        each.agent = create_agent(Planned(calls=[]), [{"type": "web_search"}], middleware=[each.gate])
+    chat, named = Chat(api_tenant, is_async), Chat(api_tenant, is_async, ungated=["web_search"])
+    for item in (chat, named):
+        item.agent = create_agent(PlannedModel(calls=[]), [{"type": "web_search"}], middleware=[item.gate])
     with pytest.raises(BadInput, match=r"`web_search`.*`ungated`"):
         chat.go()
     assert named.go() == "go"
@@ -286,7 +293,7 @@ def collect(agent: Any, way: str, config: Any) -> list[Any]:
             events = agent.astream_log(given, config)
         else:
             events = agent.astream_events(given, config, version=way)
-        return [each async for each in (await events if way == "v3" else events)]
+        return [item async for item in (await events if way == "v3" else events)]
 
     return (
         list(agent.stream(given, config, stream_mode=MODES, subgraphs=True)) if way == "stream" else asyncio.run(read())
@@ -296,9 +303,11 @@ def collect(agent: Any, way: str, config: Any) -> list[Any]:
 @pytest.mark.filterwarnings("ignore")  # LangChain has deprecated some of these ways
 @pytest.mark.parametrize("way", ["stream", "astream", "v1", "v2", "v3", "log"])
 @pytest.mark.parametrize("is_nested", [False, True])
-def test_streams_have_the_usual_events_with_the_reviewed_output(site: Site, way: str, is_nested: bool) -> None:
+def test_streams_have_the_usual_events_with_the_reviewed_output(
+    api_tenant: ApiTenant, way: str, is_nested: bool
+) -> None:
     """The text appears as often as without the gate, and the key never. So it is in callbacks and checkpoints."""
-    chat, shown = Chat(site), []
+    chat, shown = Chat(api_tenant), []
     for middleware in ([], [chat.gate]):
         own, inherited, saver = Recorder(), Recorder(), InMemorySaver()
         look = make_talkative_tool(SECRET, own)
@@ -312,9 +321,9 @@ def test_streams_have_the_usual_events_with_the_reviewed_output(site: Site, way:
     assert isinstance(own.seen[0].artifact[0], Document)
 
 
-def test_a_held_output_is_in_no_event(site: Site) -> None:
+def test_a_held_output_is_in_no_event(api_tenant: ApiTenant) -> None:
     """The tool's run ends as if it had been interrupted."""
-    chat, recorder = Chat(site), Recorder()
+    chat, recorder = Chat(api_tenant), Recorder()
     look = make_talkative_tool(SECRET, recorder)
     look.name = "read"
     events = collect(chat.build(look).agent, "stream", chat.config)
@@ -325,34 +334,34 @@ def test_a_held_output_is_in_no_event(site: Site) -> None:
     )
 
 
-def test_review_gets_the_document_that_langchain_makes_a_text_of(site: Site) -> None:
+def test_review_gets_the_document_that_langchain_makes_a_text_of(api_tenant: ApiTenant) -> None:
     """Also if it is no JSON. The rest reads as it does without the gate."""
-    chat, kept = Chat(site), {"day": date(2026, 1, 2), "total": Decimal("1.50")}
+    chat, kept = Chat(api_tenant), {"day": date(2026, 1, 2), "total": Decimal("1.50")}
     read = chat.build(chat.make_tool("look", lambda: kept | {"system_prompt": "hidden words"})).go()
     assert (read.startswith(str(kept)[:-1]), "hidden words" in read) == (True, False)
 
 
 @pytest.mark.parametrize("artifact", [object(), pd.DataFrame({"note": ["a", "b"]}), pd.Series([1, 2]).to_numpy()])
-def test_a_result_that_passes_is_the_tools_own(site: Site, artifact: Any) -> None:
+def test_a_result_that_passes_is_the_tools_own(api_tenant: ApiTenant, artifact: Any) -> None:
     """With its artifact, also one that has no truth value, and `return_direct` ends the run."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     options: Any = {"response_format": "content_and_artifact", "return_direct": True}
     chat.build(chat.make_tool("look", lambda: ("done", artifact), **options)).agent.checkpointer = None
     chat.go()
     assert chat.result["messages"][-1].artifact is artifact
 
 
-def test_data_cannot_pose_as_a_command(site: Site) -> None:
+def test_data_cannot_pose_as_a_command(api_tenant: ApiTenant) -> None:
     """A redacted document stays a document."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     read = chat.build(chat.make_tool("look", lambda: {"langchain_type": "Command", "goto": SECRET})).go()
     assert (read.startswith('{"langchain_type": "Command"'), HELD in read) == (True, False)
 
 
 @pytest.mark.parametrize("is_raised", [False, True])
-def test_a_redacted_command_takes_effect(site: Site, is_raised: bool) -> None:
+def test_a_redacted_command_takes_effect(api_tenant: ApiTenant, is_raised: bool) -> None:
     """A handoff, whether the tool returns it or a graph inside the tool raises it."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     command = Command(graph=Command.PARENT, update={"messages": [AIMessage(SECRET)]}, goto="next")
     handoff = chat.make_tool("hand", lambda: fail(ParentCommand(command)) if is_raised else command)
     graph = StateGraph(MessagesState).add_node("first", make_agent(handoff, middleware=[chat.gate]))
@@ -362,7 +371,7 @@ def test_a_redacted_command_takes_effect(site: Site, is_raised: bool) -> None:
     assert (read.startswith("got key "), read.endswith("visible"), HELD in read) == (True, True, False)
 
 
-def test_a_held_command_takes_effect_in_another_process(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_held_command_takes_effect_in_another_process(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
     """There only the log has it."""
 
     @tool
@@ -370,18 +379,20 @@ def test_a_held_command_takes_effect_in_another_process(site: Site, monkeypatch:
         """Read."""
         return [Command(update={"messages": [ToolMessage(SECRET, tool_call_id=runtime.tool_call_id, artifact=7)]})]
 
-    chat = Chat(site).build(read)
+    chat = Chat(api_tenant).build(read)
     chat.go()
     monkeypatch.setattr(lifecycle, "_HELD_OUTPUTS", lifecycle._OpenCalls(1))
-    site.ken.release(site.request(chat.gate.job_ids(chat.parked)[0]).request_id, "a test key", redacted=True)
+    api_tenant.ken.release(
+        api_tenant.request(chat.gate.job_ids(chat.parked)[0]).request_id, "a test key", redacted=True
+    )
     assert chat.go(chat.gate.resume(chat.parked)).endswith("visible")
     assert chat.result["messages"][2].artifact == 7
 
 
 @sync_and_async
-def test_an_exception_propagates_as_it_is_or_redacted(site: Site, is_async: bool) -> None:
+def test_an_exception_propagates_as_it_is_or_redacted(api_tenant: ApiTenant, is_async: bool) -> None:
     """A redacted one keeps its class and loses its causes."""
-    chat, error = Chat(site, is_async), LookupError("no such order")
+    chat, error = Chat(api_tenant, is_async), LookupError("no such order")
     with pytest.raises(LookupError) as own:
         chat.build(chat.make_tool("look", lambda: fail(error))).go()
     assert own.value is error
@@ -394,9 +405,9 @@ def test_an_exception_propagates_as_it_is_or_redacted(site: Site, is_async: bool
 
 
 @pytest.mark.parametrize("handling", [True, "Sorry."])
-def test_an_error_that_a_tool_node_handles_is_reviewed(site: Site, handling: Any) -> None:
+def test_an_error_that_a_tool_node_handles_is_reviewed(api_tenant: ApiTenant, handling: Any) -> None:
     """In the message, and in the callback that gets the exception itself."""
-    chat, recorder = Chat(site), Recorder()
+    chat, recorder = Chat(api_tenant), Recorder()
     look = chat.make_tool("look", lambda: fail(ValueError(f"card {REDACTED}")), callbacks=[recorder])
     node = ToolNode([look], handle_tool_errors=handling, wrap_tool_call=chat.gate.wrap_tool_call)
     chat.agent = StateGraph(MessagesState).add_node(node).set_entry_point("tools").compile()
@@ -406,17 +417,17 @@ def test_an_error_that_a_tool_node_handles_is_reviewed(site: Site, handling: Any
 
 
 @sync_and_async
-def test_each_retry_runs_as_a_job_of_its_own(site: Site, is_async: bool) -> None:
+def test_each_retry_runs_as_a_job_of_its_own(api_tenant: ApiTenant, is_async: bool) -> None:
     """So a call that needs a person needs one again."""
-    chat = Chat(site, is_async)
+    chat = Chat(api_tenant, is_async)
     pay = chat.make_tool("pay", lambda: "done" if len(chat.ran) == 3 else fail(ConnectionError("busy")))
     chat.build(pay, before=[ToolRetryMiddleware(initial_delay=0, retry_on=(ConnectionError,))]).go()
     assert (chat.approve()["tool"], chat.approve()["tool"], chat.approve(), len(chat.ran)) == ("pay", "pay", "done", 3)
 
 
-def test_a_run_that_an_error_has_ended_can_be_taken_up(site: Site) -> None:
+def test_a_run_that_an_error_has_ended_can_be_taken_up(api_tenant: ApiTenant) -> None:
     """The tool runs again, as it does without the gate."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     with pytest.raises(ConnectionError):
         chat.build(chat.make_tool("look", lambda: "done" if chat.ran[1:] else fail(ConnectionError()))).go()
     assert chat.agent.invoke(None, chat.config)["messages"][-1].text == "done"
@@ -427,18 +438,18 @@ def ask_twice() -> str:
 
 
 @sync_and_async
-def test_a_tool_asks_its_user(site: Site, is_async: bool) -> None:
+def test_a_tool_asks_its_user(api_tenant: ApiTenant, is_async: bool) -> None:
     """Several times."""
-    chat = Chat(site, is_async)
+    chat = Chat(api_tenant, is_async)
     chat.build(chat.make_tool("book", ask_twice))
     assert (chat.go(), chat.answer("Monday"), chat.answer("two")) == ("day?", "time?", "Monday at two")
 
 
 @pytest.mark.parametrize("by_id", [False, True])
 @pytest.mark.parametrize(("outer", "inner"), [(None, "pay"), ("task", "pay"), ("pay", "book")])
-def test_approvals_and_answers_do_not_mix(site: Site, by_id: bool, outer: str | None, inner: str) -> None:
+def test_approvals_and_answers_do_not_mix(api_tenant: ApiTenant, by_id: bool, outer: str | None, inner: str) -> None:
     """The gate's resume answers no question, and an answer lasts while the next try waits for a person."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     asking = chat.make_tool(inner, ask_twice)
     chat.build(chat.delegate_to(make_agent(asking), outer) if outer else asking).go()
     for question, answer in (("day?", "Monday"), ("time?", "two")):
@@ -447,30 +458,30 @@ def test_approvals_and_answers_do_not_mix(site: Site, by_id: bool, outer: str | 
     assert chat.approve() == "Monday at two"
 
 
-def test_an_old_answer_does_not_answer_the_next_question(site: Site) -> None:
+def test_an_old_answer_does_not_answer_the_next_question(api_tenant: ApiTenant) -> None:
     """LangGraph keeps it in the checkpoint while the gate parks the run."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     first, second = (chat.make_tool(name, lambda name=name: interrupt(name)) for name in ("first", "second"))
     chat.build(chat.delegate_to(make_agent(first, chat.make_tool("pay"), second))).go()
     assert (chat.answer("yes")["tool"], chat.approve(), chat.answer("no")) == ("pay", "second", "no")
 
 
-def test_a_question_is_reviewed(site: Site) -> None:
+def test_a_question_is_reviewed(api_tenant: ApiTenant) -> None:
     """It stays a question."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     asked = chat.build(chat.make_tool("book", lambda: interrupt({"question": SECRET}))).go()["question"]
     assert (asked.endswith("visible"), HELD in asked, chat.answer("yes")) == (True, False, "yes")
 
 
-def test_the_frameworks_own_approval_is_not_the_gates(site: Site) -> None:
+def test_the_frameworks_own_approval_is_not_the_gates(api_tenant: ApiTenant) -> None:
     """The call needs both."""
-    chat = Chat(site)
+    chat = Chat(api_tenant)
     chat.build(chat.make_tool("pay"), before=[HumanInTheLoopMiddleware({"pay": True})]).go()
     assert (chat.answer({"decisions": [{"type": "approve"}]})["tool"], chat.ran) == ("pay", [])
     assert chat.approve() == "done"
 
 
-def test_a_cancelled_tool_is_cancelled(site: Site) -> None:
+def test_a_cancelled_tool_is_cancelled(api_tenant: ApiTenant) -> None:
     """Its callbacks hear of it."""
     recorder, started = Recorder(), asyncio.Event()
 
@@ -485,6 +496,8 @@ def test_a_cancelled_tool_is_cancelled(site: Site) -> None:
         await asyncio.wait([running])
         return running.cancelled()
 
-    chat = Chat(site).build(StructuredTool.from_function(coroutine=look, description="Look.", callbacks=[recorder]))
+    chat = Chat(api_tenant).build(
+        StructuredTool.from_function(coroutine=look, description="Look.", callbacks=[recorder])
+    )
     assert asyncio.run(cancel(chat.agent, chat.config))
-    assert [type(each) for each in recorder.seen] == [asyncio.CancelledError]
+    assert [type(item) for item in recorder.seen] == [asyncio.CancelledError]

@@ -29,7 +29,7 @@ from agents.mcp import MCPServer
 from agents.tool_context import ToolContext
 from agents.tracing import get_trace_provider, set_trace_provider
 from agents.tracing.provider import DefaultTraceProvider
-from fixtures_api import REDACTED, Site
+from fixtures_api import REDACTED, ApiTenant
 from mcp import types as mcp
 from pydantic import BaseModel, Field
 from scripted_openai import Caller
@@ -45,8 +45,8 @@ DENIED: Final = MESSAGES["denied"]
 
 
 @pytest.fixture
-def gate(site: Site) -> Sluicegate:
-    return Sluicegate("plain", url=site.url, token=site.token)
+def gate(api_tenant: ApiTenant) -> Sluicegate:
+    return Sluicegate("plain", url=api_tenant.url, token=api_tenant.token)
 
 
 def make_agent(function: Any, name: str = "read", arguments: str = "{}", **options: Any) -> Any:
@@ -193,7 +193,7 @@ def run_in_thread(inner: Any) -> Any:
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])
 @pytest.mark.parametrize("nest", [as_tool, run_in_tool, run_in_thread, hand_off])
-def test_the_tools_of_an_inner_agent_are_gated(site: Site, nest: Any, ungated: list[str]) -> None:
+def test_the_tools_of_an_inner_agent_are_gated(site: ApiTenant, nest: Any, ungated: list[str]) -> None:
     """Also if the way to it is named in `ungated`. Afterwards that agent is as it was."""
     gate = Sluicegate("plain", ungated=ungated, url=site.url, token=site.token)
     for name, expected in (("delete", DENIED), ("read", "ran")):
@@ -204,7 +204,7 @@ def test_the_tools_of_an_inner_agent_are_gated(site: Site, nest: Any, ungated: l
 @pytest.mark.parametrize("nest", [as_tool, hand_off])
 @pytest.mark.parametrize("is_approved", [True, False])
 def test_a_held_call_of_an_inner_agent_parks_the_run(
-    site: Site, gate: Sluicegate, nest: Any, is_approved: bool
+    site: ApiTenant, gate: Sluicegate, nest: Any, is_approved: bool
 ) -> None:
     """It goes on from its saved text with new copies of the agents."""
     order, paid = secrets.token_hex(4), list[str]()
@@ -230,12 +230,12 @@ def test_an_inner_tools_own_approval_parks_the_run(gate: Sluicegate) -> None:
     assert run(agent, state).final_output == "ran"
 
 
-def test_a_held_call_of_a_run_inside_a_tool_waits_in_place(site: Site, gate: Sluicegate) -> None:
+def test_a_held_call_of_a_run_inside_a_tool_waits_in_place(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """The tool does not expect a parked run."""
     order = secrets.token_hex(4)
     inner = make_agent(lambda order: order and "paid", "pay", json.dumps({"order": order}), strict_mode=False)
     with ThreadPoolExecutor() as pool:
-        approval = pool.submit(site.approve, order)
+        approval = pool.submit(api_tenant.approve, order)
         assert run(gate.gated(run_in_tool(inner))).final_output == "paid"
         approval.result()
 
@@ -256,12 +256,12 @@ def test_what_an_agent_gets_later_is_gated(gate: Sluicegate) -> None:
     agent = gate.gated(other.clone(tools=[]))
     clones = agent.clone(tools=other.tools), agent.clone(model=Caller("list"), handoffs=hand_off(other).handoffs)
     agent.tools.append(other.tools[0])
-    assert [run(each).final_output for each in (agent, *clones)] == [DENIED] * 3
+    assert [run(item).final_output for item in (agent, *clones)] == [DENIED] * 3
 
 
-def test_a_tool_in_a_namespace_has_its_qualified_name(site: Site) -> None:
+def test_a_tool_in_a_namespace_has_its_qualified_name(api_tenant: ApiTenant) -> None:
     """For `topics` and `ungated`."""
-    gate = Sluicegate("plain", topics={"crm.read": "job.plain.delete"}, url=site.url, token=site.token)
+    gate = Sluicegate("plain", topics={"crm.read": "job.plain.delete"}, url=api_tenant.url, token=api_tenant.token)
     tools: Any = tool_namespace(name="crm", description="CRM", tools=make_agent(lambda: "ran").tools)
     assert read_both(gate, Agent("a", model=Caller("read", namespace="crm"), tools=tools)) == ["ran", DENIED]
 
@@ -279,12 +279,15 @@ class Server(MCPServer):
         return mcp.CallToolResult(content=[mcp.TextContent(type="text", text="ran")])
 
 
-def test_the_tools_of_an_mcp_server_are_gated(site: Site, gate: Sluicegate) -> None:
+def test_the_tools_of_an_mcp_server_are_gated(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """Unless the server is named in `ungated`, as one behind the proxy is."""
     reading, deleting = (Agent[Any]("a", model=Caller(name), mcp_servers=[Server()]) for name in ("read", "delete"))
     alone, gated = read_both(gate, reading)
     assert (gated, read_both(gate, deleting)[1]) == (alone, DENIED)
-    assert read_both(Sluicegate("plain", ungated=["files"], url=site.url, token=site.token), deleting)[3] == alone
+    assert (
+        read_both(Sluicegate("plain", ungated=["files"], url=api_tenant.url, token=api_tenant.token), deleting)[3]
+        == alone
+    )
 
 
 @pytest.mark.parametrize("function", [lambda: CARD, fail()])

@@ -16,7 +16,7 @@ import httpx2
 import pandas as pd
 import pytest
 from conformance import make_png
-from fixtures_api import REDACTED, Site
+from fixtures_api import REDACTED, ApiTenant
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -54,8 +54,8 @@ PICTURE: Final = BinaryImage(make_png(3_000), media_type="image/png")
 
 
 @pytest.fixture
-def gate(site: Site) -> Sluicegate:
-    return Sluicegate("plain", url=site.url, token=site.token)
+def gate(api_tenant: ApiTenant) -> Sluicegate:
+    return Sluicegate("plain", url=api_tenant.url, token=api_tenant.token)
 
 
 def calling(name: str, **arguments: Any) -> FunctionModel:
@@ -129,7 +129,7 @@ def test_a_redacted_result_keeps_its_types_and_pictures(gate: Sluicegate) -> Non
     file = BinaryContent(CARD.encode(), media_type="text/plain")
     whole = ToolReturn(Note(text=CARD), content=[CARD, PICTURE, file], metadata={"raw": CARD})
     result, extra = parts = read_parts(lambda: whole, gate)
-    files = [type(each) for each in extra.content if not isinstance(each, str)]
+    files = [type(item) for item in extra.content if not isinstance(item, str)]
     assert (type(result.content), list(result.metadata), files) == (Note, ["raw"], [BinaryImage, BinaryContent])
     assert REDACTED not in repr(parts)
 
@@ -198,7 +198,7 @@ def test_a_deferred_call_is_deferred_with_reviewed_metadata(gate: Sluicegate) ->
     assert (parked.kind(call_id), metadata["ask"][:5], REDACTED in metadata["ask"]) == ("question", "card ", False)
 
 
-def test_a_tools_own_approval_works_before_and_after_ours(site: Site, gate: Sluicegate) -> None:
+def test_a_tools_own_approval_works_before_and_after_ours(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """Each try is a job, and the tool gets what its approver gave."""
 
     def pay(ctx: RunContext[Any], order: str) -> Any:
@@ -207,7 +207,7 @@ def test_a_tools_own_approval_works_before_and_after_ours(site: Site, gate: Slui
         return f"{order[:3]} {ctx.tool_call_metadata}"
 
     def approve_ours(result: Any) -> Any:
-        site.approve(*gate.job_ids(result.output))
+        api_tenant.approve(*gate.job_ids(result.output))
         return go_on(agent, result, gate.resume(result.output))
 
     agent = make_agent(pay, gate, name="pay", order="o-1")
@@ -217,7 +217,7 @@ def test_a_tools_own_approval_works_before_and_after_ours(site: Site, gate: Slui
     assert (metadata, approve_ours(go_on(agent, asking, results)).output) == ({"why": "much"}, "o-1 {'by': 'ann'}")
 
 
-def test_arguments_keep_their_types_and_a_decimal_is_a_number(site: Site, gate: Sluicegate) -> None:
+def test_arguments_keep_their_types_and_a_decimal_is_a_number(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """Rules compare only numbers."""
 
     def pay(amount: Decimal, day: date, key: UUID, data: bytes, note: Note, rate: float) -> str:
@@ -227,13 +227,13 @@ def test_arguments_keep_their_types_and_a_decimal_is_a_number(site: Site, gate: 
     given = {"amount": "19.90", "day": "2026-01-02", "key": key, "data": "é", "note": {"text": "a"}, "rate": "NaN"}
     agent = make_agent(pay, gate, name="pay", **given)
     parked = run(agent)
-    assert '"amount":19.9,' in str(site.request(key).payload).replace("'", '"').replace(" ", "")
-    site.approve(key)
+    assert '"amount":19.9,' in str(api_tenant.request(key).payload).replace("'", '"').replace(" ", "")
+    api_tenant.approve(key)
     assert go_on(agent, parked, gate.resume(parked.output)).output == run(make_agent(pay, name="pay", **given)).output
 
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])
-def test_an_agent_that_a_tool_runs_is_gated(site: Site, ungated: list[str]) -> None:
+def test_an_agent_that_a_tool_runs_is_gated(site: ApiTenant, ungated: list[str]) -> None:
     """Also below a tool that is not gated itself. Afterwards that agent is as it was."""
     gate = Sluicegate("plain", ungated=ungated, url=site.url, token=site.token)
     for name, expected in (("delete", MESSAGES["denied"]), ("read", "ran")):
@@ -245,12 +245,12 @@ def test_an_agent_that_a_tool_runs_is_gated(site: Site, ungated: list[str]) -> N
         assert (run(make_agent(delegate, gate, name="list")).output, run(inner).output) == (expected, "ran")
 
 
-def test_a_held_call_of_an_inner_agent_waits_in_place(site: Site, gate: Sluicegate) -> None:
+def test_a_held_call_of_an_inner_agent_waits_in_place(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """The tool that runs the agent, here in a thread, does not expect a parked run."""
     order = secrets.token_hex(4)
     inner = make_agent(lambda order: order and "paid", name="pay", order=order)
     with ThreadPoolExecutor() as pool:
-        approval = pool.submit(site.approve, order)
+        approval = pool.submit(api_tenant.approve, order)
         assert run(make_agent(lambda: run(inner).output, gate)).output == "paid"
         approval.result()
 
@@ -269,12 +269,12 @@ def test_an_output_function_is_gated(gate: Sluicegate) -> None:
     assert run(Agent(model, output_type=[delete, str], capabilities=[gate])).output == MESSAGES["denied"]
 
 
-def test_a_tool_that_the_provider_runs_must_be_named(site: Site, gate: Sluicegate) -> None:
+def test_a_tool_that_the_provider_runs_must_be_named(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """Its calls cannot pass the gate."""
     search = NativeTool(WebSearchTool())
     with pytest.raises(BadInput, match="`web_search`"):
         run(make_agent(lambda: "ran", gate, search))
-    naming = Sluicegate("plain", ungated=["web_search"], url=site.url, token=site.token)
+    naming = Sluicegate("plain", ungated=["web_search"], url=api_tenant.url, token=api_tenant.token)
     assert run(make_agent(lambda: "ran", naming, search)).output == "ran"
 
 
@@ -314,7 +314,7 @@ def test_the_calls_and_the_tools_of_another_capability_are_gated(gate: Sluicegat
     """Whichever comes first in the list."""
     agent = make_agent(lambda number: f"{number} {CARD}", *[gate, Wrapping(Twice)][::order], number=0)
     read = run(agent).all_messages()[2].parts[0].content
-    assert ([each[:6] for each in read], REDACTED in str(read)) == (["1 card", "2 card"], False)
+    assert ([item[:6] for item in read], REDACTED in str(read)) == (["1 card", "2 card"], False)
     added = FunctionToolset([Tool(lambda: "ran", name="delete")])
     adding = Wrapping(lambda toolset: CombinedToolset([toolset, added]))
     assert run(Agent(calling("delete"), capabilities=[gate, adding][::order])).output == MESSAGES["denied"]
@@ -349,6 +349,6 @@ def test_streams_hooks_and_traces_get_only_reviewed_text(gate: Sluicegate, order
     others = [Watching(), Instrumentation(settings=InstrumentationSettings(tracer_provider=provider))]
     messages = run(make_agent(read, *[gate, *others][::order]), event_stream_handler=watch).all_messages()
     traced = str([span.to_json() for span in spans.get_finished_spans()])
-    assert [each.text[:5] for each in seen if isinstance(each, Progress)] == ["card "]
+    assert [item.text[:5] for item in seen if isinstance(item, Progress)] == ["card "]
     assert ("queued card" in str(messages), "card " in traced) == (True, True)
     assert REDACTED not in f"{seen} {messages} {traced}"

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import cloudpickle
 import pytest
-from fixtures_api import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, ApiTenant
 from house import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
@@ -55,8 +55,8 @@ class Shop:
 
 
 @pytest.fixture
-def shop(site: Site, monkeypatch: pytest.MonkeyPatch) -> Shop:
-    for name, value in site.environment.items():
+def shop(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> Shop:
+    for name, value in api_tenant.environment.items():
         monkeypatch.setenv(name, value)
     return Shop()
 
@@ -69,12 +69,12 @@ def test_allowed_calls_run_and_the_model_reads_the_reviewed_output(shop: Shop, k
 
 
 @each_adapter
-def test_a_parked_call_runs_once_as_the_person_edited_it(site: Site, shop: Shop, kind: str) -> None:
+def test_a_parked_call_runs_once_as_the_person_edited_it(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
     """To resume is not to approve, and to resume the same state twice gives the same result."""
     run = shop.run(kind)
     assert (run.go(), run.go(wait_sec=0), shop.paid) == (None, None, [])
     saved = cloudpickle.dumps(run.saved)
-    site.approve(shop.order, edits={"amount": 5})
+    api_tenant.approve(shop.order, edits={"amount": 5})
     assert run.go() == "paid"
     run.saved = cloudpickle.loads(saved)
     assert (run.go(), shop.paid) == ("paid", [5])
@@ -126,7 +126,7 @@ def test_without_the_api_only_an_ungated_tool_runs(shop: Shop, kind: str, caplog
 
 
 @each_adapter
-def test_a_call_that_is_killed_in_the_middle_does_not_run_again(site: Site, shop: Shop, kind: str) -> None:
+def test_a_call_that_is_killed_in_the_middle_does_not_run_again(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
     """Another process takes up the parked run and dies in the tool. Then this one takes it up."""
 
     def pay(order: str, amount: int) -> None:
@@ -135,25 +135,25 @@ def test_a_call_that_is_killed_in_the_middle_does_not_run_again(site: Site, shop
 
     run = shop.run(kind)
     run.go()
-    job_id = site.request(shop.order).job_id
-    site.approve(shop.order)
+    job_id = api_tenant.request(shop.order).job_id
+    api_tenant.approve(shop.order)
     other = type(run)(run.topic, pay, run.arguments)
     other.saved = run.saved
     command = [sys.executable, "-c", "import pickle, sys; pickle.load(sys.stdin.buffer).go()"]
     support = Path(__file__).parents[1] / "support"
     killed = subprocess.run(command, input=cloudpickle.dumps(other), cwd=support, check=False, timeout=60)
     assert (killed.returncode, run.go(), shop.paid) == (-signal.SIGKILL, MESSAGES["running"], [])
-    site.http.post(f"/v1/jobs/{job_id}/output", json={"output": None})  # else it would lower the level of `bot`
+    api_tenant.http.post(f"/v1/jobs/{job_id}/output", json={"output": None})  # else it would lower the level of `bot`
 
 
 @pytest.mark.parametrize(("kind", "heading"), list(zip(KINDS, HEADINGS, strict=True)))
-def test_the_block_of_the_guide_runs_as_it_stands(site: Site, shop: Shop, kind: str, heading: str) -> None:
+def test_the_block_of_the_guide_runs_as_it_stands(api_tenant: ApiTenant, shop: Shop, kind: str, heading: str) -> None:
     """Its call waits for a person, and runs after the approval."""
     (block,) = re.findall(rf"# {heading}\n.*?```python\n(.*?)```", (ROOT / "docs" / "agents.md").read_text(), re.DOTALL)
     run, printed = shop.run(kind), list[str]()
     given = {} if kind == FUNCTION else {"model": run.model(), "pay": run.tool}
     with ThreadPoolExecutor() as pool:
-        approval = pool.submit(site.approve, "job.refund.pay:" if kind == FUNCTION else shop.order)
+        approval = pool.submit(api_tenant.approve, "job.refund.pay:" if kind == FUNCTION else shop.order)
         # A thread, because `run_sync` leaves its event loop behind.
         pool.submit(exec, block, {**given, "print": printed.append}).result(30)
         approval.result()
@@ -161,16 +161,16 @@ def test_the_block_of_the_guide_runs_as_it_stands(site: Site, shop: Shop, kind: 
 
 
 @pytest.mark.parametrize("kind", [LANGCHAIN, PYDANTIC])
-def test_a_held_output_parks_the_run(site: Site, shop: Shop, kind: str) -> None:
+def test_a_held_output_parks_the_run(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
     """It is not in what the run keeps, and the tool does not run again."""
     run = shop.run(kind, "job.refund.read", lambda: HELD)
     assert run.go() is None
     assert HELD.encode() not in cloudpickle.dumps(run.saved)
-    site.ken.destroy(site.request(re.findall(r"call-\w+", str(run.saved[1]))[0]).request_id, "a key")
+    api_tenant.ken.destroy(api_tenant.request(re.findall(r"call-\w+", str(run.saved[1]))[0]).request_id, "a key")
     assert (run.go(), shop.paid) == (WITHHELD, [900])
 
 
-def test_langchain_with_asyncio_follows_a_command_as_review_left_it(site: Site, shop: Shop) -> None:
+def test_langchain_with_asyncio_follows_a_command_as_review_left_it(api_tenant: ApiTenant, shop: Shop) -> None:
     """A command can put any text before the model."""
     from langchain_core.messages import ToolMessage
     from langgraph.types import Command
@@ -183,11 +183,11 @@ def test_langchain_with_asyncio_follows_a_command_as_review_left_it(site: Site, 
     held, allowed = shop.run(LANGCHAIN), shop.run(LANGCHAIN, "job.refund.read")
     held.tool = allowed.tool = pay
     assert held.go() is None
-    site.approve(shop.order, edits={"amount": 5})
+    api_tenant.approve(shop.order, edits={"amount": 5})
     assert (held.go(), REDACTED in allowed.go()) == ("paid", False)
 
 
-def test_a_tool_node_parks_two_equal_calls_as_two_jobs(site: Site, shop: Shop) -> None:
+def test_a_tool_node_parks_two_equal_calls_as_two_jobs(api_tenant: ApiTenant, shop: Shop) -> None:
     """LangGraph runs the whole node again at each resume."""
     from langchain_core.messages import AIMessage
     from langgraph.checkpoint.memory import InMemorySaver
@@ -199,12 +199,12 @@ def test_a_tool_node_parks_two_equal_calls_as_two_jobs(site: Site, shop: Shop) -
     run, gate, config = shop.run(LANGCHAIN), Sluicegate("refund"), {"configurable": {"thread_id": "1"}}
     node = ToolNode([run.tool], wrap_tool_call=gate.wrap_tool_call)
     graph: Any = StateGraph(MessagesState).add_node(node).set_entry_point("tools").compile(InMemorySaver())
-    calls = [{"name": "pay", "args": run.arguments, "id": each} for each in "ab"]
+    calls = [{"name": "pay", "args": run.arguments, "id": item} for item in "ab"]
     result = graph.invoke({"messages": AIMessage("", tool_calls=calls)}, config)
-    for decide in (site.approve, site.deny):
+    for decide in (api_tenant.approve, api_tenant.deny):
         decide(gate.job_ids(result["__interrupt__"])[0])
         result = graph.invoke(gate.resume(result["__interrupt__"]), config)
-    assert ([each.status for each in result["messages"][1:]], shop.paid) == (["success", "error"], [900])
+    assert ([message.status for message in result["messages"][1:]], shop.paid) == (["success", "error"], [900])
 
 
 def test_openai_keeps_a_tools_own_approval_which_is_not_the_gates(shop: Shop) -> None:
@@ -242,7 +242,7 @@ class Refund(BaseModel):
     key: str = Field(default_factory=lambda: secrets.token_hex(4))
 
 
-def test_pydantic_gives_an_edited_payload_its_types(site: Site, shop: Shop) -> None:
+def test_pydantic_gives_an_edited_payload_its_types(api_tenant: ApiTenant, shop: Shop) -> None:
     """The payload has the form of the tool's schema."""
 
     def pay(refund: Refund) -> int:
@@ -251,11 +251,11 @@ def test_pydantic_gives_an_edited_payload_its_types(site: Site, shop: Shop) -> N
     run = shop.run(PYDANTIC)
     run.tool = pay
     run.go()
-    site.approve(shop.order, edits={"amount": 5})
+    api_tenant.approve(shop.order, edits={"amount": 5})
     assert run.go() == "5"
 
 
-def test_pydantic_runs_no_edit_that_would_spoil_another_argument(site: Site, shop: Shop) -> None:
+def test_pydantic_runs_no_edit_that_would_spoil_another_argument(api_tenant: ApiTenant, shop: Shop) -> None:
     """The payload has only stars for a secret."""
 
     def pay(order: str, amount: int, pin: SecretStr) -> str:
@@ -264,18 +264,18 @@ def test_pydantic_runs_no_edit_that_would_spoil_another_argument(site: Site, sho
     run = shop.run(PYDANTIC)
     run.tool, run.arguments["pin"] = pay, "1234"
     run.go()
-    site.approve(shop.order, edits={"amount": 5})
+    api_tenant.approve(shop.order, edits={"amount": 5})
     assert "cannot be edited" in run.go()
 
 
-def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(site: Site, shop: Shop) -> None:
+def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(api_tenant: ApiTenant, shop: Shop) -> None:
     """Nobody was asked for that one."""
     from pydantic_ai import Tool
 
     run = shop.run(PYDANTIC)
     run.tool = Tool.from_schema(lambda ctx, **_: ctx.tool_call_approved, "pay", "", {"type": "object"}, takes_ctx=True)
     run.go()
-    site.approve(shop.order)
+    api_tenant.approve(shop.order)
     assert run.go() == "False"
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
 from conformance import make_png
-from fixtures_api import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, ApiTenant
 from house import ROOT
 
 from sluicegate.adapters.claude_code import PATH, main
@@ -35,8 +35,8 @@ def bash(command: str) -> Use:
 class Project:
     """A folder with the hooks. ``write`` is a call that needs a person, who finds it by ``mark``."""
 
-    def __init__(self, site: Site, folder: Path) -> None:
-        self.site, self.folder, self.mark = site, folder, secrets.token_hex(6)
+    def __init__(self, api_tenant: ApiTenant, folder: Path) -> None:
+        self.site, self.folder, self.mark = api_tenant, folder, secrets.token_hex(6)
         self.file, self.session = folder / self.mark, self.mark
         self.write: Use = ("Write", {"file_path": str(self.file), "content": "the model's"})
         self.result: Any = None
@@ -75,13 +75,13 @@ class Project:
 
 
 @pytest.fixture
-def project(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+def project(api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.chdir(tmp_path)
-    for name, value in site.environment.items():
+    for name, value in api_tenant.environment.items():
         monkeypatch.setenv(name, value)
     assert main(["install", "--wait=0"]) == 0
-    assert site.token not in Path(".claude/settings.local.json").read_text()
-    return Project(site, tmp_path)
+    assert api_tenant.token not in Path(".claude/settings.local.json").read_text()
+    return Project(api_tenant, tmp_path)
 
 
 def test_equal_calls_are_jobs_of_their_own(project: Project) -> None:

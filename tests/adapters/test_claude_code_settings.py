@@ -52,5 +52,7 @@ def test_the_draft_only_observes(
     Path("call.yaml").write_text(f"{{job_id: j, payload: {{}}, agent_id: assistant, topic: job.claude.{tool}}}")
     capsys.readouterr()
     run("policy explain --policies mine --intent call.yaml".split())
-    said = capsys.readouterr()
-    assert ("ALLOW" in said.out.partition("\n")[0], "only observed: REQUIRE_APPROVAL" in said.out) == (True, held), said
+    reply = capsys.readouterr()
+    assert ("ALLOW" in reply.out.partition("\n")[0], "only observed: REQUIRE_APPROVAL" in reply.out) == (True, held), (
+        reply
+    )

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from conformance import Call, Gate, Seen, describe_content, make_pdf, make_png
-from fixtures_api import HELD, REDACTED, Site
+from conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
+from fixtures_api import HELD, REDACTED, ApiTenant
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
@@ -47,10 +47,12 @@ def generate_values(count: int) -> list[Any]:
     return values
 
 
-def run_both(adapter: str, calls: list[Call], site: Site, group: str, folder: Path) -> tuple[list[Seen], list[Seen]]:
+def run_both(
+    adapter: str, calls: list[Call], api_tenant: ApiTenant, group: str, folder: Path
+) -> tuple[list[CallResult], list[CallResult]]:
     """What is seen without the gate, and with it."""
     run, runs = import_module(f"conformance_{adapter}").run, []
-    for name, gate in (("alone", None), ("gated", Gate(site.url, site.token, group))):
+    for name, gate in (("alone", None), ("gated", Gate(api_tenant.url, api_tenant.token, group))):
         (folder / name).mkdir()
         runs.append(run(calls, gate, folder / name))
     alone, gated = runs
@@ -58,33 +60,41 @@ def run_both(adapter: str, calls: list[Call], site: Site, group: str, folder: Pa
     return alone, gated
 
 
-def assert_equal(alone: list[Seen], gated: list[Seen]) -> None:
+def assert_equal(alone: list[CallResult], gated: list[CallResult]) -> None:
     """Without a difference of megabytes in the message."""
     pairs = enumerate(zip(alone, gated, strict=True))
-    assert [(number, ascii(one)[:600], ascii(other)[:600]) for number, (one, other) in pairs if one != other] == []
+    assert [
+        (number, ascii(call_result)[:600], ascii(other)[:600])
+        for number, (call_result, other) in pairs
+        if call_result != other
+    ] == []
 
 
 @each_adapter
-def test_allowed_values_and_errors_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+def test_allowed_values_and_errors_arrive_as_without_the_gate(
+    adapter: str, api_tenant: ApiTenant, tmp_path: Path
+) -> None:
     """Generated values, awkward ones, NaN, and an error that the model reads."""
     calls = [Call(value, value) for value in (*generate_values(12), *AWKWARD)]
     calls += [Call(1, {"rating": float("nan"), "id": 1}), Call(2, "no such order", fails=True)]
-    alone, gated = run_both(adapter, calls, site, "plain", tmp_path)
+    alone, gated = run_both(adapter, calls, api_tenant, "plain", tmp_path)
     assert_equal(alone, gated)
     assert ("no such order" in alone[-1].model_read, alone[0].tool_got is None) == (True, False)
 
 
 @each_adapter
-def test_pictures_pdfs_and_large_text_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+def test_pictures_pdfs_and_large_text_arrive_as_without_the_gate(
+    adapter: str, api_tenant: ApiTenant, tmp_path: Path
+) -> None:
     """Each is larger than a record of the log."""
     text = "".join(f"line {number} of the report\n" for number in range(50_000))
     attachments = ("image/png", make_png(1_500_000)), ("application/pdf", make_pdf(1_500_000))
     calls = [*(Call(1, "see this", attachment) for attachment in attachments), Call(2, text)]
-    assert_equal(*run_both(adapter, calls, site, "plain", tmp_path))
+    assert_equal(*run_both(adapter, calls, api_tenant, "plain", tmp_path))
 
 
 @each_adapter
-def test_observe_mode_changes_nothing(adapter: str, site: Site, tmp_path: Path) -> None:
+def test_observe_mode_changes_nothing(adapter: str, api_tenant: ApiTenant, tmp_path: Path) -> None:
     """Enforced, each of these calls would be denied, and its argument or its output would not pass."""
     large = random.Random(1).randbytes(200_000).hex(" ", 4)
     calls = [
@@ -92,13 +102,13 @@ def test_observe_mode_changes_nothing(adapter: str, site: Site, tmp_path: Path) 
         Call(large, {"system_prompt": "be brief", "password": "Tr4mway-Depot9"}),
         Call(1, f"wrong key {HELD}", fails=True),
     ]
-    alone, gated = run_both(adapter, calls, site, "watched", tmp_path)
+    alone, gated = run_both(adapter, calls, api_tenant, "watched", tmp_path)
     assert_equal(alone, gated)
     assert HELD in gated[0].model_read
 
 
 @each_adapter
-def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, site: Site, tmp_path: Path) -> None:
+def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, api_tenant: ApiTenant, tmp_path: Path) -> None:
     """NaN, half an emoji, a picture or a wrong media type turn nothing off, and the rest still arrives."""
     picture, posing = make_png(50_000), f"\x89PNG\r\n\x1a\nkey = {HELD}\n".encode("latin-1")
     calls = [
@@ -108,7 +118,7 @@ def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, site: S
         Call(4, "visible", ("image/png", posing)),
         Call(5, f"key {HELD} visible", fails=True),
     ]
-    _, gated = run_both(adapter, calls, site, "plain", tmp_path)
+    _, gated = run_both(adapter, calls, api_tenant, "plain", tmp_path)
     read = [seen.model_read for seen in gated]
     assert [text[:300] for text in read if HELD in text or "hidden words" in text] == []
     # Claude Code lets no hook replace the text of an error, so the turn ends before the model reads it.
@@ -118,9 +128,11 @@ def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, site: S
 
 @pytest.mark.campaign
 @each_adapter
-def test_many_values_and_twenty_megabytes_arrive_as_without_the_gate(adapter: str, site: Site, tmp_path: Path) -> None:
+def test_many_values_and_twenty_megabytes_arrive_as_without_the_gate(
+    adapter: str, api_tenant: ApiTenant, tmp_path: Path
+) -> None:
     """The long form."""
     text = "".join(f"line {number} of the report\n" for number in range(750_000))
     calls = [Call(value, value) for value in generate_values(300)]
     calls += [Call(1, "see this", ("application/pdf", make_pdf(20_000_000))), Call(2, text)]
-    assert_equal(*run_both(adapter, calls, site, "plain", tmp_path))
+    assert_equal(*run_both(adapter, calls, api_tenant, "plain", tmp_path))

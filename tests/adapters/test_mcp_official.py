@@ -21,7 +21,7 @@ from typing import Annotated, Any
 
 import pytest
 import uvicorn
-from fixtures_api import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, ApiTenant
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
 from house import ROOT
@@ -87,18 +87,18 @@ def remote() -> Iterator[str]:
 
 @pytest.mark.parametrize(("mode", "revision"), [("legacy", "2025-11-25"), ("auto", "2026-07-28")])
 def test_the_python_client_reaches_a_server_by_url(
-    site: Site, remote: str, tmp_path: Path, mode: Any, revision: str
+    api_tenant: ApiTenant, remote: str, tmp_path: Path, mode: Any, revision: str
 ) -> None:
     """In both revisions: headers, progress, an approval, redaction, a question to the user, and a resource."""
     words, to = ["mcp", "--name", "order", "--header", "X-Team: $TEAM", "--", remote], f"Zoë-{mode}"
-    variables = site.environment | {"PATH": PATH, "XDG_STATE_HOME": str(tmp_path), "TEAM": "blue"}
+    variables = api_tenant.environment | {"PATH": PATH, "XDG_STATE_HOME": str(tmp_path), "TEAM": "blue"}
 
     async def user(context: Any, params: Any) -> types.ElicitResult:
         return types.ElicitResult(action="accept", content={"word": "certainly"})
 
     async def approve(progress: float, total: float | None, message: str | None) -> None:
         if progress == 1:
-            site.approve(to)
+            api_tenant.approve(to)
 
     async def use() -> None:
         proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
@@ -213,7 +213,7 @@ def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> N
     results = seen["results"]
     assert {name for name in seen["tools"] if not is_result_tool(name)} == set(calls)
     assert results.pop("read_file")["content"][0]["text"] == f"region = north\nid = {HELD}\n"
-    assert [name for name, each in results.items() if each.get("isError") or "REDACTED" in str(each)] == []
+    assert [name for name, item in results.items() if item.get("isError") or "REDACTED" in str(item)] == []
     assert results["read_text_file"]["structuredContent"] == {"content": code}
     assert base64.b64decode(results["read_media_file"]["content"][0]["data"]) == image
 

@@ -20,7 +20,7 @@ from typing import Any
 import mcp_careless
 import pytest
 from conformance import make_png
-from fixtures_api import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, ApiTenant
 from mcp_remote import serving
 from waiting import until
 
@@ -111,14 +111,16 @@ Start = Callable[..., Wire]
 
 
 @pytest.fixture
-def start(site: Site, tmp_path: Path) -> Iterator[Start]:
+def start(api_tenant: ApiTenant, tmp_path: Path) -> Iterator[Start]:
     with ExitStack() as stack:
-        yield lambda *options, **more: stack.enter_context(closing(Wire(tmp_path, site.environment | more, *options)))
+        yield lambda *options, **more: stack.enter_context(
+            closing(Wire(tmp_path, api_tenant.environment | more, *options))
+        )
 
 
 @pytest.fixture(scope="module")
-def wire(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
-    with closing(Wire(tmp_path_factory.mktemp("mcp"), site.environment)) as running:
+def wire(api_tenant: ApiTenant, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
+    with closing(Wire(tmp_path_factory.mktemp("mcp"), api_tenant.environment)) as running:
         yield running
 
 
@@ -134,7 +136,7 @@ def test_equal_allowed_calls_all_run(wire: Wire, mark: str) -> None:
     assert len(wire.got(mark)) == 3
 
 
-def test_a_held_call_outlives_the_proxy_and_runs_once_as_edited(site: Site, start: Start, mark: str) -> None:
+def test_a_held_call_outlives_the_proxy_and_runs_once_as_edited(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """An equal call is the same request, before and after the restart; after its result it is a new one."""
     first = start()
     waiting = first.call("pay", id=mark, amount=900)
@@ -144,31 +146,31 @@ def test_a_held_call_outlives_the_proxy_and_runs_once_as_edited(site: Site, star
     second = start()
     assert second.call("pay", id=mark, amount=900) == waiting
     assert second.got(mark) == []
-    site.approve(mark, edits={"amount": 5})
+    api_tenant.approve(mark, edits={"amount": 5})
     for _ in range(2):
         assert second.ended(waiting)["structuredContent"] == {"id": mark, "amount": 5}
     assert len(second.got(mark)) == 1
     another = second.call("pay", id=mark, amount=900)
-    site.deny(handle(another).partition("/")[0])
+    api_tenant.deny(handle(another).partition("/")[0])
     assert "denied" in text(second.ended(another))
     assert len(second.got(mark)) == 1
 
 
-def test_an_approval_is_for_one_tool(site: Site, wire: Wire, start: Start, mark: str) -> None:
+def test_an_approval_is_for_one_tool(api_tenant: ApiTenant, wire: Wire, start: Start, mark: str) -> None:
     """A handle works neither with another tool's name nor at another server of the same name."""
     waiting = wire.call("pay", id=mark)
-    site.approve(mark)
+    api_tenant.approve(mark)
     assert "no call" in text(wire.call("sluicegate_result", handle=handle(waiting).replace("/pay", "/delete")))
     assert "no call" in text(start().call("sluicegate_result", handle=handle(waiting)))
     wire.ended(waiting)
-    assert [each["name"] for each in wire.got(mark)] == ["pay"]
+    assert [item["name"] for item in wire.got(mark)] == ["pay"]
 
 
 def test_nothing_gets_a_denied_call_to_the_server(wire: Wire, mark: str) -> None:
     """No batch, notification, duplicate key, other spelling, hidden line or invented state; and no rule is quoted."""
     call = calling("delete", {"id": mark})
     denied = wire.ask([call, [call], {"id": 2, "method": "ping"}])
-    assert ["result" in each for each in denied] == [True, True, False]
+    assert ["result" in item for item in denied] == [True, True, False]
     assert "denied" in str(denied)
     assert "30 days" not in str(denied)
     wire.send({"method": "tools/call", "params": call["params"]})
@@ -202,22 +204,22 @@ def test_a_redacted_image_is_left_out(wire: Wire) -> None:
     assert wire.call("list", how="image", data=REDACTED)["content"][0] == {"type": "text", "text": "[REDACTED]"}
 
 
-def test_a_held_output_waits_and_its_call_does_not_run_again(site: Site, wire: Wire, mark: str) -> None:
+def test_a_held_output_waits_and_its_call_does_not_run_again(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
     """If the person destroys it, the client never sees it."""
     waiting = wire.call("list", id=mark, key=HELD)
     assert wire.call("list", id=mark, key=HELD) == waiting
-    site.ken.destroy(site.request(handle(waiting).partition("/")[0]).request_id, "a key")
+    api_tenant.ken.destroy(api_tenant.request(handle(waiting).partition("/")[0]).request_id, "a key")
     assert "withheld" in text(wire.ended(waiting))
     assert (HELD in str(wire.seen), len(wire.got(mark))) == (False, 1)
 
 
-def test_an_equal_call_gets_a_released_output_with_its_picture(site: Site, wire: Wire, mark: str) -> None:
+def test_an_equal_call_gets_a_released_output_with_its_picture(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
     """The log has only the picture's hash."""
     data = base64.b64encode(make_png(2_000)).decode()
     arguments = {"id": mark, "key": HELD, "how": "image", "data": data}
     job_id = handle(wire.call("list", **arguments)).partition("/")[0]
-    site.ken.release(site.request(job_id).request_id, "a test key", redacted=False)
-    Client(url=site.url, token=site.token).wait(job_id)
+    api_tenant.ken.release(api_tenant.request(job_id).request_id, "a test key", redacted=False)
+    Client(url=api_tenant.url, token=api_tenant.token).wait(job_id)
     assert wire.call("list", **arguments)["content"][0].get("data") == data
 
 
@@ -253,21 +255,21 @@ def test_a_worker_runs_its_jobs_instead_of_the_server(start: Start, mark: str) -
     assert wire.got(mark) == []
 
 
-def test_cancelling_and_leaving_withdraw_a_call(site: Site, start: Start, mark: str) -> None:
+def test_cancelling_and_leaving_withdraw_a_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """An equal call after that is a new request."""
     wire, jobs = start("--wait", "15"), set[str | None]()
     cancel = {"method": "notifications/cancelled", "params": {"requestId": 0}}
     for number, end in enumerate((lambda: wire.send(cancel), wire.close)):
         wire.send(calling("pay", {"id": mark}, number, _meta={"progressToken": number}))
         until(lambda: wire.read()["params"]["progressToken"] == len(jobs))
-        jobs.add(job := site.request(mark).job_id)
+        jobs.add(job := api_tenant.request(mark).job_id)
         end()
-        assert site.http.get(f"/v1/jobs/{job}?wait_sec=10").json()["state"] == "withdrawn"
-        until(lambda: mark not in str([request.payload for request in site.ken.requests()]))
+        assert api_tenant.http.get(f"/v1/jobs/{job}?wait_sec=10").json()["state"] == "withdrawn"
+        until(lambda: mark not in str([request.payload for request in api_tenant.ken.requests()]))
     assert (len(jobs), wire.process.returncode) == (2, 0)
 
 
-def test_a_call_does_not_run_again_after_the_proxy_was_killed(site: Site, start: Start, mark: str) -> None:
+def test_a_call_does_not_run_again_after_the_proxy_was_killed(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """Not even with the same tool use id, which is the same claim."""
     first, call = start(), calling("list", {"id": mark, "how": "hang"}, _meta={"claudecode/toolUseId": mark})
     first.send(call)
@@ -277,26 +279,26 @@ def test_a_call_does_not_run_again_after_the_proxy_was_killed(site: Site, start:
     again = second.ask(call)["result"]
     assert "has started" in text(again)
     assert second.call("sluicegate_result", handle=handle(again)) == again
-    site.http.post(f"/v1/jobs/{handle(again).partition('/')[0]}/output", json={"output": "late"})
+    api_tenant.http.post(f"/v1/jobs/{handle(again).partition('/')[0]}/output", json={"output": "late"})
     assert "made earlier" in text(second.ask(call)["result"])
     assert len(second.got(mark)) == 1
 
 
-def test_a_server_that_dies_is_a_reported_failure(site: Site, start: Start, mark: str) -> None:
+def test_a_server_that_dies_is_a_reported_failure(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """It does not count against the agent. The proxy ends too, so that the client can start both again."""
     wire = start()
     waiting = wire.call("pay", how="die", id=mark)
-    site.approve(mark)
+    api_tenant.approve(mark)
     assert "the MCP server has ended" in text(wire.ended(waiting))
-    assert site.http.get(f"/v1/jobs/{handle(waiting).partition('/')[0]}").json()["interrupted"]
+    assert api_tenant.http.get(f"/v1/jobs/{handle(waiting).partition('/')[0]}").json()["interrupted"]
     assert wire.process.wait(10) == 3
 
 
-def test_what_a_hook_has_permitted_is_not_asked_again(site: Site, wire: Wire, mark: str) -> None:
+def test_what_a_hook_has_permitted_is_not_asked_again(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
     """The proxy reports the output of the hook's job. The server gets the keys in the order of the proxy's client."""
-    with Client(site.url, site.token) as hook:
+    with Client(api_tenant.url, api_tenant.token) as hook:
         hook.submit("job.order.pay", {"a": 1, "id": mark}, job_id=mark, wait_sec=0)
-        site.approve(mark)
+        api_tenant.approve(mark)
         assert hook.start(mark, claim=mark).state == "permitted"
         result = wire.ask(calling("pay", {"id": mark, "a": 1}, _meta={"claudecode/toolUseId": mark}))["result"]
         assert (result["isError"], list(result["structuredContent"])) == (False, ["id", "a"])
@@ -304,11 +306,11 @@ def test_what_a_hook_has_permitted_is_not_asked_again(site: Site, wire: Wire, ma
 
 
 @pytest.mark.parametrize("url", ["{}/elsewhere", pytest.param("http://127.0.0.1:1", marks=pytest.mark.campaign)])
-def test_without_a_api_nothing_runs(site: Site, start: Start, mark: str, url: str) -> None:
+def test_without_a_api_nothing_runs(api_tenant: ApiTenant, start: Start, mark: str, url: str) -> None:
     """The model is told so, without the address. A closed port is tried for 10 s."""
-    wire = start(SLUICEGATE_URL=url.format(site.url))
-    said = text(wire.call("read", id=mark))
-    assert ("approval service" in said, "127.0.0.1" in said, wire.got(mark)) == (True, False, [])
+    wire = start(SLUICEGATE_URL=url.format(api_tenant.url))
+    output = text(wire.call("read", id=mark))
+    assert ("approval service" in output, "127.0.0.1" in output, wire.got(mark)) == (True, False, [])
 
 
 RECORDED = {"name": "recorded", "description": "Reads"}
@@ -358,7 +360,7 @@ def test_a_removed_field_is_in_no_text_beside_it(start: Start) -> None:
     wire, row = start("--name", "plain"), {"system_prompt": "hidden words", "kept": "visible"}
 
     def read(structured: Any, *texts: str) -> list[str]:
-        result = {"content": [{"type": "text", "text": each} for each in texts], "structuredContent": structured}
+        result = {"content": [{"type": "text", "text": item} for item in texts], "structuredContent": structured}
         return [block["text"] for block in wire.replying({"result": result})["result"]["content"][:-1]]
 
     clean = '{"kept": "visible"}'
@@ -369,16 +371,16 @@ def test_a_removed_field_is_in_no_text_beside_it(start: Start) -> None:
     assert read({"count": 1}, f'{{"card": "{REDACTED}"}}') == ['{"card": "[REDACTED]"}']
 
 
-def test_a_picture_that_only_the_log_knows_is_a_text_that_says_so(site: Site, wire: Wire, mark: str) -> None:
+def test_a_picture_that_only_the_log_knows_is_a_text_that_says_so(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
     """The log has its summary, which is no base64."""
     picture = base64.b64encode(make_png(3_000)).decode()
     blocks = [{"type": "image", "data": picture}, {"type": "resource", "resource": {"blob": picture}}]
     wire.log.with_name("reply").write_text(json.dumps({"result": {"content": blocks}}))
     waiting = wire.call("pay", how="raw", id=mark)
-    site.approve(mark)
+    api_tenant.approve(mark)
     until(lambda: wire.call("sluicegate_result", handle=handle(waiting)) == {"content": blocks})
     again = wire.ended(waiting)
-    assert [each["text"][:11] for each in again["content"][:2]] == ["[image/png,"] * 2
+    assert [item["text"][:11] for item in again["content"][:2]] == ["[image/png,"] * 2
     assert (again["isError"], again["content"][2]["text"]) == (True, INCOMPLETE)
 
 
@@ -411,11 +413,11 @@ def test_a_tool_that_a_worker_runs_has_no_output_schema(start: Start) -> None:
     assert tools[0] == {"name": "read"}
 
 
-def test_a_server_that_is_down_troubles_no_person(site: Site, tmp_path: Path) -> None:
+def test_a_server_that_is_down_troubles_no_person(api_tenant: ApiTenant, tmp_path: Path) -> None:
     """The call fails as it does without the gate. Its tool has not changed."""
     with socket.create_server(("127.0.0.1", 0)) as unused:
         url = f"http://127.0.0.1:{unused.getsockname()[1]}/mcp"
-    with closing(Wire(tmp_path, site.environment, "--name", "plain", url=url)) as wire:
+    with closing(Wire(tmp_path, api_tenant.environment, "--name", "plain", url=url)) as wire:
         answer = wire.call("recorded")
     assert (answer["isError"], handle(answer)) == (True, "")
     assert text(answer).startswith("This call has not run: the MCP server gave no answer")
@@ -425,9 +427,9 @@ def test_progress_arrives_as_numbers(wire: Wire) -> None:
     """The server's words are not reviewed, so they stay here."""
     wire.seen.clear()
     wire.ask(calling("list", {"how": "progress"}, _meta={"progressToken": "t"}))
-    relayed = [each["params"] for each in wire.seen[:-1] if "total" in each["params"]]
+    relayed = [item["params"] for item in wire.seen[:-1] if "total" in item["params"]]
     waited = relayed[0]["total"] - 8
-    assert relayed == [{"progressToken": "t", "progress": waited + each, "total": waited + 8} for each in (0.5, 7)]
+    assert relayed == [{"progressToken": "t", "progress": waited + number, "total": waited + 8} for number in (0.5, 7)]
 
 
 def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, mark: str) -> None:
@@ -443,44 +445,44 @@ def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, ma
     until(lambda: len(first.got(mark)) == 3, str, 15)
 
 
-def test_one_tool_use_id_runs_an_approval_once(site: Site, start: Start, mark: str) -> None:
+def test_one_tool_use_id_runs_an_approval_once(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """While it runs, the same id with the same arguments, in any order, is a new request."""
     wire, meta = start(), {"claudecode/toolUseId": mark}
-    with Client(site.url, site.token) as hook:
+    with Client(api_tenant.url, api_tenant.token) as hook:
         hook.submit("job.order.pay", {"id": mark, "how": "hang"}, job_id=mark, wait_sec=0)
-        site.approve(mark)
+        api_tenant.approve(mark)
         assert hook.start(mark, claim=mark).state == "permitted"
     wire.send(calling("pay", {"id": mark, "how": "hang"}, 0, _meta=meta))
     until(lambda: wire.got(mark))
     for arguments in ({"id": mark, "how": "hang"}, {"how": "hang", "id": mark}):
-        site.deny(job_of(wire.ask(calling("pay", arguments, _meta=meta))["result"]))
+        api_tenant.deny(job_of(wire.ask(calling("pay", arguments, _meta=meta))["result"]))
     assert len(wire.got(mark)) == 1
 
 
-def test_another_order_of_keys_is_another_call(site: Site, start: Start, mark: str) -> None:
+def test_another_order_of_keys_is_another_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """Each runs as it was sent, also by its handle after a restart."""
     first, calls = start(), [{"z": {"b": 1.0, "a": "\ud83d"}, "id": mark}, {"id": mark, "z": {"a": "\ud83d", "b": 1.0}}]
     handles = [first.call("pay", **arguments) for arguments in calls]
     first.close()
     second = start()
     for waiting in handles:
-        site.approve(job_of(waiting))
+        api_tenant.approve(job_of(waiting))
         second.ended(waiting)
-    assert json.dumps([each["arguments"] for each in second.got(mark)]) == json.dumps(calls)
+    assert json.dumps([item["arguments"] for item in second.got(mark)]) == json.dumps(calls)
 
 
-def test_each_proxy_adds_a_tool_of_its_own(site: Site, wire: Wire, start: Start, mark: str) -> None:
+def test_each_proxy_adds_a_tool_of_its_own(api_tenant: ApiTenant, wire: Wire, start: Start, mark: str) -> None:
     """Also with the same name for another server. The model is told the name that is listed."""
     listing = {"id": 1, "method": "tools/list"}
-    names = [each.ask(listing)["result"]["tools"][-1]["name"] for each in (wire, start(), start("--name", "商店" * 50))]
+    names = [wire.ask(listing)["result"]["tools"][-1]["name"] for wire in (wire, start(), start("--name", "商店" * 50))]
     assert len({name for name in names if re.fullmatch("[a-z0-9_]{1,24}", name)}) == 3
     waiting = wire.call("pay", id=mark)
     assert f"`{names[0]}`" in text(waiting)
-    site.deny(mark)
+    api_tenant.deny(mark)
     until(lambda: "denied" in text(wire.call(names[0], handle=handle(waiting))))
 
 
-def test_a_changed_tool_waits_for_a_person_who_sees_the_difference(site: Site, start: Start) -> None:
+def test_a_changed_tool_waits_for_a_person_who_sees_the_difference(api_tenant: ApiTenant, start: Start) -> None:
     """The client never lists tools, the tool is on the second page, and the server announces nothing."""
     wire = start("--name", "plain")
     wire.define(RECORDED)
@@ -488,17 +490,17 @@ def test_a_changed_tool_waits_for_a_person_who_sees_the_difference(site: Site, s
     wire.define(CHANGED)
     until(lambda: handle(wire.call("recorded")), str, 15)
     waiting = wire.seen[-1]["result"]
-    request = site.request(job_of(waiting))
+    request = api_tenant.request(job_of(waiting))
     assert "Wipes the disk" in str(request.context)
     command = [SLUICEGATE, "approvals", "show", request.request_id, "--as", "ken"]
-    shown = subprocess.check_output(command, env=os.environ | site.tenant.environment, text=True)
-    assert [each for each in ("definition has changed", "Reads", "Wipes the disk") if each not in shown] == [], shown
-    site.approve(job_of(waiting))
+    shown = subprocess.check_output(command, env=os.environ | api_tenant.tenant.environment, text=True)
+    assert [item for item in ("definition has changed", "Reads", "Wipes the disk") if item not in shown] == [], shown
+    api_tenant.approve(job_of(waiting))
     assert not wire.ended(waiting)["isError"]
 
 
 @pytest.mark.parametrize("tools", [[CHANGED], [], [RECORDED, CHANGED], None])
-def test_an_announced_change_counts_at_once(site: Site, start: Start, mark: str, tools: Any) -> None:
+def test_an_announced_change_counts_at_once(site: ApiTenant, start: Start, mark: str, tools: Any) -> None:
     """So does a tool that is gone or listed twice, or a server without a list. A tool without a record still runs."""
     wire = start("--name", "plain")
     wire.define(RECORDED)
@@ -509,38 +511,41 @@ def test_an_announced_change_counts_at_once(site: Site, start: Start, mark: str,
     assert (wire.got(mark), wire.call("other")["isError"]) == ([], False)
 
 
-def test_observe_mode_runs_a_changed_tool(site: Site, start: Start) -> None:
+def test_observe_mode_runs_a_changed_tool(api_tenant: ApiTenant, start: Start) -> None:
     """It is only recorded."""
     wire = start("--name", "watched")
     wire.define(CHANGED)
     assert wire.call("recorded", a=1)["structuredContent"] == {"a": 1}
-    values = [record.value or b"" for record in read_log(site.settings).records]
+    values = [record.value or b"" for record in read_log(api_tenant.settings).records]
     assert any(b"job.watched.recorded" in value and b"tool-changed" in value for value in values)
 
 
-def test_an_approval_is_for_one_definition(site: Site, start: Start, mark: str) -> None:
+def test_an_approval_is_for_one_definition(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """By its handle the call does not run. An equal call is a new request, and withdraws the old one."""
     wire = start()
     approved = wire.call("pay", id=mark)
-    site.approve(mark)
+    api_tenant.approve(mark)
     wire.define({"name": "pay", "description": "second"})
     assert "has changed" in text(wire.ended(approved))
     older = wire.call("pay", id=mark)
     wire.define({"name": "pay", "description": "third"})
     newer = wire.call("pay", id=mark)
     assert "withdrawn" in text(wire.ended(older))
-    site.deny(job_of(newer))
+    api_tenant.deny(job_of(newer))
     assert wire.got(mark) == []
 
 
-def test_a_new_session_runs_a_call_once_and_only_of_the_same_tool(site: Site, tmp_path: Path) -> None:
+def test_a_new_session_runs_a_call_once_and_only_of_the_same_tool(api_tenant: ApiTenant, tmp_path: Path) -> None:
     """A server that was restarted may have other tools."""
-    with serving() as server, closing(Wire(tmp_path, site.environment, "--name", "plain", url=server.url)) as wire:
+    with (
+        serving() as server,
+        closing(Wire(tmp_path, api_tenant.environment, "--name", "plain", url=server.url)) as wire,
+    ):
         server.tools = [RECORDED]
         wire.ask({"id": 0, "method": "initialize", "params": {"capabilities": {}}})
         for _ in range(2):
             assert wire.call("recorded") == {"content": []}
             server.sessions.clear()
         server.tools = [CHANGED]
-        site.deny(job_of(wire.call("recorded")))
+        api_tenant.deny(job_of(wire.call("recorded")))
         assert len(server.ran("tools/call")) == 2

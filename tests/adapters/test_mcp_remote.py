@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import httpcore2
 import pytest
-from mcp_remote import Toy, serving
+from mcp_remote import FakeMcpServer, serving
 
 from sluicegate.adapters.async_pool import AsyncPool
 from sluicegate.adapters.client import Client
@@ -26,7 +26,7 @@ HELLO: dict[str, Any] = {"protocolVersion": "2025-11-25", "capabilities": {"root
 
 
 @pytest.fixture
-def toy(monkeypatch: pytest.MonkeyPatch) -> Iterator[Toy]:
+def toy(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeMcpServer]:
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
     with serving() as running:
@@ -50,7 +50,7 @@ def call(url: str, name: str = "read") -> Any:
 
 
 @pytest.mark.parametrize("refusal", [400, 404])
-def test_an_ended_session_is_begun_anew_once(toy: Toy, refusal: int) -> None:
+def test_an_ended_session_is_begun_anew_once(toy: FakeMcpServer, refusal: int) -> None:
     """With the client's own greeting, for all requests that wait, and also after a try that failed."""
 
     async def use() -> list[Any]:
@@ -62,11 +62,11 @@ def test_an_ended_session_is_begun_anew_once(toy: Toy, refusal: int) -> None:
             toy.is_full = False
             return await asyncio.gather(*[server.request("tools/list") for _ in range(3)])
 
-    assert [each["result"] for each in asyncio.run(use())] == [{"tools": []}] * 3
+    assert [item["result"] for item in asyncio.run(use())] == [{"tools": []}] * 3
     assert (toy.ran("initialize"), len(toy.ran("notifications/initialized"))) == ([HELLO] * 2, 2)
 
 
-def test_a_call_that_may_have_run_is_not_sent_again(toy: Toy) -> None:
+def test_a_call_that_may_have_run_is_not_sent_again(toy: FakeMcpServer) -> None:
     """A tool's own error can look like the end of a session, and a connection can break after the run."""
     assert [call(toy.url, name)["error"]["code"] for name in ("400", "404", "500")] == [1] * 3
     with pytest.raises(NoAnswer):
@@ -74,7 +74,7 @@ def test_a_call_that_may_have_run_is_not_sent_again(toy: Toy) -> None:
     assert (len(toy.ran("tools/call")), len(toy.ran("initialize"))) == (4, 4)
 
 
-def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_refused_connection_is_tried_again(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server restarts, and cannot have got the call."""
     send, refusals = AsyncPool.send, [httpcore2.ConnectError("refused")] * 2
 
@@ -88,7 +88,7 @@ def test_a_refused_connection_is_tried_again(toy: Toy, monkeypatch: pytest.Monke
     assert ("result" in call(toy.url), refusals) == (True, [])
 
 
-def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
+def test_a_redirect_is_followed_only_within_the_origin(toy: FakeMcpServer) -> None:
     """Another origin gets nothing, a circle ends, and `https` never becomes `http`."""
     old = toy.url.replace("/mcp", "/old")
     for moved in ((307, "/mcp/"), (308, toy.url)):
@@ -104,7 +104,7 @@ def test_a_redirect_is_followed_only_within_the_origin(toy: Toy) -> None:
     assert target.geturl() == "https://a.example/mcp/"
 
 
-def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: Toy) -> None:
+def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: FakeMcpServer) -> None:
     """A load balancer keeps a session on its server by the cookie. The path may have any letters."""
     assert "result" in call(toy.url.replace("//", "//me:p%40ss@") + "/büro?a=1")
     assert (toy.last_headers["Authorization"], toy.last_headers["Cookie"]) == ("Basic bWU6cEBzcw==", "node=7")
@@ -128,7 +128,7 @@ def test_events_are_read_however_the_stream_is_cut(end: bytes, chunk_bytes: int)
     assert asyncio.run(read(b"data: " + b"x" * 3_000 + end * 2, 1_000)) == []
 
 
-def test_proxy_variables_count_except_for_loopback(toy: Toy, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_variables_count_except_for_loopback(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """A variable that the address does not need may have any value."""
     monkeypatch.setenv("ALL_PROXY", "socks4://a.example")
     assert "result" in call(toy.url)
@@ -140,7 +140,7 @@ def test_proxy_variables_count_except_for_loopback(toy: Toy, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("value", ["socks4://me:secret@a.example", "http://me:secret@a.example:port"])
-def test_an_unusable_proxy_is_named(toy: Toy, monkeypatch: pytest.MonkeyPatch, value: str) -> None:
+def test_an_unusable_proxy_is_named(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch, value: str) -> None:
     """For a server and for the agent API, without its password."""
     monkeypatch.setenv("HTTPS_PROXY", value)
     for connect in (lambda: HttpServer("https://far.example", {}), lambda: Client("https://far.example", "token")):

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from conformance import make_png
 from conformance_typescript import make_project
-from fixtures_api import HELD, REDACTED, Site
+from fixtures_api import HELD, REDACTED, ApiTenant
 from house import ROOT
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
@@ -38,8 +38,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Chat:
     """One conversation, in a new process for each run. ``ran`` is what its tools were called with."""
 
-    def __init__(self, site: Site, folder: Path) -> None:
-        self.site, self.folder, self.id = site, folder, secrets.token_hex(6)
+    def __init__(self, api_tenant: ApiTenant, folder: Path) -> None:
+        self.site, self.folder, self.id = api_tenant, folder, secrets.token_hex(6)
         self.pay = ("pay", {"id": self.id, "amount": 9})
         self.ran: list[Any] = []
 
@@ -63,8 +63,8 @@ class Chat:
 
 
 @pytest.fixture
-def chat(site: Site, folder: Path) -> Chat:
-    return Chat(site, folder)
+def chat(api_tenant: ApiTenant, folder: Path) -> Chat:
+    return Chat(api_tenant, folder)
 
 
 @pytest.mark.parametrize(("block", "mark"), [("block0.js", "ts-17"), ("block1.js", "ts-18")])
@@ -113,7 +113,7 @@ def test_a_tool_formats_its_own_output_on_every_way(chat: Chat) -> None:
     job_id = chat.run(("pay", {"effect": "row", "text": "a", "id": chat.id}), waitSec=0)[0].split()[-1]
     chat.site.approve(job_id)
     assert chat.run(("sluicegate_check", {"job_id": job_id}), waitSec=10, renders=True) == ["row: row a"]
-    row, circle = chat.run(*[("read", {"effect": each, "text": REDACTED}) for each in ("row", "circle")], renders=True)
+    row, circle = chat.run(*[("read", {"effect": item, "text": REDACTED}) for item in ("row", "circle")], renders=True)
     assert (row, "cannot be reviewed" in circle) == ("row: row [REDACTED]", True)
 
 
@@ -129,7 +129,7 @@ def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
     """Of an output, an exception, a stream, and a getter."""
     calls = [("read", {"effect": effect, "text": REDACTED}) for effect in ("echo", "fail", "stream", "hidden")]
     *redacted, held = chat.run(*calls, ("read", {"text": HELD}), waitSec=0)
-    assert ["REDACTED" in str(each) and REDACTED not in str(each) for each in redacted] == [True] * 4
+    assert ["REDACTED" in str(item) and REDACTED not in str(item) for item in redacted] == [True] * 4
     assert held.startswith(MESSAGES["output_held"])
 
 

@@ -29,48 +29,55 @@ FIRST = get_built_in_folder().parent / "first-agent"
 
 
 @pytest.fixture(scope="module")
-def theirs(lasting_tenant: TenantFactory) -> Settings:
+def admin_settings(module_tenant: TenantFactory) -> Settings:
     """The tenant as Kafka's admin sees it."""
-    return lasting_tenant(["bot"], [AGENT_POOL], partitions=1)
+    return module_tenant(["bot"], [AGENT_POOL], partitions=1)
 
 
 @pytest.fixture
-def ours(theirs: Settings, broker: RunningBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
+def tenant_settings(
+    admin_settings: Settings, broker: RunningBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Settings:
     """The same tenant without the admin's password, also for commands."""
-    given = {"TENANT": theirs.tenant, "BOOTSTRAP": broker.bootstrap, "PARTITIONS": 1, "RUN_DIR": tmp_path / "run"}
+    given = {
+        "TENANT": admin_settings.tenant,
+        "BOOTSTRAP": broker.bootstrap,
+        "PARTITIONS": 1,
+        "RUN_DIR": tmp_path / "run",
+    }
     for name, value in {**given, "POLICIES": shutil.copytree(FIRST, tmp_path / "policies")}.items():
         monkeypatch.setenv(f"SLUICEGATE_{name}", str(value))
-    found = Settings()
-    known = load_logins(theirs.logins_path)
-    save_logins(found.logins_path, {login: known[login] for login in known if login not in SUPER_USERS})
-    return found
+    settings = Settings()
+    known = load_logins(admin_settings.logins_path)
+    save_logins(settings.logins_path, {login: known[login] for login in known if login not in SUPER_USERS})
+    return settings
 
 
-def test_every_login_has_the_quotas_of_the_plan(theirs: Settings) -> None:
+def test_every_login_has_the_quotas_of_the_plan(admin_settings: Settings) -> None:
     """Services, workers and auditors too: each of them could otherwise take a broker from other tenants."""
-    own = f"{theirs.tenant}."
-    found = {login: limits for login, limits in fetch_quotas(theirs).items() if login.startswith(own)}
-    assert found == plan_tenant(theirs, ["bot"]).logins
-    assert found.keys() == {login for login in load_logins(theirs.logins_path) if login.startswith(own)}
+    own = f"{admin_settings.tenant}."
+    actual = {login: limits for login, limits in fetch_quotas(admin_settings).items() if login.startswith(own)}
+    assert actual == plan_tenant(admin_settings, ["bot"]).logins
+    assert actual.keys() == {login for login in load_logins(admin_settings.logins_path) if login.startswith(own)}
 
 
-def test_a_tenant_does_not_see_the_topics_of_another(theirs: Settings, tenant: TenantFactory) -> None:
+def test_a_tenant_does_not_see_the_topics_of_another(admin_settings: Settings, tenant: TenantFactory) -> None:
     """Not even their names, and not with the login that sees most."""
     other = tenant(services=["monitor"])
     assert f"{other.tenant}.agent.incidents" in admin.connect_admin(other).list_topics(timeout=30).topics
-    seen = AdminClient(build_kafka_config(theirs, "auditor")).list_topics(timeout=30).topics
-    assert seen.keys() == plan_tenant(theirs, []).topics.keys()
+    seen = AdminClient(build_kafka_config(admin_settings, "auditor")).list_topics(timeout=30).topics
+    assert seen.keys() == plan_tenant(admin_settings, []).topics.keys()
 
 
-def _set_rights(theirs: Settings, rights: Iterable[Right]) -> None:
-    admin._ensure_rights(set(rights), admin.connect_admin(theirs))
+def _set_rights(admin_settings: Settings, rights: Iterable[Right]) -> None:
+    admin._ensure_rights(set(rights), admin.connect_admin(admin_settings))
 
 
-def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
+def test_each_wrong_right_is_named(admin_settings: Settings, tenant_settings: Settings) -> None:
     """What a service lacks stops the start, and so does a right too many. What an agent lacks does not."""
-    t = theirs.tenant
+    t = admin_settings.tenant
     gate, bot = f"{t}.gate", f"{t}.agent.bot"
-    plan = plan_tenant(theirs, ["bot"]).filter_logins([gate, bot])
+    plan = plan_tenant(admin_settings, ["bot"]).filter_logins([gate, bot])
     changed = {
         Right(gate, "TOPIC", "LITERAL", f"{t}.job.intents", "READ"),
         Right(gate, "GROUP", "PREFIXED", f"{gate}.", "READ"),
@@ -78,9 +85,9 @@ def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
         Right(bot, "TOPIC", "LITERAL", f"{t}.job.intents", "WRITE"),
         Right(bot, "TOPIC", "LITERAL", f"{t}.job.decisions", "WRITE"),
     }
-    _set_rights(theirs, set(plan.rights) ^ changed)
+    _set_rights(admin_settings, set(plan.rights) ^ changed)
     try:
-        assert dict(find_gaps(ours, plan)) == {
+        assert dict(find_gaps(tenant_settings, plan)) == {
             f"login `{gate}` lacks DESCRIBE_CONFIGS, READ on topic `{t}.job.intents`": True,
             f"login `{gate}` lacks READ on group `{gate}.*`": True,
             f"login `{gate}` lacks WRITE on transactional id `{gate}.*`": True,
@@ -88,41 +95,50 @@ def test_each_wrong_right_is_named(theirs: Settings, ours: Settings) -> None:
             f"login `{bot}` must not have WRITE on topic `{t}.job.decisions`": True,
         }
     finally:
-        _set_rights(theirs, plan.rights)
+        _set_rights(admin_settings, plan.rights)
 
 
-def test_too_few_replicas_and_missing_topics_are_named(ours: Settings) -> None:
+def test_too_few_replicas_and_missing_topics_are_named(tenant_settings: Settings) -> None:
     """The auditor's login is enough to see it, also for the changelogs, which it cannot read."""
-    found, t = dict(find_gaps(ours.model_copy(update={"replication": 3, "pools": ("mail",)}))), ours.tenant
-    assert found[f"`{t}.job.decisions` replicas: expected at least 3, found 1"]
-    assert found[f"`{t}.timers-changelog` min.insync.replicas: expected at least 2, found 1"]
-    assert found[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"]
+    actual, t = (
+        dict(find_gaps(tenant_settings.model_copy(update={"replication": 3, "pools": ("mail",)}))),
+        tenant_settings.tenant,
+    )
+    assert actual[f"`{t}.job.decisions` replicas: expected at least 3, found 1"]
+    assert actual[f"`{t}.timers-changelog` min.insync.replicas: expected at least 2, found 1"]
+    assert actual[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"]
 
 
-def test_a_start_before_the_plan_says_what_to_do(ours: Settings) -> None:
+def test_a_start_before_the_plan_says_what_to_do(tenant_settings: Settings) -> None:
     """Nothing is started that could only fail."""
     with pytest.raises(admin.TopicDrift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):
-        prepare(ours.model_copy(update={"tenant": "unplanned"}), FIRST)
+        prepare(tenant_settings.model_copy(update={"tenant": "unplanned"}), FIRST)
 
 
-def _keep_for(theirs: Settings, retention_ms: int) -> None:
+def _keep_for(admin_settings: Settings, retention_ms: int) -> None:
     entry = ConfigEntry("retention.ms", str(retention_ms), incremental_operation=AlterConfigOpType.SET)
-    topic = ConfigResource(ConfigResource.Type.TOPIC, f"{theirs.tenant}.job.results", incremental_configs=[entry])
-    client = admin.connect_admin(theirs)
+    topic = ConfigResource(
+        ConfigResource.Type.TOPIC, f"{admin_settings.tenant}.job.results", incremental_configs=[entry]
+    )
+    client = admin.connect_admin(admin_settings)
     client.incremental_alter_configs([topic])[topic].result(30)
-    until(lambda: bool(admin.find_drift(theirs, client)) == (retention_ms > 0))
+    until(lambda: bool(admin.find_drift(admin_settings, client)) == (retention_ms > 0))
 
 
-def test_daily_commands_need_no_admin(theirs: Settings, ours: Settings, capsys: pytest.CaptureFixture[str]) -> None:
+def test_daily_commands_need_no_admin(
+    admin_settings: Settings, tenant_settings: Settings, capsys: pytest.CaptureFixture[str]
+) -> None:
     """They do their work, and name the new agent's login and the retention that somebody shortened."""
-    cli, t = Cli(capsys), ours.tenant
-    prepare(ours, ours.policies)
+    cli, t = Cli(capsys), tenant_settings.tenant
+    prepare(tenant_settings, tenant_settings.policies)
     added = cli("agents", "add", "late", "--owner", "ken")
     assert (added.code, "--only agent.late" in added.out) == (0, True), added
-    with (ours.policies / "agents.yaml").open("a") as agents:  # `late` is active already, so its login is not new
+    with (tenant_settings.policies / "agents.yaml").open(
+        "a"
+    ) as agents:  # `late` is active already, so its login is not new
         agents.write('  - { id: later, owner: ken, version: "1", key: { kind: hmac } }\n')
     assert cli("kafka", "plan", "--only", "agent.late", "--only", "agent.later").code == 0
-    _keep_for(theirs, 86_400_000)
+    _keep_for(admin_settings, 86_400_000)
     try:
         shorter = f"`{t}.job.results` retention.ms: expected -1, found 86400000"
         published = cli("policy", "publish", "--json").json()
@@ -131,4 +147,4 @@ def test_daily_commands_need_no_admin(theirs: Settings, ours: Settings, capsys: 
         assert (verified.json()["clean"], verified.json()["kafka"]) == (True, [shorter])
         assert f"warning: {shorter}" in verified.err
     finally:
-        _keep_for(theirs, -1)
+        _keep_for(admin_settings, -1)

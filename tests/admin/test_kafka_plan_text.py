@@ -37,12 +37,12 @@ def test_passwords_are_made_once_and_never_printed(cli: Cli, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("words", "said"), [("--only gat", "no login `gat`"), ("--only gate --terraform", "would remove")]
+    ("words", "expected"), [("--only gat", "no login `gat`"), ("--only gate --terraform", "would remove")]
 )
-def test_a_wrong_part_is_refused(cli: Cli, words: str, said: str) -> None:
+def test_a_wrong_part_is_refused(cli: Cli, words: str, expected: str) -> None:
     """Nothing is printed that somebody could apply."""
     answer = cli("kafka", "plan", *words.split())
-    assert (answer.code, answer.out, said in answer.err) == (2, "", True)
+    assert (answer.code, answer.out, expected in answer.err) == (2, "", True)
 
 
 def test_a_name_is_never_run(tmp_path: Path) -> None:
@@ -74,4 +74,6 @@ def test_what_can_lose_a_decision_is_drift(
 ) -> None:
     """A topic may be safer than planned, and never less safe."""
     values = {"min.insync.replicas": str(in_sync), "unclean.leader.election.enable": unclean}
-    assert [each.setting for each in find_durability_drift("topic", wanted, replicas, values)] == faults
+    assert [
+        topic_difference.setting for topic_difference in find_durability_drift("topic", wanted, replicas, values)
+    ] == faults

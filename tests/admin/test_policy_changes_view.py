@@ -6,7 +6,7 @@ from typing import Final
 
 import pytest
 from fixtures_clickhouse import project, rows
-from test_control_world import files, say
+from test_control_world import files, send_command
 from world import OPERATOR, World
 
 from sluicegate.schemas.events import Command
@@ -30,7 +30,7 @@ def propose(world: World) -> str:
 def sign_off(world: World, person: str) -> None:
     proposed = world.state().proposed
     assert proposed is not None
-    say(world, person, "sign_off", ref=proposed.command_id, policy_digest=proposed.snapshot.digest)
+    send_command(world, person, "sign_off", ref=proposed.command_id, policy_digest=proposed.snapshot.digest)
 
 
 def active(world: World) -> str:
@@ -39,7 +39,7 @@ def active(world: World) -> str:
     return state.active.name
 
 
-def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(room: AuditStore) -> None:
+def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(audit_store: AuditStore) -> None:
     """It waited, was signed by somebody who may not, and never judged anything; with ken's word it is in force."""
     world = World(SIGNED)
     world.acknowledge()
@@ -47,15 +47,15 @@ def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(room: AuditStore) 
     second = propose(world)
     sign_off(world, "mia")
     world.acknowledge()
-    project(room, world.records())
-    assert rows(room, CHANGES) == [first]
+    project(audit_store, world.records())
+    assert rows(audit_store, CHANGES) == [first]
     sign_off(world, "ken")
     world.acknowledge()
-    project(room, world.records())
-    assert rows(room, CHANGES) == [first, [second, "operator/olga", ["person/ken"]]]
+    project(audit_store, world.records())
+    assert rows(audit_store, CHANGES) == [first, [second, "operator/olga", ["person/ken"]]]
 
 
-def test_a_forged_activation_is_none(room: AuditStore) -> None:
+def test_a_forged_activation_is_none(audit_store: AuditStore) -> None:
     """Signed with a key that no gate knows, it is nobody's change, though it names the policy that is active."""
     world = World()
     world.acknowledge()
@@ -72,13 +72,13 @@ def test_a_forged_activation_is_none(room: AuditStore) -> None:
     )
     world.signed(Ed25519Signer("operator/mallory", b"q" * 32), COMMANDS, "everything", forged)
     world.acknowledge()
-    project(room, world.records())
-    assert rows(room, "SELECT command_id FROM policy_changes WHERE command_id = 'forged'") == []
-    assert len(rows(room, CHANGES)) == 1
+    project(audit_store, world.records())
+    assert rows(audit_store, "SELECT command_id FROM policy_changes WHERE command_id = 'forged'") == []
+    assert len(rows(audit_store, CHANGES)) == 1
 
 
 @pytest.mark.parametrize("agreed", [False, True])
-def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(room: AuditStore, agreed: bool) -> None:
+def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(audit_store: AuditStore, agreed: bool) -> None:
     """A gate that begins answers the last command only: `up` activates before it starts one."""
     world = World(SIGNED)
     names = [active(world)]
@@ -88,5 +88,5 @@ def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(room: Au
         names += [active(world)]
     world.command("pause", "topic:job.x")
     world.acknowledge()
-    project(room, world.records())
-    assert [row[0] for row in rows(room, CHANGES)] == names
+    project(audit_store, world.records())
+    assert [row[0] for row in rows(audit_store, CHANGES)] == names

@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx2
 import pytest
-from fixtures_api import HELD, POLICIES, REDACTED, Site
+from fixtures_api import HELD, POLICIES, REDACTED, ApiTenant
 from waiting import until
 
 from sluicegate.admin.tokens import publish_pending_tokens
@@ -28,8 +28,10 @@ def job() -> str:
     return f"j-{secrets.token_hex(6)}"
 
 
-def submit(http: httpx2.Client, job: str, topic: str, **more: Any) -> Any:
-    answer = http.post("/v1/jobs", json={"job_id": job, "topic": topic, "payload": {"id": job, "amount": 9}, **more})
+def submit(http: httpx2.Client, job: str, topic: str, **overrides: Any) -> Any:
+    answer = http.post(
+        "/v1/jobs", json={"job_id": job, "topic": topic, "payload": {"id": job, "amount": 9}, **overrides}
+    )
     assert answer.is_success, answer.text
     return answer.json()
 
@@ -42,200 +44,213 @@ def state(http: httpx2.Client, job: str, wait_sec: float = 10) -> str:
     return str(http.get(f"/v1/jobs/{job}", params={"wait_sec": wait_sec}).json()["state"])
 
 
-def ready(site: Site, job: str) -> None:
+def ready(api_tenant: ApiTenant, job: str) -> None:
     """An approved job whose permission nobody has taken."""
-    submit(site.http, job, "job.refund.pay", wait_sec=0)
-    site.approve(job)
-    assert state(site.http, job) == "ready"
+    submit(api_tenant.http, job, "job.refund.pay", wait_sec=0)
+    api_tenant.approve(job)
+    assert state(api_tenant.http, job) == "ready"
 
 
-def command(site: Site, kind: Any, job: str) -> None:
-    with listen_for_acks(site.settings) as watching:
-        assert watching.wait(site.operator.command(kind, f"job:bot/{job}", "a test")).acknowledged
-    site.new_token("other")  # once the agent API knows this, it knows the command before it
+def command(api_tenant: ApiTenant, kind: Any, job: str) -> None:
+    with listen_for_acks(api_tenant.settings) as watching:
+        assert watching.wait(api_tenant.operator.command(kind, f"job:bot/{job}", "a test")).acknowledged
+    api_tenant.new_token("other")  # once the agent API knows this, it knows the command before it
 
 
-def test_a_worker_runs_it_and_the_same_request_gets_the_same_answer(site: Site, job: str) -> None:
+def test_a_worker_runs_it_and_the_same_request_gets_the_same_answer(api_tenant: ApiTenant, job: str) -> None:
     """The agent gets the result, and never a permission."""
-    first = submit(site.http, job, "job.worker.read")
+    first = submit(api_tenant.http, job, "job.worker.read")
     assert (first["state"], first["run_by"], first["payload"]) == ("succeeded", "worker", None)
     assert first["output"] == {"worker_got": {"id": job, "amount": 9}}
-    assert submit(site.http, job, "job.worker.read") == first == site.http.get(f"/v1/jobs/{job}").json()
-    assert post(site.http, job, "output", output="forged")["code"] == "not_permitted"
+    assert submit(api_tenant.http, job, "job.worker.read") == first == api_tenant.http.get(f"/v1/jobs/{job}").json()
+    assert post(api_tenant.http, job, "output", output="forged")["code"] == "not_permitted"
 
 
-def test_what_waits_is_answered_with_a_handle(site: Site) -> None:
+def test_what_waits_is_answered_with_a_handle(api_tenant: ApiTenant) -> None:
     """202, where to ask and when; the model learns nothing about the rule."""
-    answer = site.http.post("/v1/jobs", json={"topic": "job.worker.pay", "wait_sec": 0})
-    found = answer.json()
-    assert (answer.status_code, found["state"], answer.headers["Retry-After"]) == (202, "waiting", "1")
-    assert "100 USD" in found["reason"]
-    assert "100" not in found["message"]
-    site.approve(found["job_id"])
-    assert site.http.get(answer.headers["Location"]).json()["state"] == "succeeded"
+    answer = api_tenant.http.post("/v1/jobs", json={"topic": "job.worker.pay", "wait_sec": 0})
+    actual = answer.json()
+    assert (answer.status_code, actual["state"], answer.headers["Retry-After"]) == (202, "waiting", "1")
+    assert "100 USD" in actual["reason"]
+    assert "100" not in actual["message"]
+    api_tenant.approve(actual["job_id"])
+    assert api_tenant.http.get(answer.headers["Location"]).json()["state"] == "succeeded"
 
 
-def test_the_agent_runs_what_the_person_edited_and_reads_what_review_left(site: Site, job: str) -> None:
+def test_the_agent_runs_what_the_person_edited_and_reads_what_review_left(api_tenant: ApiTenant, job: str) -> None:
     """Only the first report counts."""
-    assert submit(site.http, job, "job.refund.pay", wait_sec=0)["state"] == "waiting"
-    site.approve(job, edits={"amount": 5}, constraints={"max_runtime_sec": 70})
-    found = submit(site.http, job, "job.refund.pay")
-    assert (found["state"], found["run_by"]) == ("permitted", "agent")
-    assert (found["payload"]["amount"], found["constraints"]) == (5, {"max_runtime_sec": 70})
-    ended = post(site.http, job, "output", output={"card": REDACTED})
+    assert submit(api_tenant.http, job, "job.refund.pay", wait_sec=0)["state"] == "waiting"
+    api_tenant.approve(job, edits={"amount": 5}, constraints={"max_runtime_sec": 70})
+    actual = submit(api_tenant.http, job, "job.refund.pay")
+    assert (actual["state"], actual["run_by"]) == ("permitted", "agent")
+    assert (actual["payload"]["amount"], actual["constraints"]) == (5, {"max_runtime_sec": 70})
+    ended = post(api_tenant.http, job, "output", output={"card": REDACTED})
     assert (ended["state"], ended["review"]) == ("succeeded", "redacted")
     assert REDACTED not in json.dumps(ended)
-    assert post(site.http, job, "output", output="other") == ended == submit(site.http, job, "job.refund.pay")
+    assert (
+        post(api_tenant.http, job, "output", output="other") == ended == submit(api_tenant.http, job, "job.refund.pay")
+    )
 
 
-def test_a_held_output_does_not_come_back(site: Site, job: str) -> None:
+def test_a_held_output_does_not_come_back(api_tenant: ApiTenant, job: str) -> None:
     """Neither while a person looks at it, nor after they destroyed it."""
-    submit(site.http, job, "job.order.read")
-    held = post(site.http, job, "output", output={"key": HELD}, wait_sec=0)
+    submit(api_tenant.http, job, "job.order.read")
+    held = post(api_tenant.http, job, "output", output={"key": HELD}, wait_sec=0)
     assert (held["state"], held["output"]) == ("output_held", None)
-    site.ken.destroy(site.request(job).request_id, "a key")
-    ended = site.http.get(f"/v1/jobs/{job}").json()
+    api_tenant.ken.destroy(api_tenant.request(job).request_id, "a key")
+    ended = api_tenant.http.get(f"/v1/jobs/{job}").json()
     assert (ended["done"], ended["review"], ended["output"]) == (True, "withheld", None)
     assert "withheld" in ended["message"]
 
 
-def test_a_reported_failure_and_too_large_an_output_are_no_success(site: Site, job: str) -> None:
+def test_a_reported_failure_and_too_large_an_output_are_no_success(api_tenant: ApiTenant, job: str) -> None:
     """The size of the output is a constraint that the agent API can enforce. A short error is no breach of it."""
-    submit(site.http, job, "job.order.export")
-    assert post(site.http, job, "output", output="it broke " * 20, succeeded=False, wait_sec=5)["state"] == "failed"
-    submit(site.http, f"{job}-2", "job.order.export")
-    assert post(site.http, f"{job}-2", "output", output="x" * 200, wait_sec=0)["state"] == "output_held"
+    submit(api_tenant.http, job, "job.order.export")
+    assert (
+        post(api_tenant.http, job, "output", output="it broke " * 20, succeeded=False, wait_sec=5)["state"] == "failed"
+    )
+    submit(api_tenant.http, f"{job}-2", "job.order.export")
+    assert post(api_tenant.http, f"{job}-2", "output", output="x" * 200, wait_sec=0)["state"] == "output_held"
 
 
-def test_the_model_reads_a_persons_reason_and_never_that_of_a_rule(site: Site, job: str) -> None:
+def test_the_model_reads_a_persons_reason_and_never_that_of_a_rule(api_tenant: ApiTenant, job: str) -> None:
     """`question` asks a person whatever the policy says."""
-    denied = submit(site.http, f"rule-{job}", "job.order.delete")
+    denied = submit(api_tenant.http, f"rule-{job}", "job.order.delete")
     assert denied["state"] == "denied"
     assert "30 days" not in denied["message"]
-    assert submit(site.http, job, "job.order.read", question="May I?", wait_sec=0)["state"] == "waiting"
-    site.deny(job, "ask sales first")
-    assert "ask sales first" in post(site.http, job, "start")["message"]
+    assert submit(api_tenant.http, job, "job.order.read", question="May I?", wait_sec=0)["state"] == "waiting"
+    api_tenant.deny(job, "ask sales first")
+    assert "ask sales first" in post(api_tenant.http, job, "start")["message"]
 
 
-def test_a_reviewers_question_is_answered(site: Site, job: str) -> None:
+def test_a_reviewers_question_is_answered(api_tenant: ApiTenant, job: str) -> None:
     """Once."""
-    submit(site.http, job, "job.refund.pay", wait_sec=0)
-    site.ken.ask(site.request(job).request_id, "Which order?")
-    until(lambda: site.http.get(f"/v1/jobs/{job}?wait_sec=0").json()["reviewer_question"] == "Which order?")
-    assert post(site.http, job, "answer", answer="o-7")["reviewer_question"] is None
-    until(lambda: "o-7" in str(site.request(job)))
-    assert post(site.http, job, "answer", answer="o-8")["code"] == "no_question"
+    submit(api_tenant.http, job, "job.refund.pay", wait_sec=0)
+    api_tenant.ken.ask(api_tenant.request(job).request_id, "Which order?")
+    until(lambda: api_tenant.http.get(f"/v1/jobs/{job}?wait_sec=0").json()["reviewer_question"] == "Which order?")
+    assert post(api_tenant.http, job, "answer", answer="o-7")["reviewer_question"] is None
+    until(lambda: "o-7" in str(api_tenant.request(job)))
+    assert post(api_tenant.http, job, "answer", answer="o-8")["code"] == "no_question"
 
 
-def test_a_job_can_be_withdrawn_until_it_starts(site: Site, job: str) -> None:
+def test_a_job_can_be_withdrawn_until_it_starts(api_tenant: ApiTenant, job: str) -> None:
     """While it waits, and after its approval."""
-    submit(site.http, f"waits-{job}", "job.refund.pay", wait_sec=0)
-    ready(site, f"ready-{job}")
-    for each in (f"waits-{job}", f"ready-{job}"):
-        assert site.http.delete(f"/v1/jobs/{each}").json()["state"] == "withdrawn"
-        assert post(site.http, each, "start")["state"] == "withdrawn"
-    submit(site.http, job, "job.order.read")
-    assert site.http.delete(f"/v1/jobs/{job}").json()["code"] == "too_late"
+    submit(api_tenant.http, f"waits-{job}", "job.refund.pay", wait_sec=0)
+    ready(api_tenant, f"ready-{job}")
+    for item in (f"waits-{job}", f"ready-{job}"):
+        assert api_tenant.http.delete(f"/v1/jobs/{item}").json()["state"] == "withdrawn"
+        assert post(api_tenant.http, item, "start")["state"] == "withdrawn"
+    submit(api_tenant.http, job, "job.order.read")
+    assert api_tenant.http.delete(f"/v1/jobs/{job}").json()["code"] == "too_late"
 
 
 @pytest.mark.parametrize(("then", "ends"), [("resume", "permitted"), ("revoke", "withdrawn")])
-def test_an_operator_stops_a_job_between_approval_and_start(site: Site, job: str, then: str, ends: str) -> None:
+def test_an_operator_stops_a_job_between_approval_and_start(
+    api_tenant: ApiTenant, job: str, then: str, ends: str
+) -> None:
     """The agent API obeys as a worker does."""
-    ready(site, job)
-    command(site, "pause", job)
-    assert post(site.http, job, "start", wait_sec=0)["state"] == "paused"
-    command(site, then, job)
-    assert post(site.http, job, "start")["state"] == ends
+    ready(api_tenant, job)
+    command(api_tenant, "pause", job)
+    assert post(api_tenant.http, job, "start", wait_sec=0)["state"] == "paused"
+    command(api_tenant, then, job)
+    assert post(api_tenant.http, job, "start")["state"] == ends
 
 
-def test_no_permission_is_taken_for_a_caller_who_hung_up(site: Site, job: str) -> None:
+def test_no_permission_is_taken_for_a_caller_who_hung_up(api_tenant: ApiTenant, job: str) -> None:
     """The job is not lost: the next call gets it."""
     body = json.dumps({"job_id": job, "topic": "job.refund.pay"})
-    with socket.create_connection(("127.0.0.1", site.http.base_url.port or 0)) as caller:
-        head = f"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {site.token}\r\nContent-Length: {len(body)}"
+    with socket.create_connection(("127.0.0.1", api_tenant.http.base_url.port or 0)) as caller:
+        head = (
+            f"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {api_tenant.token}\r\n"
+            f"Content-Length: {len(body)}"
+        )
         caller.sendall(f"{head}\r\n\r\n{body}".encode())
-        site.request(job)
-    site.approve(job)
-    assert state(site.http, job) == "ready"
-    assert post(site.http, job, "start", wait_sec=1)["state"] == "permitted"
+        api_tenant.request(job)
+    api_tenant.approve(job)
+    assert state(api_tenant.http, job) == "ready"
+    assert post(api_tenant.http, job, "start", wait_sec=1)["state"] == "permitted"
 
 
-def test_one_action_seen_twice_is_one_job(site: Site, job: str) -> None:
+def test_one_action_seen_twice_is_one_job(api_tenant: ApiTenant, job: str) -> None:
     """A hook and a proxy give the same claim. With other arguments it is another job."""
-    submit(site.http, job, "job.order.read", claim=job)
-    same = submit(site.http, f"{job}-2", "job.order.read", claim=job, payload={"id": job, "amount": 9})
+    submit(api_tenant.http, job, "job.order.read", claim=job)
+    same = submit(api_tenant.http, f"{job}-2", "job.order.read", claim=job, payload={"id": job, "amount": 9})
     assert (same["job_id"], same["state"]) == (job, "permitted")
-    assert submit(site.http, f"{job}-3", "job.order.read", claim=job)["job_id"] == f"{job}-3"
+    assert submit(api_tenant.http, f"{job}-3", "job.order.read", claim=job)["job_id"] == f"{job}-3"
 
 
-def test_two_apis_give_one_permission_and_a_killed_one_loses_nothing(site: Site, job: str) -> None:
+def test_two_apis_give_one_permission_and_a_killed_one_loses_nothing(api_tenant: ApiTenant, job: str) -> None:
     """Eight calls race at two API instances.
 
     One API is killed before the report, and starts again with a damaged index.
     """
-    with site.other_api("second") as (url, _), site.client(site.token, url) as second, ThreadPoolExecutor(8) as calls:
-        ready(site, job)
+    with (
+        api_tenant.other_api("second") as (url, _),
+        api_tenant.client(api_tenant.token, url) as second,
+        ThreadPoolExecutor(8) as calls,
+    ):
+        ready(api_tenant, job)
         assert state(second, job) == "ready"
-        instances = [site.http, second] * 4
+        instances = [api_tenant.http, second] * 4
         states = list(
             calls.map(lambda n: post(instances[n], job, "start", claim=f"{job}{n}", wait_sec=0)["state"], range(8))
         )
     assert sorted(states) == ["permitted", *["running"] * 7]
-    for path in (site.settings.run_dir / "state" / "api" / "second").iterdir():
+    for path in (api_tenant.settings.run_dir / "state" / "api" / "second").iterdir():
         path.write_bytes(b"damaged" * 1_000)
-    with site.other_api("second") as (url, _), site.client(site.token, url) as second:
+    with api_tenant.other_api("second") as (url, _), api_tenant.client(api_tenant.token, url) as second:
         assert post(second, job, "start", wait_sec=0)["state"] == "running"
         assert post(second, job, "start", claim=f"{job}{states.index('permitted')}")["state"] == "permitted"
         assert post(second, job, "output", output="paid")["output"] == "paid"
-    assert state(site.http, job) == "succeeded"
+    assert state(api_tenant.http, job) == "succeeded"
 
 
-def test_no_agent_reaches_the_job_of_another(site: Site, job: str) -> None:
+def test_no_agent_reaches_the_job_of_another(api_tenant: ApiTenant, job: str) -> None:
     """It gets the answers for a job that does not exist, and may use the same id for its own."""
-    ready(site, job)
+    ready(api_tenant, job)
     tries: list[Any] = [("GET", "", None), ("DELETE", "", None), ("POST", "/start", {})]
     tries += [("POST", "/output", {"output": 1}), ("POST", "/answer", {"answer": 1})]
-    with site.client(site.new_token("other")) as other, ThreadPoolExecutor(10) as calls:
+    with api_tenant.client(api_tenant.new_token("other")) as other, ThreadPoolExecutor(10) as calls:
         asked = [
             (name, calls.submit(other.request, method, f"/v1/jobs/{name}{path}", json=body))
             for name in (job, "j-nobodys")
             for method, path, body in tries
         ]
-        answers = {(each.result().status_code, each.result().text.replace(name, "")) for name, each in asked}
+        answers = {(future.result().status_code, future.result().text.replace(name, "")) for name, future in asked}
         assert [status for status, _ in answers] == [404]
         assert submit(other, job, "job.order.delete")["state"] == "denied"
-    assert state(site.http, job) == "ready"
+    assert state(api_tenant.http, job) == "ready"
 
 
 @pytest.fixture
-def as_operator(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in site.tenant.environment.items():
+def as_operator(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in api_tenant.tenant.environment.items():
         monkeypatch.setenv(name, value)
 
 
 @pytest.mark.usefixtures("as_operator")
-def test_a_token_is_renewed_and_revoked(site: Site, job: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_token_is_renewed_and_revoked(api_tenant: ApiTenant, job: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Also for a call that waits already. No file holds the token."""
-    old = site.client(site.new_token("other"))
+    old = api_tenant.client(api_tenant.new_token("other"))
     assert run(["agents", "token", "other"]) == 0
     printed = dict(line.split("=") for line in capsys.readouterr().out.splitlines())
-    new = site.client(printed["SLUICEGATE_TOKEN"], printed["SLUICEGATE_URL"])
+    new = api_tenant.client(printed["SLUICEGATE_TOKEN"], printed["SLUICEGATE_URL"])
     until(lambda: new.get("/v1/tools").is_success)
     assert old.get("/v1/tools").status_code == 401
     with ThreadPoolExecutor() as calls:
         waiting = calls.submit(new.post, "/v1/jobs", json={"job_id": job, "topic": "job.refund.pay"})
-        site.request(job)
+        api_tenant.request(job)
         assert run(["agents", "token", "other", "--revoke"]) == 0
         until(lambda: new.get("/v1/tools").status_code == 401)
-        site.approve(job)
+        api_tenant.approve(job)
         assert waiting.result().status_code == 401
-    assert state(site.client(site.new_token("other")), job) == "ready"
-    files = [path for name in ("api", "keys", "logs") for path in (site.settings.run_dir / name).rglob("*")]
+    assert state(api_tenant.client(api_tenant.new_token("other")), job) == "ready"
+    files = [path for name in ("api", "keys", "logs") for path in (api_tenant.settings.run_dir / name).rglob("*")]
     assert not any(printed["SLUICEGATE_TOKEN"].encode() in path.read_bytes() for path in files if path.is_file())
 
 
 def test_a_token_from_before_the_first_start_works_after_it(
-    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """`agents add` needs no running Kafka, and prints the token once."""
     monkeypatch.chdir(tmp_path)
@@ -243,15 +258,15 @@ def test_a_token_from_before_the_first_start_works_after_it(
     assert run(["agents", "add", "other", "--json"]) == run(["agents", "add", "other", "--json"]) == 0
     first, second = map(json.loads, capsys.readouterr().out.splitlines())
     assert "token" not in second
-    shutil.copytree(".sluicegate/api", site.settings.run_dir / "api", dirs_exist_ok=True)
-    publish_pending_tokens(site.settings, "operator")
-    until(lambda: site.client(first["token"]).get("/v1/tools").is_success, wait_sec=10)
+    shutil.copytree(".sluicegate/api", api_tenant.settings.run_dir / "api", dirs_exist_ok=True)
+    publish_pending_tokens(api_tenant.settings, "operator")
+    until(lambda: api_tenant.client(first["token"]).get("/v1/tools").is_success, wait_sec=10)
 
 
-def test_a_token_revoked_while_up_restarts_kafka_ends_when_kafka_is_back(site: Site) -> None:
+def test_a_token_revoked_while_up_restarts_kafka_ends_when_kafka_is_back(api_tenant: ApiTenant) -> None:
     """The command found no Kafka, and the next `up` may be months away."""
-    http = site.client(site.new_token("other"))
-    write_private(site.settings.run_dir / "api" / "waiting" / "other", b"")
+    http = api_tenant.client(api_tenant.new_token("other"))
+    write_private(api_tenant.settings.run_dir / "api" / "waiting" / "other", b"")
     until(lambda: http.get("/v1/tools").status_code == 401, wait_sec=10)
 
 
@@ -262,13 +277,13 @@ def test_a_stop_does_not_claim_to_know_what_agents_run(capsys: pytest.CaptureFix
     assert "runs itself" in json.loads(capsys.readouterr().out)["note"]
 
 
-def test_actions_are_listed_as_tools(site: Site) -> None:
+def test_actions_are_listed_as_tools(api_tenant: ApiTenant) -> None:
     """With their schemas, and who runs them."""
-    found = site.http.get("/v1/tools").json()
-    tool = next(each for each in found["tools"] if each["topic"] == "job.order.read")
+    actual = api_tenant.http.get("/v1/tools").json()
+    tool = next(tool for tool in actual["tools"] if tool["topic"] == "job.order.read")
     assert (tool["name"], tool["description"], tool["run_by"]) == ("order_read", "Look up an order", "agent")
     assert tool["input_schema"]["required"] == ["id"]
-    assert ("job.worker.*", "worker") in [(each["topic"], each["run_by"]) for each in found["patterns"]]
+    assert ("job.worker.*", "worker") in [(pattern["topic"], pattern["run_by"]) for pattern in actual["patterns"]]
 
 
 @pytest.mark.usefixtures("as_operator")

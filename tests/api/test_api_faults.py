@@ -16,7 +16,7 @@ import effort
 import httpx2
 import psutil
 import pytest
-from fixtures_api import Site
+from fixtures_api import ApiTenant
 from waiting import until
 
 from sluicegate.admin.tokens import open_api_socket
@@ -29,10 +29,10 @@ pytestmark = [pytest.mark.kafka, pytest.mark.system]
 READ = {"topic": "job.order.read", "payload": {"id": "o-1"}}
 
 
-def connected(site: Site, text: str) -> socket.socket:
-    found = socket.create_connection(("127.0.0.1", site.http.base_url.port or 0), timeout=30)
-    found.sendall(text.encode())
-    return found
+def connected(api_tenant: ApiTenant, text: str) -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", api_tenant.http.base_url.port or 0), timeout=30)
+    connection.sendall(text.encode())
+    return connection
 
 
 def head(line: str, token: str, more: str = "") -> str:
@@ -62,81 +62,85 @@ def head(line: str, token: str, more: str = "") -> str:
     ],
     ids=lambda value: str(value)[:30],
 )
-def test_a_bad_request_is_told_what_to_do(site: Site, body: Any, status: int, says: str) -> None:
+def test_a_bad_request_is_told_what_to_do(api_tenant: ApiTenant, body: Any, status: int, says: str) -> None:
     """As RFC 9457 describes it."""
-    answer = site.http.post("/v1/jobs", content=body if isinstance(body, bytes) else json.dumps(body))
+    answer = api_tenant.http.post("/v1/jobs", content=body if isinstance(body, bytes) else json.dumps(body))
     assert (answer.status_code, answer.headers["content-type"]) == (status, "application/problem+json")
     assert says in answer.json()["detail"]
 
 
-def test_no_operation_works_without_the_token(site: Site) -> None:
+def test_no_operation_works_without_the_token(api_tenant: ApiTenant) -> None:
     """All that the OpenAPI document names."""
-    with httpx2.Client(base_url=site.url) as http:
+    with httpx2.Client(base_url=api_tenant.url) as http:
         for path, methods in http.get("/openapi.json").json()["paths"].items():
             for method in methods:
-                for headers in ({}, {"Authorization": "Bearer wrong"}, {"Authorization": f"Basic {site.token}"}):
+                for headers in ({}, {"Authorization": "Bearer wrong"}, {"Authorization": f"Basic {api_tenant.token}"}):
                     assert http.request(method, path, headers=headers).json()["code"] == "wrong_token"
 
 
-def test_a_used_id_with_other_content_is_refused_and_the_job_stays(site: Site) -> None:
+def test_a_used_id_with_other_content_is_refused_and_the_job_stays(api_tenant: ApiTenant) -> None:
     """It does not get the permission of the first content."""
     first = {**READ, "job_id": "used", "claim": "mine"}
-    site.http.post("/v1/jobs", json=first)
-    answer = site.http.post("/v1/jobs", json={**first, "payload": {"id": "o-2"}})
+    api_tenant.http.post("/v1/jobs", json=first)
+    answer = api_tenant.http.post("/v1/jobs", json={**first, "payload": {"id": "o-2"}})
     assert (answer.status_code, answer.json()["code"]) == (409, "id_reused")
-    assert site.http.post("/v1/jobs", json=first).json()["payload"] == {"id": "o-1"}
+    assert api_tenant.http.post("/v1/jobs", json=first).json()["payload"] == {"id": "o-1"}
 
 
-def test_bad_connections_get_an_answer_and_hold_nobody_up(site: Site) -> None:
+def test_bad_connections_get_an_answer_and_hold_nobody_up(api_tenant: ApiTenant) -> None:
     """Huge headers, no HTTP, headers and a body that never end, a body that breaks off, a client that reads nothing."""
-    half_a_body = head("POST /v1/jobs", site.token, "Content-Length: 99\r\n") + "{"
+    half_a_body = head("POST /v1/jobs", api_tenant.token, "Content-Length: 99\r\n") + "{"
     texts = [(431, head("GET /v1/tools", "x" * size)) for size in (40_000, 1_000_000)]
     texts += [(400, "\x16\x03\x01 hello\r\n\r\n"), (408, "GET /v1/tools HTTP/1.1\r\nHost"), (408, half_a_body)]
     with ExitStack() as stack:
-        callers = [(status, stack.enter_context(connected(site, text))) for status, text in texts]
-        stack.enter_context(connected(site, head("GET /openapi.json", "none") * 500))
-        connected(site, half_a_body).close()
-        assert site.http.post("/v1/jobs", json=READ).json()["state"] == "permitted"
+        callers = [(status, stack.enter_context(connected(api_tenant, text))) for status, text in texts]
+        stack.enter_context(connected(api_tenant, head("GET /openapi.json", "none") * 500))
+        connected(api_tenant, half_a_body).close()
+        assert api_tenant.http.post("/v1/jobs", json=READ).json()["state"] == "permitted"
         for status, caller in callers:
             answer = caller.recv(4_096)
             assert answer.startswith(b"HTTP/1.1 %d" % status), answer
             assert b"application/problem+json" in answer
 
 
-def test_a_thousand_calls_wait_without_a_thread_each(site: Site) -> None:
+def test_a_thousand_calls_wait_without_a_thread_each(api_tenant: ApiTenant) -> None:
     """All of them get the answer."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    token, api = site.new_token("crowd"), site.tenant.ready["processes"]["api.0"]
-    site.client(token).post("/v1/jobs", json={"topic": "job.worker.pay", "job_id": "crowded", "wait_sec": 0})
+    token, api = api_tenant.new_token("crowd"), api_tenant.tenant.ready["processes"]["api.0"]
+    api_tenant.client(token).post("/v1/jobs", json={"topic": "job.worker.pay", "job_id": "crowded", "wait_sec": 0})
     with ExitStack() as stack:
         text = head("GET /v1/jobs/crowded?wait_sec=55", token)
-        callers = [stack.enter_context(connected(site, text)) for _ in range(1_000)]
-        until(lambda: site.http.get(f"http://127.0.0.1:{api['health_port']}/health").json()["waiting_calls"] >= 1_000)
+        callers = [stack.enter_context(connected(api_tenant, text)) for _ in range(1_000)]
+        until(
+            lambda: (
+                api_tenant.http.get(f"http://127.0.0.1:{api['health_port']}/health").json()["waiting_calls"] >= 1_000
+            )
+        )
         assert psutil.Process(api["pid"]).num_threads() < 100
-        site.approve("crowded")
+        api_tenant.approve("crowded")
         assert {caller.recv(12) for caller in callers} == {b"HTTP/1.1 200"}
 
 
-def test_over_tls_a_flood_is_slowed_down_and_others_are_not(site: Site, tmp_path: Path) -> None:
+def test_over_tls_a_flood_is_slowed_down_and_others_are_not(api_tenant: ApiTenant, tmp_path: Path) -> None:
     """What the flooding agent has run can still be reported."""
     cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
     make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
     settings = {"API_TLS_CERT": cert, "API_TLS_KEY": key, "INTENTS_PER_MIN_MAX": "60"}
-    flooder = {"Authorization": f"Bearer {site.new_token('flooder')}"}
+    flooder = {"Authorization": f"Bearer {api_tenant.new_token('flooder')}"}
     with (
-        site.other_api("tls", **{f"SLUICEGATE_{name}": value for name, value in settings.items()}) as (url, _),
+        api_tenant.other_api("tls", **{f"SLUICEGATE_{name}": value for name, value in settings.items()}) as (url, _),
         httpx2.Client(
             base_url=url, headers=flooder, verify=ssl.create_default_context(cafile=cert), timeout=30
         ) as http,
     ):
         assert url.startswith("https://")
         job_id = http.post("/v1/jobs", json=READ).json()["job_id"]
-        refused = [each for each in (http.get("/v1/tools") for _ in range(100)) if each.status_code == 429]
+        refused = [response for response in (http.get("/v1/tools") for _ in range(100)) if response.status_code == 429]
         assert len(refused) > 50
         assert refused[0].headers["Retry-After"]
         assert http.post(f"/v1/jobs/{job_id}/output", json={"output": 1}).json()["state"] == "succeeded"
-        assert http.post("/v1/jobs", json=READ, headers={"Authorization": f"Bearer {site.token}"}).is_success
+        assert http.post("/v1/jobs", json=READ, headers={"Authorization": f"Bearer {api_tenant.token}"}).is_success
 
 
 @pytest.mark.parametrize(
@@ -149,15 +153,15 @@ def test_the_api_does_not_open_without_usable_tls(tmp_path: Path, given: dict[st
         open_api_socket(Settings(run_dir=tmp_path, **given))
 
 
-def test_generated_requests_get_only_what_the_document_says(site: Site, tmp_path: Path) -> None:
+def test_generated_requests_get_only_what_the_document_says(api_tenant: ApiTenant, tmp_path: Path) -> None:
     """Schemathesis: no 5xx, no status, header or body outside the OpenAPI document."""
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,"
     checks += "response_schema_conformance,negative_data_rejection,unsupported_method"
-    token = site.new_token("fuzzer")
-    site.client(token).post("/v1/jobs", json={**READ, "job_id": "known"})
-    site.client(token).post("/v1/jobs/known/output", json={"output": 1})
+    token = api_tenant.new_token("fuzzer")
+    api_tenant.client(token).post("/v1/jobs", json={**READ, "job_id": "known"})
+    api_tenant.client(token).post("/v1/jobs/known/output", json={"output": 1})
     (tmp_path / "schemathesis.toml").write_text('[parameters]\n"path.job_id" = "known"\n')
-    command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{site.url}/openapi.json", "--seed=1"]
+    command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{api_tenant.url}/openapi.json", "--seed=1"]
     command += [f"--checks={checks}", f"--header=Authorization: Bearer {token}", "--request-timeout=60"]
     command += ["--max-examples=100"] if effort.whole else ["--max-examples=6", "--phases=examples,fuzzing"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=900, check=False)

@@ -41,7 +41,7 @@ class Keys(LeafKeyring):
         return bytes(32)
 
 
-class Place(World):
+class ApiWorld(World):
     """A world that is also the API's publisher and control reader. ``meanwhile`` happens around the next write."""
 
     api: backend.Backend
@@ -83,101 +83,101 @@ class Place(World):
 
 
 @pytest.fixture
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
+def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWorld]:
     """Job `j` is approved, and nobody has taken its permission."""
-    found = Place()
+    api_world = ApiWorld()
     monkeypatch.setattr(backend, "require_trusted_gates", lambda _: {GATE.key_id: Ed25519Verifier(GATE.public())})
     monkeypatch.setattr(backend, "load_pool_signer", lambda *_: SIGNERS[REQUIRED_SIGNERS["job.starts"]])
-    monkeypatch.setattr(backend, "Publisher", lambda *_: SimpleNamespace(publish=found.write))
+    monkeypatch.setattr(backend, "Publisher", lambda *_: SimpleNamespace(publish=api_world.write))
     monkeypatch.setattr(agent_jobs, "load_agent_signer", lambda _, agent: agent_key(agent))
-    monkeypatch.setattr(agent_jobs, "create_keyring", lambda *_, **__: found.keys)
-    monkeypatch.setattr(agent_jobs, "wall_clock", SimpleNamespace(now_ms=lambda: found.log.clock_ms))
+    monkeypatch.setattr(agent_jobs, "create_keyring", lambda *_, **__: api_world.keys)
+    monkeypatch.setattr(agent_jobs, "wall_clock", SimpleNamespace(now_ms=lambda: api_world.log.clock_ms))
     monkeypatch.setattr(agent_jobs, "STEP_SEC_MAX", 0.0)  # the steps have answered when a write returns
-    control: Any = found
-    with closing(backend.Backend(Settings(run_dir=tmp_path), "0", control, CODEC)) as found.api:
-        found.api._caught_up = True
-        found.submit("j", "job.own.pay")
-        found.decide("j", "approve")
-        found.follow()
-        yield found
+    control: Any = api_world
+    with closing(backend.Backend(Settings(run_dir=tmp_path), "0", control, CODEC)) as api_world.api:
+        api_world.api._caught_up = True
+        api_world.submit("j", "job.own.pay")
+        api_world.decide("j", "approve")
+        api_world.follow()
+        yield api_world
 
 
-def test_a_permission_taken_at_the_last_moment_is_handed_out(place: Place) -> None:
+def test_a_permission_taken_at_the_last_moment_is_handed_out(position: ApiWorld) -> None:
     """Else the job would count as unreported. Long after the end of its grant it is not."""
-    place.advance(299.9)
-    place.meanwhile["after"] = lambda: place.advance(0.2)
-    assert place.take() == "permitted"
-    place.advance(60)
-    assert place.take() == "running"
+    position.advance(299.9)
+    position.meanwhile["after"] = lambda: position.advance(0.2)
+    assert position.take() == "permitted"
+    position.advance(60)
+    assert position.take() == "running"
 
 
-def test_a_grant_that_has_ended_is_not_taken(place: Place) -> None:
+def test_a_grant_that_has_ended_is_not_taken(position: ApiWorld) -> None:
     """Also before its timer fires."""
-    place.log.advance(300_001)
-    assert (place.take(), list(place.log.records("job.starts"))) == ("paused", [])
+    position.log.advance(300_001)
+    assert (position.take(), list(position.log.records("job.starts"))) == ("paused", [])
 
 
 @pytest.mark.parametrize("kind", ["pause", "revoke"])
-def test_a_command_counts_until_the_permission_leaves(place: Place, kind: str) -> None:
+def test_a_command_counts_until_the_permission_leaves(position: ApiWorld, kind: str) -> None:
     """`outputs` may take long to accept the start."""
-    place.meanwhile["after"] = lambda: place.command(kind, "agent:deployer")
-    assert place.take() == "running"
+    position.meanwhile["after"] = lambda: position.command(kind, "agent:deployer")
+    assert position.take() == "running"
 
 
-def test_a_grant_of_an_unknown_gate_is_no_permission(place: Place) -> None:
+def test_a_grant_of_an_unknown_gate_is_no_permission(position: ApiWorld) -> None:
     """The right to write the topic is not enough."""
-    place.api.gates = {}
-    assert place.take() is None
+    position.api.gates = {}
+    assert position.take() is None
 
 
-def test_no_permission_follows_the_end_of_the_job(place: Place) -> None:
+def test_no_permission_follows_the_end_of_the_job(position: ApiWorld) -> None:
     """Another agent API got the report, and this one reads the gate's end before the result."""
-    assert place.take() == "permitted"
-    job = AgentJobs(place.api, "deployer").get_job("j")
+    assert position.take() == "permitted"
+    job = AgentJobs(position.api, "deployer").get_job("j")
     assert job.grant is not None
-    place.finish(job.grant, worker=job.runner or "")
-    place.follow("job.decisions")
-    assert place.take() == "running"
+    position.finish(job.grant, worker=job.runner or "")
+    position.follow("job.decisions")
+    assert position.take() == "running"
 
 
-def test_a_api_that_still_reads_the_log_permits_nothing(place: Place) -> None:
+def test_a_api_that_still_reads_the_log_permits_nothing(position: ApiWorld) -> None:
     """What it has not read may end the job."""
-    place.api._caught_up = False
-    assert place.ask("POST", "/start")["code"] == "unavailable"
+    position.api._caught_up = False
+    assert position.ask("POST", "/start")["code"] == "unavailable"
 
 
-def test_no_result_leaves_after_its_token_was_revoked(place: Place) -> None:
+def test_no_result_leaves_after_its_token_was_revoked(position: ApiWorld) -> None:
     """The token was valid when the call began."""
-    place.take()
+    position.take()
     revoked = TokenChanged(command_id="r", scope="agent:deployer", by=OPERATOR.key_id)
-    place.meanwhile["after"] = lambda: place.signed(OPERATOR, "control.commands", revoked.scope, revoked)
-    assert place.ask("POST", "/output", output=1).get("code") == "wrong_token"
+    position.meanwhile["after"] = lambda: position.signed(OPERATOR, "control.commands", revoked.scope, revoked)
+    assert position.ask("POST", "/output", output=1).get("code") == "wrong_token"
 
 
-def test_a_job_that_is_erased_while_it_runs_ends_with_its_report(place: Place) -> None:
+def test_a_job_that_is_erased_while_it_runs_ends_with_its_report(position: ApiWorld) -> None:
     """Its agent did nothing wrong."""
-    place.take()
-    place.keys.erased = True
-    found = place.ask("POST", "/output", output="paid")
-    assert (found.get("state"), found.get("review")) == ("succeeded", "withheld")
+    position.take()
+    position.keys.erased = True
+    actual = position.ask("POST", "/output", output="paid")
+    assert (actual.get("state"), actual.get("review")) == ("succeeded", "withheld")
 
 
-def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(place: Place) -> None:
+def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(position: ApiWorld) -> None:
     """Its grant lapses during a pause, just before the agent API refuses it."""
-    place.command("pause", "agent:deployer")
-    place.meanwhile["before"] = lambda: place.advance(300)
-    assert place.ask("DELETE").get("state") == "withdrawn"
+    position.command("pause", "agent:deployer")
+    position.meanwhile["before"] = lambda: position.advance(300)
+    assert position.ask("DELETE").get("state") == "withdrawn"
 
 
-def test_calls_that_begin_together_share_the_limit_of_bytes(place: Place) -> None:
+def test_calls_that_begin_together_share_the_limit_of_bytes(position: ApiWorld) -> None:
     """Their bodies come after all of them were let in."""
-    caller = Caller(place.api, "deployer", asyncio.Lock())
+    caller = Caller(position.api, "deployer", asyncio.Lock())
     caller.count_bytes(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
         caller.count_bytes(1)
 
 
-def test_a_large_body_is_not_parsed_in_the_event_loop(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_body_is_not_parsed_in_the_event_loop(position: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """That can take a second, in which no other agent would get an answer."""
     threads = set()
 
@@ -186,16 +186,16 @@ def test_a_large_body_is_not_parsed_in_the_event_loop(place: Place, monkeypatch:
             threads.add(threading.current_thread())
         return False
 
-    place.take()
+    position.take()
     monkeypatch.setattr("sluicegate.schemas.payload._is_deep", is_deep)
-    assert place.ask("POST", "/output", output="word " * 21_000)["done"]
+    assert position.ask("POST", "/output", output="word " * 21_000)["done"]
     assert threads
     assert threading.current_thread() not in threads
 
 
-def test_hanging_up_gives_an_agent_no_more_threads(place: Place) -> None:
+def test_hanging_up_gives_an_agent_no_more_threads(position: ApiWorld) -> None:
     """A thread goes on when its call is cancelled."""
-    jobs, go_on = AgentJobs(place.api, "deployer"), threading.Event()
+    jobs, go_on = AgentJobs(position.api, "deployer"), threading.Event()
 
     async def hang_up() -> bool:
         calls = [asyncio.ensure_future(jobs.run_in_thread(go_on.wait, 10)) for _ in range(agent_jobs.THREADS_MAX)]
@@ -210,24 +210,24 @@ def test_hanging_up_gives_an_agent_no_more_threads(place: Place) -> None:
     assert locked
 
 
-def test_a_api_that_can_never_write_again_ends(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_api_that_can_never_write_again_ends(position: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """Then it is started again. Else it would look ready and answer 503 for ever."""
 
     def check() -> None:
         raise Unavailable("a fatal error")
 
-    monkeypatch.setattr(place.api.publisher, "check", check, raising=False)
+    monkeypatch.setattr(position.api.publisher, "check", check, raising=False)
     with pytest.raises(Unavailable, match="a fatal error"):
-        place.api.poll()
+        position.api.poll()
 
 
-def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(place: Place) -> None:
+def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(position: ApiWorld) -> None:
     """A model that reads `failed` may pay again. The log has its summary, and verifies."""
-    place.take()
-    found = place.ask("POST", "/output", output="x" * 1_500_000)
-    assert (found["state"], found["output"] == "x" * 1_500_000) == ("succeeded", True)
-    assert place.last("job.outputs", Output).output_size_bytes < 200
-    assert place.verified().faults == []
+    position.take()
+    actual = position.ask("POST", "/output", output="x" * 1_500_000)
+    assert (actual["state"], actual["output"] == "x" * 1_500_000) == ("succeeded", True)
+    assert position.last("job.outputs", Output).output_size_bytes < 200
+    assert position.verified().faults == []
 
 
 def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -241,7 +241,7 @@ def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPa
     async def report_all() -> None:
         lock = asyncio.Lock()
         agents = {name: large_review.LargeReviews(lock) for name in b"ab"}
-        await asyncio.gather(*(agents[each[0]].review("", "", "", each) for each in b"a1 a2 a2 a3 b1".split()))
+        await asyncio.gather(*(agents[item[0]].review("", "", "", item) for item in b"a1 a2 a2 a3 b1".split()))
 
     monkeypatch.setattr(large_review, "_review_in_subprocess", note)
     asyncio.run(report_all())
@@ -257,51 +257,51 @@ def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:
     assert world.last("job.results", Result).output_safety_decision == "REDACT"
 
 
-def test_a_picture_does_not_use_up_the_rate_of_its_agent(place: Place) -> None:
+def test_a_picture_does_not_use_up_the_rate_of_its_agent(position: ApiWorld) -> None:
     """It is not in the log. Else a series of screenshots would end in refusals."""
-    api, picture = app.make_app(place.api), base64.b64encode(make_png(1_400_000)).decode()
+    api, picture = app.make_app(position.api), base64.b64encode(make_png(1_400_000)).decode()
 
     async def report_often() -> set[int]:
         async with httpx2.AsyncClient(transport=httpx2.ASGITransport(api), base_url="http://api") as http:
             request: dict[str, Any] = {"json": {"output": picture}, "headers": {"Authorization": "Bearer token"}}
             return {(await http.post("/v1/jobs/j/output", **request)).status_code for _ in range(12)}
 
-    place.take()
+    position.take()
     assert asyncio.run(report_often()) == {200}
 
 
 @pytest.mark.parametrize(("hours", "state", "output"), [(0, "succeeded", "found"), (71, "unknown", None)])
-def test_a_late_report_gets_its_reviewed_output(place: Place, hours: int, state: str, output: str | None) -> None:
+def test_a_late_report_gets_its_reviewed_output(position: ApiWorld, hours: int, state: str, output: str | None) -> None:
     """The lid was closed during the call. The permission is not handed out again."""
-    assert place.take() == "permitted"
+    assert position.take() == "permitted"
     for seconds in (4_000, 30, hours * 3_600):
-        place.advance(seconds)
-    place.follow()
-    assert place.take() == "unknown"
-    answer = place.ask("POST", "/output", output="found", wait_sec=0)
+        position.advance(seconds)
+    position.follow()
+    assert position.take() == "unknown"
+    answer = position.ask("POST", "/output", output="found", wait_sec=0)
     assert (answer["state"], answer.get("output")) == (state, output)
 
 
 @pytest.mark.parametrize("away", ["kafka", "outputs", "nothing"])
-def test_the_next_intent_says_that_we_failed_a_report(place: Place, away: str) -> None:
+def test_the_next_intent_says_that_we_failed_a_report(position: ApiWorld, away: str) -> None:
     """So the gate does not hold the missing report against the agent."""
 
     def fail(*_: object) -> None:
         raise Unavailable("away")
 
     async def report_and_submit() -> None:
-        transport, headers = httpx2.ASGITransport(app.make_app(place.api)), {"Authorization": "Bearer token"}
+        transport, headers = httpx2.ASGITransport(app.make_app(position.api)), {"Authorization": "Bearer token"}
         async with httpx2.AsyncClient(transport=transport, headers=headers, base_url="http://api/v1") as http:
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(
-                    place.api.publisher,
+                    position.api.publisher,
                     "publish",
-                    {"kafka": fail, "outputs": place.log.produce}.get(away, place.write),
+                    {"kafka": fail, "outputs": position.log.produce}.get(away, position.write),
                 )
                 await http.post("jobs/j/output", json={"output": 1, "wait_sec": 0})
             await http.post("jobs", json={"job_id": "k", "topic": "job.own.pay", "payload": {}, "wait_sec": 0})
 
-    place.take()
-    place.api.fault_at_ms = 7
+    position.take()
+    position.api.fault_at_ms = 7
     asyncio.run(report_and_submit())
-    assert (place.last("job.intents", Intent).api_fault_at_ms > 7) == (away != "nothing")
+    assert (position.last("job.intents", Intent).api_fault_at_ms > 7) == (away != "nothing")

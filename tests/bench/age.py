@@ -190,7 +190,7 @@ def generate(stage: BenchCluster, name: str, load: Load) -> Settings:
     """A tenant whose log began ``load.days`` ago."""
     settings = stage.create_tenant(name, change=_allow_logins)
     writer, operator = Writer(settings, stage.codec), load_operator_signer(settings, OPERATOR)
-    active = read_control_state(settings, terms_of=load_snapshot_terms).active
+    active = read_control_state(settings, get_terms=load_snapshot_terms).active
     if active is None:
         raise InvariantBroken(f"tenant `{name}` has no active policy; nothing is measured")
     began_ms = now_ms() - load.days * DAY_MS
@@ -204,9 +204,11 @@ def generate(stage: BenchCluster, name: str, load: Load) -> Settings:
             _write_logins(writer, at_ms, load.reviewers)
             _write_requests(writer, at_ms, load.requests, OPEN if day == load.days - 1 else 0)
             writer.flush()
-    state = read_control_state(settings, "reviewer", terms_of=load_snapshot_terms, logins=True)
+    state = read_control_state(settings, "reviewer", get_terms=load_snapshot_terms, logins=True)
     if state.active is None or state.active.digest != active.digest or len(state.logins) != load.reviewers:
-        raise InvariantBroken(f"the generated policies or logins were refused ({state.last}); nothing is measured")
+        raise InvariantBroken(
+            f"the generated policies or logins were refused ({state.last_result}); nothing is measured"
+        )
     return settings
 
 

@@ -30,7 +30,7 @@ from bench.stage import (
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.changelog import build_changelog_name
-from sluicegate.streams.contract.engine import Out, measure_out
+from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.kafka.connection import LOGGER
@@ -65,9 +65,9 @@ def measure_output_sizes(rules: int = 0) -> Sizes:
     return [_measure_size(out) for out in offline.process(offline.make_records("size", 1)[0])]
 
 
-def _measure_size(out: Out) -> tuple[str, int, int]:
-    bare = Out(out.topic, b"", b"", tuple((name, b"") for name, _ in out.headers))
-    headers = measure_out(out) - len(out.key) - len(out.value) - measure_out(bare)
+def _measure_size(out: OutputRecord) -> tuple[str, int, int]:
+    bare = OutputRecord(out.topic, b"", b"", tuple((name, b"") for name, _ in out.headers))
+    headers = measure_output(out) - len(out.key) - len(out.value) - measure_output(bare)
     return out.topic, len(out.value), headers + sum(len(name) for name, _ in out.headers)
 
 

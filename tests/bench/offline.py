@@ -16,7 +16,7 @@ from sluicegate.processors.base.context import ProcessorStep
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.step import PROCESSOR
 from sluicegate.schemas.codec import Codec
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
@@ -64,7 +64,7 @@ class OfflineGate:
         messages = self._signer.sign_intents(series, count, self.now_ms)
         return [to_record(message, offset, self.now_ms) for offset, message in enumerate(messages)]
 
-    def process(self, record: Record) -> list[Out]:
+    def process(self, record: Record) -> list[OutputRecord]:
         """Run the step on one record and return what it writes."""
         return self.step(self.store.select(record.key), record, self.control)
 

@@ -22,7 +22,14 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import get_ready_path
-from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS, Headers, Out, Record, Store
+from sluicegate.streams.contract.engine import (
+    SESSION_TIMEOUT_MS,
+    TRANSACTION_TIMEOUT_MS,
+    Headers,
+    OutputRecord,
+    Record,
+    Store,
+)
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
@@ -67,12 +74,12 @@ class _NoControl:
 def noop(settings: Settings, instance: str, pattern: OutputPattern, stop: threading.Event) -> None:
     """The gate's engine with the gate's inputs, and a step that knows its answer beforehand."""
 
-    def step(store: Store, record: Record, control: None) -> list[Out]:
+    def step(store: Store, record: Record, control: None) -> list[OutputRecord]:
         if record.topic != "job.intents":
             return []
         (topic, _, headers), *rest = pattern.outs
-        first = Out(topic, record.key, pattern.first(record.partition, record.offset), headers)
-        return [first, *[Out(topic, record.key, value, headers) for topic, value, headers in rest]]
+        first = OutputRecord(topic, record.key, pattern.first(record.partition, record.offset), headers)
+        return [first, *[OutputRecord(topic, record.key, value, headers) for topic, value, headers in rest]]
 
     config = EngineConfig(
         application=APPLICATIONS["gate"],

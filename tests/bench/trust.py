@@ -24,7 +24,7 @@ import msgspec
 from bench.figures import BenchResults, TextBlock
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.trust.autonomy import AutonomyTerms, ScoredJob, TrustEvent, TrustScore
-from sluicegate.policies.trust.sampling import drawn
+from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.policies.trust.statistics import (
     StratumCounts,
     bound_wrong_jobs,
@@ -116,7 +116,7 @@ def _count_until_promotion(autonomy: AutonomyTerms, rate: float, actions_max: in
         if changes and not wrong:
             return action
         if changes:
-            score.asked = None
+            score.requested_level = None
     return None
 
 
@@ -145,7 +145,7 @@ def simulate_evasion(rate: float, jobs: int, seed: int) -> tuple[Decimal, Decima
     rng, key = _make_rng(f"watched/{seed}"), seed.to_bytes(32)
     wrong = [number % 10 != 0 and rng.random() < rate / 0.9 for number in range(jobs)]
     tenth = [number for number in range(jobs) if number % 10 == 0]
-    sampled = [number for number in range(jobs) if drawn(key, "agent", f"job-{number}", Decimal("0.1"))]
+    sampled = [number for number in range(jobs) if is_drawn(key, "agent", f"job-{number}", Decimal("0.1"))]
     rates = [Decimal(sum(wrong[number] for number in sample)) / len(sample) for sample in (tenth, sampled)]
     return rates[0], rates[1]
 
@@ -158,7 +158,7 @@ def simulate_coverage(audits: int, seed: int) -> dict[str, int]:
         sets, truth = [], 0
         for name, probability, jobs, rate in STRATA:
             wrong = {number for number in range(jobs) if rng.random() < rate}
-            sample = [n for n in range(jobs) if drawn(key, "agent", f"{name}-{n}", Decimal(probability))]
+            sample = [n for n in range(jobs) if is_drawn(key, "agent", f"{name}-{n}", Decimal(probability))]
             sampled = StratumCounts(jobs, len(sample), sum(number in wrong for number in sample))
             low, high = bound_wrong_jobs(sampled, CONFIDENCE)
             covered[name] += low <= len(wrong) <= high

@@ -63,16 +63,16 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, count: int) -
         grow_log(cluster.codec, settings, range(count // GROWTH))
         short = run_verify(settings, cores=2)
         grow_log(cluster.codec, settings, range(count // GROWTH, count))
-        one, two = run_verify(settings, cores=1), run_verify(settings, cores=2)
+        verify_run, two = run_verify(settings, cores=1), run_verify(settings, cores=2)
     name = f"verify, {two.events:,} events, two cores"
     bench_results.figures += [
-        build_figure(name, "events/s", [two.events / two.sec], "one core", [one.events / one.sec], aim=2),
+        build_figure(name, "events/s", [two.events / two.sec], "one core", [verify_run.events / verify_run.sec], aim=2),
         build_figure(
             f"{name}: by processor time",
             "events/s a core",
             [two.events / two.cpu_sec],
             "one core",
-            [one.events / one.cpu_sec],
+            [verify_run.events / verify_run.cpu_sec],
         ),
         build_figure(f"{name}: peak memory", "MB", [two.peak_mb], f"{short.events:,} events", [short.peak_mb], aim=1),
     ]
@@ -126,7 +126,7 @@ def _build_intents(codec: Codec, settings: Settings, numbers: range) -> Iterator
     names, master, keys = list_agent_ids(), load_master(settings), create_auditor_keyring(settings)
     for name in names:  # only the agent itself may have its keys made
         client = create_key_client(settings, HmacKey(f"agent/{name}", derive_agent_secret(master, name)))
-        client.ask(KeyResponse, key_id=job_key(settings.tenant, name, now_ms(), "").text, create=True)
+        client.request(KeyResponse, key_id=job_key(settings.tenant, name, now_ms(), "").text, create=True)
     for number in numbers:
         name, job_id = names[0 if number % 2 else number // 2 % len(names)], f"verify-{number:07d}"
         signer, payload = HmacKey(f"agent/{name}", derive_agent_secret(master, name)), {"customer": f"c-{number:07d}"}

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from audit_world import HOSTILE
 from test_verify_classes import lives
-from workflow_world import Flow
+from workflow_world import WorkflowWorld
 from world import CODEC, TENANT, World, policy_files
 
 from sluicegate.cli.audit import evidence_page
@@ -53,7 +53,7 @@ def lines_of(folder: Path) -> list[dict[str, object]]:
     return [json.loads(line) for line in (folder / "events.jsonl").read_text().splitlines()]
 
 
-def page_of(folder: Path) -> str:
+def read_explanation(folder: Path) -> str:
     return (folder / "explanation.html").read_text()
 
 
@@ -84,7 +84,7 @@ def test_everything_of_the_job_is_there_and_nothing_of_others(evidence: Path) ->
 
 def test_the_explanation_has_no_script_and_no_text_changes_it(evidence: Path) -> None:
     """What a reviewer or an agent wrote is text on the page, with its invisible signs spelt out."""
-    page = page_of(evidence)
+    page = read_explanation(evidence)
     assert "&lt;script&gt;alert(1)&lt;/script&gt;\\x1b[2J\\u202e" in page
     assert re.search(r"<script|<img|<link|\son\w+=|javascript:|https?://", page) is None
     assert "approved by ken" in page
@@ -95,10 +95,10 @@ def test_the_explanation_has_no_script_and_no_text_changes_it(evidence: Path) ->
 def test_a_job_that_never_ran_says_so(copy: Path, evidence: Path, tmp_path: Path) -> None:
     """Denied: nothing ran and nothing left, in words."""
     assert run(["audit", "job", "denied", "--evidence", str(tmp_path / "denied"), "--log", str(copy)]) == 0
-    page = page_of(tmp_path / "denied")
+    page = read_explanation(tmp_path / "denied")
     assert "Nothing ran: the log holds no start of this job." in page
     assert "Nothing was delivered: the log holds no result of this job." in page
-    assert "Nothing ran" not in page_of(evidence)
+    assert "Nothing ran" not in read_explanation(evidence)
 
 
 def test_what_a_worker_finished_without_a_start_did_run() -> None:
@@ -107,9 +107,9 @@ def test_what_a_worker_finished_without_a_start_did_run() -> None:
     world.submit("real", "job.crm.read")
     (grant,) = world.grants("real")
     world.finish(msgspec.structs.replace(grant, job_id="ghost", grant_id="made-up"), worker="rogue")
-    found = collect_evidence(world.records(), CODEC, TENANT, "ghost")
-    assert found is not None
-    page = evidence_page.render_explanation(found, TENANT)
+    job_evidence = collect_evidence(world.records(), CODEC, TENANT, "ghost")
+    assert job_evidence is not None
+    page = evidence_page.render_explanation(job_evidence, TENANT)
     ran = page[page.index("<h2>4.") : page.index("<h2>5.")]
     assert "worker rogue returned 11 encrypted bytes for job ghost" in ran
     assert "The log holds no start of this job, but a worker says that it ran." in ran
@@ -127,7 +127,7 @@ def test_a_log_without_its_beginning_proves_no_absence(
         run(["audit", "job", "deploy", "--evidence", str(tmp_path / "left"), "--log", str(tmp_path / "left.jsonl")])
         == 0
     )
-    page = page_of(tmp_path / "left")
+    page = read_explanation(tmp_path / "left")
     assert "job.intents, partition 0, before offset 4; job.starts, partition 1, before offset 9" in page
     assert "The rest of the log holds no start of this job." in page
     assert "Nothing ran" not in page
@@ -136,14 +136,14 @@ def test_a_log_without_its_beginning_proves_no_absence(
 
 def test_a_workflows_job_is_told_once(tmp_path: Path) -> None:
     """What the gate tells the run of it stands in its journal already; and the page names who began the run."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
-    found = collect_evidence(flow.records(), CODEC, TENANT, "r1/analyze/1")
-    assert found is not None
-    page = evidence_page.render_explanation(found, TENANT)
-    told = page[: page.index("<h2>7.")]
-    assert (told.count("the gate grants"), told.count("in a workflow run that deployer started")) == (1, 1)
+    job_evidence = collect_evidence(flow.records(), CODEC, TENANT, "r1/analyze/1")
+    assert job_evidence is not None
+    page = evidence_page.render_explanation(job_evidence, TENANT)
+    output = page[: page.index("<h2>7.")]
+    assert (output.count("the gate grants"), output.count("in a workflow run that deployer started")) == (1, 1)
 
 
 def test_what_cannot_be_collected_is_said(
@@ -156,8 +156,8 @@ def test_what_cannot_be_collected_is_said(
     assert run(["audit", "job", "shared", "--evidence", to, "--log", str(copy)]) == 2
     assert "name one with --agent: other, reader" in capsys.readouterr().err
     assert run(["audit", "job", "shared", "--agent", "other", "--evidence", to, "--log", str(copy)]) == 0
-    told = [line["event"] for line in lines_of(tmp_path / "new")]
-    assert {event.get(name) for event in told for name in ("agent_id", "key")} <= {None, "other"}  # type: ignore[attr-defined]  # an object
+    events = [line["event"] for line in lines_of(tmp_path / "new")]
+    assert {event.get(name) for event in events for name in ("agent_id", "key")} <= {None, "other"}  # type: ignore[attr-defined]  # an object
 
 
 def test_whatever_became_of_a_job_can_be_explained() -> None:
@@ -167,9 +167,9 @@ def test_whatever_became_of_a_job_can_be_explained() -> None:
         records = world.records()
         jobs = {str(getattr(CODEC.decode_or_none(record.value), "job_id", None) or "") for record in records} - {""}
         for job in sorted(jobs):
-            found = collect_evidence(records, CODEC, TENANT, job)
-            assert found is not None
-            assert evidence_page.render_explanation(found, TENANT).count("<tr id=") == len(found.pieces)
-            assert len(build_files(found)) > len(found.pieces)
+            job_evidence = collect_evidence(records, CODEC, TENANT, job)
+            assert job_evidence is not None
+            assert evidence_page.render_explanation(job_evidence, TENANT).count("<tr id=") == len(job_evidence.records)
+            assert len(build_files(job_evidence)) > len(job_evidence.records)
             explained += 1
     assert explained > 20

@@ -12,7 +12,15 @@ from typing import Any
 
 import msgspec
 import pytest
-from audit_world import HOSTILE, audit_world, lived, of_log, place_of, replaced, with_time_out
+from audit_world import (
+    HOSTILE,
+    audit_world,
+    build_audited_world,
+    find_event_index,
+    of_log,
+    replace_event_fields,
+    with_time_out,
+)
 from test_audits import find
 from test_audits import run as finish
 from world import CODEC, OPERATOR, TENANT
@@ -32,7 +40,7 @@ START_MS = 1_767_225_600_000  # 2026-01-01 00:00 UTC, when worlds begin
 VOID = {"meta", "br", "hr", "img", "input", "link"}
 
 
-class Page(HTMLParser):
+class HtmlPage(HTMLParser):
     """Reads a page: tags that do not balance, elements and attributes, and the text between them."""
 
     def __init__(self, text: str) -> None:
@@ -59,7 +67,7 @@ class Page(HTMLParser):
         self.words += data
 
 
-class Desk:
+class Workspace:
     """A run folder that trusts the world's operator, and copies of logs beside it."""
 
     def __init__(self, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -72,24 +80,24 @@ class Desk:
         write_copy(file, TENANT, 3, starts, records)
         return str(file)
 
-    def report(self, records: list[Record], *words: str, code: int = 0) -> tuple[str, str]:
-        assert run(["audit", "report", "--log", self.copy(records), *words]) == code
+    def report(self, records: list[Record], *args: str, code: int = 0) -> tuple[str, str]:
+        assert run(["audit", "report", "--log", self.copy(records), *args]) == code
         return self.capsys.readouterr()
 
-    def json(self, records: list[Record], *words: str, code: int = 0) -> dict[str, Any]:
-        out, _ = self.report(records, *words, "--json", code=code)
+    def json(self, records: list[Record], *args: str, code: int = 0) -> dict[str, Any]:
+        out, _ = self.report(records, *args, "--json", code=code)
         assert out.count("\n") == 1
-        found = json.loads(out)
-        assert isinstance(found, dict)
-        return found
+        document = json.loads(out)
+        assert isinstance(document, dict)
+        return document
 
-    def page(self, records: list[Record], *words: str) -> str:
-        self.report(records, "--since", "30d", "--html", "page.html", *words)
+    def render_html(self, records: list[Record], *args: str) -> str:
+        self.report(records, "--since", "30d", "--html", "page.html", *args)
         return (self.folder / "page.html").read_text(encoding="utf-8")
 
 
 @pytest.fixture
-def desk(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Desk:
+def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Workspace:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "run"))
     keys = tmp_path / "run" / "keys"
@@ -97,24 +105,28 @@ def desk(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest
     file = keys / "operators.json"
     file.write_text(json.dumps({OPERATOR.key_id: base64.b64encode(OPERATOR.public()).decode()}))
     file.chmod(0o600)
-    return Desk(tmp_path, capsys)
+    return Workspace(tmp_path, capsys)
 
 
 @pytest.fixture(scope="module")
 def records() -> list[Record]:
-    return with_time_out(lived().records(), ("policy:after-an-hour",))
+    return with_time_out(build_audited_world().records(), ("policy:after-an-hour",))
 
 
 def hostile(records: list[Record]) -> list[Record]:
     """The records with names and notes that would steer a page or a terminal."""
-    changed = replaced(records, place_of(records, AuditDrawn), agent_id=HOSTILE, topic=HOSTILE, job_id=HOSTILE)
-    changed = replaced(changed, place_of(changed, AuditDrawn), stratum=HOSTILE, confidence=0.9, outcome="failed")
+    changed = replace_event_fields(
+        records, find_event_index(records, AuditDrawn), agent_id=HOSTILE, topic=HOSTILE, job_id=HOSTILE
+    )
+    changed = replace_event_fields(
+        changed, find_event_index(changed, AuditDrawn), stratum=HOSTILE, confidence=0.9, outcome="failed"
+    )
     wrong = next(
         at
-        for at, each in enumerate(changed)
-        if isinstance(event := _event(each), Finding) and event.finding != "correct"
+        for at, record in enumerate(changed)
+        if isinstance(event := _event(record), Finding) and event.finding != "correct"
     )
-    return replaced(changed, wrong, note=HOSTILE, error_class=HOSTILE, by=HOSTILE)
+    return replace_event_fields(changed, wrong, note=HOSTILE, error_class=HOSTILE, by=HOSTILE)
 
 
 def _event(record: Record) -> object:
@@ -129,9 +141,9 @@ def rounded_up(share: float) -> str:
 # --- the terminal
 
 
-def test_what_nobody_must_overlook_comes_first(desk: Desk, records: list[Record]) -> None:
+def test_what_nobody_must_overlook_comes_first(workspace: Workspace, records: list[Record]) -> None:
     """Time-outs and break-glass stand before any rate."""
-    out, _ = desk.report(records, "--since", "30d")
+    out, _ = workspace.report(records, "--since", "30d")
     assert out.startswith("approved by time-out, without a person: 1\ntime\tjob\tagent\ttopic\tapproved by\n2026-01-01")
     assert "\tpolicy:after-an-hour\n" in out
     places = [
@@ -142,46 +154,46 @@ def test_what_nobody_must_overlook_comes_first(desk: Desk, records: list[Record]
     assert "\tg1\tdeployer\tjob.ask.now\tWRONG to run\n" in out
 
 
-def test_a_zero_is_told_as_a_bound(desk: Desk) -> None:
+def test_a_zero_is_told_as_a_bound(workspace: Workspace) -> None:
     """None found is not none; and where nobody judged, nothing is known."""
     world = audit_world()
     for number in range(12):
         if finish(world, f"j{number}", "job.x").drawn:
             find(world, f"j{number}", "correct")
     finish(world, "d", "job.deploy", agent="reader")
-    out, _ = desk.report(world.records(), "--since", "1d")
+    out, _ = workspace.report(world.records(), "--since", "1d")
     high = next(agent.high for agent in of_log(world.records()).agents if agent.name == "deployer")
     assert f"\tnone found\t0.00 % to {rounded_up(high)} %\n" in out
     assert "\nreader\t1\t1\t0\t1\t0\t0\t-\t0.00 % to 100.00 %\n" in out
 
 
-def test_json_has_all_that_the_report_has(desk: Desk, records: list[Record]) -> None:
+def test_json_has_all_that_the_report_has(workspace: Workspace, records: list[Record]) -> None:
     """Field for field; what nobody must overlook comes first there, too."""
-    found = desk.json(records, "--since", "30d")
+    actual = workspace.json(records, "--since", "30d")
     read = [record for record in records if record.topic in REQUIRED_TOPICS]
-    assert list(found)[:6] == ["ok", "page", "timed_out_count", "timed_out", "break_glass_count", "break_glass"]
-    assert (found.pop("ok"), found.pop("page")) == (True, None)
-    assert msgspec.convert(found, AuditReport) == of_log(read, found["evidence"]["from_ms"])
+    assert list(actual)[:6] == ["ok", "page", "timed_out_count", "timed_out", "break_glass_count", "break_glass"]
+    assert (actual.pop("ok"), actual.pop("page")) == (True, None)
+    assert msgspec.convert(actual, AuditReport) == of_log(read, actual["evidence"]["from_ms"])
 
 
-def test_one_agent_can_be_asked_about(desk: Desk, records: list[Record]) -> None:
+def test_one_agent_can_be_asked_about(workspace: Workspace, records: list[Record]) -> None:
     """Weights are not to be written from the jobs of one agent, and the report says so."""
-    found = desk.json(records, "--since", "30d", "--agent", "reader")
-    assert [each["name"] for each in found["agents"]] == ["reader"]
-    out, _ = desk.report(records, "--since", "30d", "--agent", "reader")
+    actual = workspace.json(records, "--since", "30d", "--agent", "reader")
+    assert [agent["name"] for agent in actual["agents"]] == ["reader"]
+    out, _ = workspace.report(records, "--since", "30d", "--agent", "reader")
     assert "finished jobs of agent reader" in out
-    assert "make this report without --agent" in desk.page(records, "--agent", "reader").lower()
+    assert "make this report without --agent" in workspace.render_html(records, "--agent", "reader").lower()
 
 
-def test_no_text_in_the_log_steers_the_terminal(desk: Desk, records: list[Record]) -> None:
+def test_no_text_in_the_log_steers_the_terminal(workspace: Workspace, records: list[Record]) -> None:
     """Escapes and turned reading directions are spelt out."""
     spoilt = hostile(records)
-    out, _ = desk.report(spoilt, "--since", "30d")
+    out, _ = workspace.report(spoilt, "--since", "30d")
     assert "\\x1b[2J\\u202e" in out
     assert "\x1b" not in out
     assert "\u202e" not in out
-    assert run(["audit", "report", "--confidence", "--log", desk.copy(spoilt)]) == 0
-    out, _ = desk.capsys.readouterr()
+    assert run(["audit", "report", "--confidence", "--log", workspace.copy(spoilt)]) == 0
+    out, _ = workspace.capsys.readouterr()
     assert "<script>alert(1)</script>\\x1b[2J\\u202e" in out
     assert "\x1b" not in out
 
@@ -189,10 +201,10 @@ def test_no_text_in_the_log_steers_the_terminal(desk: Desk, records: list[Record
 # --- the page
 
 
-def test_the_page_is_whole_and_needs_nothing_from_elsewhere(desk: Desk, records: list[Record]) -> None:
+def test_the_page_is_whole_and_needs_nothing_from_elsewhere(workspace: Workspace, records: list[Record]) -> None:
     """Balanced tags, plots inside, no script, no address, no file of its own."""
-    text = desk.page(records)
-    page = Page(text)
+    text = workspace.render_html(records)
+    page = HtmlPage(text)
     assert (page.open, page.faults) == ([], [])
     assert {"svg", "table", "circle", "rect"} <= page.tags
     assert page.tags.isdisjoint({"script", "link", "img", "iframe", "object", "embed", "base", "a", "form"})
@@ -202,9 +214,11 @@ def test_the_page_is_whole_and_needs_nothing_from_elsewhere(desk: Desk, records:
     assert "@import" not in text
 
 
-def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(desk: Desk, records: list[Record]) -> None:
+def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(
+    workspace: Workspace, records: list[Record]
+) -> None:
     """What an auditor must see first stands first."""
-    page = Page(desk.page(records))
+    page = HtmlPage(workspace.render_html(records))
     parts = (
         "1. What needs attention",
         "approved by time-out",
@@ -221,9 +235,9 @@ def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(desk: Des
     assert places == sorted(places)
 
 
-def test_the_page_shows_the_numbers_of_the_report(desk: Desk, records: list[Record]) -> None:
+def test_the_page_shows_the_numbers_of_the_report(workspace: Workspace, records: list[Record]) -> None:
     """Rates with both bounds, errors one by one, epochs by commitment, the digest."""
-    page = Page(desk.page(records))
+    page = HtmlPage(workspace.render_html(records))
     report = of_log(records)
     for rate in (*report.agents, *report.topics, *report.strata):
         assert rate.name in page.words
@@ -234,20 +248,20 @@ def test_the_page_shows_the_numbers_of_the_report(desk: Desk, records: list[Reco
     assert report.evidence.epochs[0].epoch.commitment in page.words
 
 
-def test_no_text_in_the_log_changes_the_page(desk: Desk, records: list[Record]) -> None:
+def test_no_text_in_the_log_changes_the_page(workspace: Workspace, records: list[Record]) -> None:
     """Names and notes stand there as text; the page has the same elements as without them."""
-    text = desk.page(hostile(records))
-    page = Page(text)
+    text = workspace.render_html(hostile(records))
+    page = HtmlPage(text)
     assert page.words.count("<script>alert(1)</script>\\x1b[2J\\u202e & <b>bold</b>") > 3
     assert (page.open, page.faults) == ([], [])
-    assert page.tags == Page(desk.page(records)).tags
+    assert page.tags == HtmlPage(workspace.render_html(records)).tags
     assert "\x1b" not in text
     assert "\u202e" not in text
 
 
-def test_plots_stay_inside_their_drawing(desk: Desk, records: list[Record]) -> None:
+def test_plots_stay_inside_their_drawing(workspace: Workspace, records: list[Record]) -> None:
     """No mark stands left of the scale or right of the page."""
-    page = Page(desk.page(records))
+    page = HtmlPage(workspace.render_html(records))
     across = [float(value) for name, value in page.attributes if name in ("x1", "x2", "cx")]
     assert across
     assert min(across) >= 170
@@ -281,46 +295,46 @@ def test_a_period_is_a_span_or_two_times(text: str, period: tuple[int, int] | No
         parse_period(text, START_MS)
 
 
-def test_no_finished_job_is_a_negative_outcome(desk: Desk, records: list[Record]) -> None:
+def test_no_finished_job_is_a_negative_outcome(workspace: Workspace, records: list[Record]) -> None:
     """Exit 1, with what to do; no page is written, and what must not be overlooked is told all the same."""
     span = ("--since", "2020-01-01..2020-02-01")
-    out, err = desk.report(records, *span, "--html", "page.html", code=1)
+    out, err = workspace.report(records, *span, "--html", "page.html", code=1)
     assert "no audited job finished in this time" in err
     assert "longer --since" in err
-    assert not (desk.folder / "page.html").exists()
+    assert not (workspace.folder / "page.html").exists()
     assert out.startswith("approved by time-out")
-    assert desk.json(records, *span, code=1)["ok"] is False
-    assert run(["audit", "report", "--confidence", "--log", desk.copy(records), *span]) == 1
+    assert workspace.json(records, *span, code=1)["ok"] is False
+    assert run(["audit", "report", "--confidence", "--log", workspace.copy(records), *span]) == 1
 
 
-def test_who_trusts_no_operator_gets_no_report(desk: Desk, records: list[Record]) -> None:
+def test_who_trusts_no_operator_gets_no_report(workspace: Workspace, records: list[Record]) -> None:
     """Without them no break-glass would be told, and nobody would miss it."""
-    (desk.folder / "run" / "keys" / "operators.json").unlink()
-    _, err = desk.report(records, "--since", "30d", code=2)
+    (workspace.folder / "run" / "keys" / "operators.json").unlink()
+    _, err = workspace.report(records, "--since", "30d", code=2)
     assert "trusts no operator" in err
 
 
-def test_a_page_that_cannot_be_written_is_told(desk: Desk, records: list[Record]) -> None:
+def test_a_page_that_cannot_be_written_is_told(workspace: Workspace, records: list[Record]) -> None:
     """Exit 2, with the file."""
-    _, err = desk.report(records, "--since", "30d", "--html", "nowhere/page.html", code=2)
+    _, err = workspace.report(records, "--since", "30d", "--html", "nowhere/page.html", code=2)
     assert "`nowhere/page.html` cannot be written" in err
 
 
 # --- confidence
 
 
-def test_confidence_in_words_and_in_json(desk: Desk, records: list[Record]) -> None:
+def test_confidence_in_words_and_in_json(workspace: Workspace, records: list[Record]) -> None:
     """Where there are too few labels it says so, and how errors are weighed."""
-    copy = desk.copy(records)
+    copy = workspace.copy(records)
     assert run(["audit", "report", "--confidence", "--log", copy]) == 0
-    out, _ = desk.capsys.readouterr()
+    out, _ = workspace.capsys.readouterr()
     assert "deployer on job.deploy: " in out
     assert "too few labels: " in out
     assert "errors found by sampling are weighted by 1 / sampling rate" in out
     assert run(["audit", "report", "--confidence", "--log", copy, "--agent", "reader", "--json"]) == 0
-    found = json.loads(desk.capsys.readouterr().out)
-    assert {each["agent_id"] for each in found["groups"]} == {"reader"}
-    assert found["whole"]["jobs"] == sum(each["jobs"] for each in found["groups"])
+    document = json.loads(workspace.capsys.readouterr().out)
+    assert {group["agent_id"] for group in document["groups"]} == {"reader"}
+    assert document["whole"]["jobs"] == sum(group["jobs"] for group in document["groups"])
 
 
 def test_bounds_are_rounded_away_from_the_estimate() -> None:

@@ -31,13 +31,13 @@ def ids(grant_id: str, agent_id: str = "a", job_id: str = "j") -> dict[str, Any]
     return {"job_id": job_id, "agent_id": agent_id, "grant_id": grant_id, "attempt": 1, "worker_id": "w"}
 
 
-def started(grant_id: str, **more: Any) -> Started:
-    return Started(**ids(grant_id, **more), pool="default", job_hash="h", granted_seq=1)
+def started(grant_id: str, **overrides: Any) -> Started:
+    return Started(**ids(grant_id, **overrides), pool="default", job_hash="h", granted_seq=1)
 
 
-def output(grant_id: str, **more: Any) -> Output:
-    told: dict[str, Any] = {"output": seal(b"{}", bytes(SALT_BYTES)), "output_hash": "h", "output_size_bytes": 2}
-    return Output(**{**ids(grant_id), **more}, succeeded=True, **told)
+def output(grant_id: str, **overrides: Any) -> Output:
+    reply: dict[str, Any] = {"output": seal(b"{}", bytes(SALT_BYTES)), "output_hash": "h", "output_size_bytes": 2}
+    return Output(**{**ids(grant_id), **overrides}, succeeded=True, **reply)
 
 
 def answered(grant_id: str, word: Any, command_id: str = "c") -> StopAnswered:
@@ -62,14 +62,18 @@ def test_every_running_attempt_of_the_scope_is_waited_for() -> None:
     fold = StopFold()
     fold.apply(Progressed(**ids("g1", job_id="j1")))
     fold.apply(started("g2", agent_id="b", job_id="j2"))
-    assert [each.job_id for each in fold.build_report("c", "everything").silent] == ["j1", "j2"]
+    assert [running_attempt.job_id for running_attempt in fold.build_report("c", "everything").silent] == ["j1", "j2"]
     assert fold.build_report("c", "agent:b").silent == [RunningAttempt("j2", "b", "w")]
     assert fold.build_report("c", "job:a/j1").silent == [RunningAttempt("j1", "a", "w")]
     assert fold.build_report("c", "agent:nobody").silent == []
     fold.apply(answered("g1", "unknown"))
     fold.apply(Ended(**ids("g2"), outcome="finished"))
-    found = fold.build_report("c", "everything")
-    assert ([answer.answer for answer in found.answers], found.silent, found.all_ended) == (["unknown"], [], False)
+    stop_report = fold.build_report("c", "everything")
+    assert ([answer.answer for answer in stop_report.answers], stop_report.silent, stop_report.all_ended) == (
+        ["unknown"],
+        [],
+        False,
+    )
 
 
 def test_an_output_ends_its_attempt_even_if_it_is_read_before_the_start() -> None:
@@ -79,7 +83,7 @@ def test_an_output_ends_its_attempt_even_if_it_is_read_before_the_start() -> Non
     fold.apply(started("g1"))
     fold.apply(started("g2", job_id="j2"))
     fold.apply(output("g2", worker_id="w2"))
-    assert [each.job_id for each in fold.build_report("c", "everything").silent] == ["j2"]
+    assert [running_attempt.job_id for running_attempt in fold.build_report("c", "everything").silent] == ["j2"]
     fold.apply(output("g2"))
     assert fold.build_report("c", "everything").silent == []
 
@@ -89,16 +93,16 @@ def test_answers_to_another_command_do_not_count() -> None:
     fold = StopFold()
     fold.apply(started("g1"))
     fold.apply(answered("g1", "stopped", "other"))
-    found = fold.build_report("c", "everything")
-    assert (found.answers, len(found.silent), found.all_ended) == ([], 1, False)
+    stop_report = fold.build_report("c", "everything")
+    assert (stop_report.answers, len(stop_report.silent), stop_report.all_ended) == ([], 1, False)
 
 
 def test_what_may_lie_outside_a_scope_is_called_so() -> None:
     """Topic and tags of a running attempt do not stand in its worker's records."""
     fold = StopFold()
     fold.apply(started("g1"))
-    found = fold.build_report("c", "tag:prod")
-    assert (found.silent, len(found.unclear), found.all_ended) == ([], 1, False)
+    stop_report = fold.build_report("c", "tag:prod")
+    assert (stop_report.silent, len(stop_report.unclear), stop_report.all_ended) == ([], 1, False)
 
 
 def test_only_the_worker_that_runs_an_attempt_answers_for_it() -> None:
@@ -111,8 +115,12 @@ def test_only_the_worker_that_runs_an_attempt_answers_for_it() -> None:
     fold.apply(Started(**other, pool="default", job_hash="h", granted_seq=1))
     fold.apply(GrantRefused(**other, granted_seq=1, code="grant_repeated", message="m"))
     fold.apply(GrantRefused(**ids("g1"), granted_seq=1, code="grant_repeated", message="m"))
-    found = fold.build_report("c", "everything")
-    assert (found.answers, found.silent, found.all_ended) == ([], [RunningAttempt("j", "a", "w")], False)
+    stop_report = fold.build_report("c", "everything")
+    assert (stop_report.answers, stop_report.silent, stop_report.all_ended) == (
+        [],
+        [RunningAttempt("j", "a", "w")],
+        False,
+    )
     fold.apply(answered("g1", "stopped"))
     assert fold.build_report("c", "everything").all_ended
 
@@ -128,14 +136,14 @@ def test_broken_glass_stands_first_in_what_is_shown() -> None:
     """Then pauses, stops, revocations, and what people must agree to; one JSON document."""
     log = ControlLog(a=TERMS, b=TERMS)
     log.activate("a")
-    log.say("break_glass", "agent:x", PEOPLE["ken"], until_ms=log.now_ms + 1000, reason="fire")
-    log.say("stop", "tag:prod")
-    log.say("revoke", "job:a/j")
+    log.send_command("break_glass", "agent:x", PEOPLE["ken"], until_ms=log.now_ms + 1000, reason="fire")
+    log.send_command("stop", "tag:prod")
+    log.send_command("revoke", "job:a/j")
     log.activate("b")
-    told = {"previous": snapshot_name("a"), "difference": ["wider: all"]}
-    shown = json.loads(to_json(state_to_dict(log.state, log.now_ms, told)))
+    reply = {"previous": snapshot_name("a"), "difference": ["wider: all"]}
+    shown = json.loads(to_json(state_to_dict(log.state, log.now_ms, reply)))
     assert list(shown)[:5] == ["break_glass", "paused", "stops", "revocations", "proposed"]
-    assert [each["scope"] for each in shown["break_glass"]] == ["agent:x"]
+    assert [item["scope"] for item in shown["break_glass"]] == ["agent:x"]
     assert (shown["paused"], shown["stops"][0]["scope"], shown["revocations"][0]["scope"]) == (
         ["tag:prod"],
         "tag:prod",
@@ -144,7 +152,7 @@ def test_broken_glass_stands_first_in_what_is_shown() -> None:
     assert (shown["proposed"]["snapshot"], shown["policy_snapshot"]) == (snapshot_name("b"), snapshot_name("a"))
     assert shown["proposed"]["needs"] == [{"people": 1, "roles": []}]
     assert shown["proposed"]["difference"] == ["wider: all"]
-    assert state_to_dict(log.state, log.now_ms + 1000, told)["break_glass"] == []
+    assert state_to_dict(log.state, log.now_ms + 1000, reply)["break_glass"] == []
 
 
 def test_one_can_agree_only_to_what_is_proposed() -> None:

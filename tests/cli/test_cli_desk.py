@@ -14,7 +14,7 @@ import msgspec
 import pytest
 import yaml
 from clients_events import approval_request
-from clients_world import Hand, now_ms
+from clients_world import RawClient, now_ms
 from fixtures_kafka import TenantFactory
 
 from sluicegate.cli.main import run
@@ -38,7 +38,7 @@ POLICY = {
 }
 
 
-class Said(NamedTuple):
+class CliResult(NamedTuple):
     """What a verb answered."""
 
     code: int
@@ -46,28 +46,28 @@ class Said(NamedTuple):
     err: str
 
 
-Cli = Callable[..., Said]
+Cli = Callable[..., CliResult]
 
 
 @pytest.fixture(scope="module")
-def settings(lasting_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
+def settings(module_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
     """A tenant with a policy and a desk, and nothing else that runs."""
-    found = lasting_tenant()
+    settings = module_tenant()
     for person in PEOPLE:
-        keys.create_person_key(found, person)
-    keys.create_operator_key(found, "operator")
-    keys.make_master(found)
-    keys.make_audit_master(found)
+        keys.create_person_key(settings, person)
+    keys.create_operator_key(settings, "operator")
+    keys.make_master(settings)
+    keys.make_audit_master(settings)
     folder = tmp_path_factory.mktemp("policies")
     for name, document in POLICY.items():
         (folder / name).write_text(yaml.safe_dump(document))
-    environment = {**os.environ, **settings_to_env(found)}
+    environment = {**os.environ, **settings_to_env(settings)}
     publish = [sys.executable, "-m", "sluicegate.cli.main", "policy", "publish", str(folder)]
     subprocess.run(publish, env=environment, check=True, timeout=START_SEC_MAX)
-    with Supervisor(found, ("desk",)) as desk:
+    with Supervisor(settings, ("desk",)) as desk:
         desk.start()
         desk.wait_ready(START_SEC_MAX)
-        yield found
+        yield settings
 
 
 @pytest.fixture
@@ -76,9 +76,9 @@ def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pyt
     for name, value in settings_to_env(settings).items():
         monkeypatch.setenv(name, value)
 
-    def call(*words: str) -> Said:
+    def call(*args: str) -> CliResult:
         capsys.readouterr()
-        return Said(run(words), *capsys.readouterr())
+        return CliResult(run(args), *capsys.readouterr())
 
     return call
 
@@ -86,11 +86,17 @@ def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pyt
 @pytest.fixture
 def ask(settings: Settings) -> Callable[..., str]:
     """Puts a request on the desk, and waits until the desk has opened it; its id."""
-    gate, reviewer = Hand(settings, "gate"), Hand(settings, "reviewer")
+    gate, reviewer = RawClient(settings, "gate"), RawClient(settings, "reviewer")
 
-    def write(**more: Any) -> str:
+    def write(**overrides: Any) -> str:
         at_ms = now_ms()
-        values = {"created_at_ms": at_ms, "expires_at_ms": at_ms + HOUR_MS, "tier": "low", "extension_sec": 600, **more}
+        values = {
+            "created_at_ms": at_ms,
+            "expires_at_ms": at_ms + HOUR_MS,
+            "tier": "low",
+            "extension_sec": 600,
+            **overrides,
+        }
         request = msgspec.structs.replace(approval_request(f"request-{time.time_ns()}"), **values)
         gate.write("approval.requests", "desk", request)
         request_id = request.request_id
@@ -104,10 +110,10 @@ def ask(settings: Settings) -> Callable[..., str]:
     return write
 
 
-def refused(said: Said) -> str:
+def refused(cli_result: CliResult) -> str:
     """The code of a refusal, which is exit 1."""
-    assert said.code == 1, said
-    return said.out.partition("[")[2].partition("]")[0]
+    assert cli_result.code == 1, cli_result
+    return cli_result.out.partition("[")[2].partition("]")[0]
 
 
 def test_the_next_request_is_claimed_and_decided(cli: Cli, ask: Callable[..., str]) -> None:
@@ -116,7 +122,7 @@ def test_the_next_request_is_claimed_and_decided(cli: Cli, ask: Callable[..., st
     taken = cli("approvals", "list", "--next", "--as", "ken", "--json")
     assert (taken.code, json.loads(taken.out)["request_id"]) == (0, request)
     mine = json.loads(cli("approvals", "list", "--mine", "--as", "ken", "--json").out)
-    assert [each["request_id"] for each in mine] == [request]
+    assert [item["request_id"] for item in mine] == [request]
     assert "claimed by   ken" in cli("approvals", "show", request, "--as", "mei").out
     assert cli("approvals", "deny", request, "--reason", "no window", "--as", "ken").code == 0
     none = cli("approvals", "list", "--next", "--as", "ken")
@@ -127,12 +133,12 @@ def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
     """Each has its own answer; what matters much is approved by itself."""
     low, other, high = ask(), ask(), ask(tier="high")
     assert cli("approvals", "approve", low, high, "--reason", "fine", "--as", "ken").code == 2
-    said = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
-    assert (said.code, said.out) == (0, f"approved {low}\napproved {other}\n")
-    said = cli("approvals", "deny", high, low, "--reason", "no", "--as", "mei")
-    assert said.code == 1
-    assert f"denied {high}" in said.out
-    assert f"{low}: refused [already_resolved]" in said.out
+    expected = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
+    assert (expected.code, expected.out) == (0, f"approved {low}\napproved {other}\n")
+    expected = cli("approvals", "deny", high, low, "--reason", "no", "--as", "mei")
+    assert expected.code == 1
+    assert f"denied {high}" in expected.out
+    assert f"{low}: refused [already_resolved]" in expected.out
 
 
 def test_the_list_of_reviewers_shows_who_rests_and_who_acts(

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from key_log import ledger_of
+from key_log import make_key_manager
 
 from sluicegate.cli.audit.verify import _print_report
 from sluicegate.cli.operate.erase import ERASED_TEXT, REMAINING_TEXTS, _print_result, erase
@@ -33,9 +33,9 @@ def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
 
 @pytest.fixture
 def store(settings: Settings) -> KeyStore:
-    found = KeyStore(settings.run_dir / "keystore.db", make=True)
-    found.leaf(KEY, create=True)
-    return found
+    key_store = KeyStore(settings.run_dir / "keystore.db", make=True)
+    key_store.leaf(KEY, create=True)
+    return key_store
 
 
 def test_whose_and_why_must_be_said(store: KeyStore) -> None:
@@ -77,7 +77,7 @@ def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
     """All of an agent, one job of it, or that job whoever's it is."""
     other = job_key("default", "ops", NOW_MS, "k").text
     store.leaf(other, create=True)
-    units = ledger_of(store, []).erase(Erasure(agent, job, [], "asked to"), "operator/omar")
+    units = make_key_manager(store, []).erase(Erasure(agent, job, [], "asked to"), "operator/omar")
     assert ErasedUnit("support", to_month(NOW_MS), before=False) in units
     with pytest.raises(KeyErased, match="by `operator/omar`: asked to"):
         store.leaf(KEY)
@@ -88,22 +88,22 @@ def test_it_tells_what_is_gone_and_what_stays(capsys: pytest.CaptureFixture[str]
     """Evidence stays, and so do copies that this verb cannot reach: it says so, to people and to machines."""
     units = (ErasedUnit("support", "2026-11", before=False), ErasedUnit("support", "2026-10", before=True))
     _print_result(Output(as_json=False), "job j of support", {"scope": "job:j"}, units)
-    said = capsys.readouterr().out
-    assert "support\t2026-11\tnow\nsupport\t2026-10\tbefore\n" in said
-    assert f"erased for job j of support: {ERASED_TEXT}" in said
-    assert all(f"remains: {line}" in said for line in REMAINING_TEXTS)
+    expected = capsys.readouterr().out
+    assert "support\t2026-11\tnow\nsupport\t2026-10\tbefore\n" in expected
+    assert f"erased for job j of support: {ERASED_TEXT}" in expected
+    assert all(f"remains: {line}" in expected for line in REMAINING_TEXTS)
     _print_result(Output(as_json=True), "", {"scope": "job:j"}, units)
-    told = json.loads(capsys.readouterr().out)
-    assert told["units"][0] == {"agent_id": "support", "month": "2026-11", "before": False}
-    assert (told["kind"], told["stays"]) == ("erase", list(REMAINING_TEXTS))
+    document = json.loads(capsys.readouterr().out)
+    assert document["units"][0] == {"agent_id": "support", "month": "2026-11", "before": False}
+    assert (document["kind"], document["stays"]) == ("erase", list(REMAINING_TEXTS))
 
 
 def test_verify_says_what_it_recomputed_without_a_payload(capsys: pytest.CaptureFixture[str]) -> None:
     """Three counts that are never mixed: from everything, from facts, and what had to be taken as it stands."""
     report = VerifyReport({"Granted": 3}, 9, 0, [], 0, erased={"Decision": 2}, as_recorded={"Result": 1})
     _print_report(Output(as_json=False), report)
-    said = capsys.readouterr().out
-    assert "recomputed: 3 Granted\n" in said
-    assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in said
-    assert "not recomputed, because the content is erased or has expired: 1 Result\n" in said
-    assert "clean" in said
+    expected = capsys.readouterr().out
+    assert "recomputed: 3 Granted\n" in expected
+    assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in expected
+    assert "not recomputed, because the content is erased or has expired: 1 Result\n" in expected
+    assert "clean" in expected

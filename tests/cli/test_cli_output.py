@@ -24,18 +24,18 @@ HEAVY = ("confluent_kafka", "clickhouse_connect", "chdb", "quixstreams", "faust"
 
 def commands() -> list[tuple[str, ...]]:
     """Every command and group, as words."""
-    found: list[tuple[str, ...]] = [()]
+    commands: list[tuple[str, ...]] = [()]
     for name, command in ROOT_COMMAND.commands.items():
-        found.append((name,))
-        found += [(name, inner) for inner in getattr(command, "commands", {})]
-    return found
+        commands.append((name,))
+        commands += [(name, inner) for inner in getattr(command, "commands", {})]
+    return commands
 
 
-def call(*words: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:
+def call(*args: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run the command line in a process of its own, without any settings of ours."""
     own = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
     return subprocess.run(
-        [sys.executable, "-m", "sluicegate.cli.main", *words],
+        [sys.executable, "-m", "sluicegate.cli.main", *args],
         cwd=cwd,
         env={**own, **environment},
         capture_output=True,

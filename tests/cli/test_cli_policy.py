@@ -38,22 +38,22 @@ def test_check_prints_every_fault_like_a_compiler(tmp_path: Path, capsys: pytest
     """Each fault stands with file, line, column, what is wrong, the text there and the remedy; exit 1."""
     (tmp_path / "rules.yaml").write_text(BROKEN)
     assert run(["policy", "check", str(tmp_path)]) == 1
-    said = capsys.readouterr().out
-    assert "rules.yaml:5:" in said
-    assert "rules.yaml:6:" in said
-    assert "rules.yaml:7:" in said
-    assert said.count("fix: ") == int(said.splitlines()[-1].split()[0]) >= 3
-    assert "requires_approval" in said
+    expected = capsys.readouterr().out
+    assert "rules.yaml:5:" in expected
+    assert "rules.yaml:6:" in expected
+    assert "rules.yaml:7:" in expected
+    assert expected.count("fix: ") == int(expected.splitlines()[-1].split()[0]) >= 3
+    assert "requires_approval" in expected
 
 
 def test_check_gives_the_same_faults_as_json(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """--json is one object with `ok` and all faults, each with its fields."""
     (tmp_path / "rules.yaml").write_text(BROKEN)
     assert run(["policy", "check", "--json", str(tmp_path)]) == 1
-    found = json.loads(capsys.readouterr().out)
-    assert found["ok"] is False
-    assert {fault["line"] for fault in found["faults"]} == {5, 6, 7}
-    assert set(found["faults"][0]) == {"file", "line", "column", "text", "message", "fix", "severity"}
+    document = json.loads(capsys.readouterr().out)
+    assert document["ok"] is False
+    assert {fault["line"] for fault in document["faults"]} == {5, 6, 7}
+    assert set(document["faults"][0]) == {"file", "line", "column", "text", "message", "fix", "severity"}
 
 
 def test_check_of_the_shipped_policies_is_clean(
@@ -62,10 +62,10 @@ def test_check_of_the_shipped_policies_is_clean(
     """With nothing configured the shipped policies are checked, and they are good."""
     monkeypatch.chdir(tmp_path)
     assert run(["policy", "check", "--json"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert found["ok"] is True
-    assert found["faults"] == []
-    assert found["snapshot"].startswith("v1:")
+    document = json.loads(capsys.readouterr().out)
+    assert document["ok"] is True
+    assert document["faults"] == []
+    assert document["snapshot"].startswith("v1:")
 
 
 def test_enrolling_keeps_comments_and_order(folder: Path) -> None:

@@ -34,7 +34,7 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
     assert log.state.proposed is not None
     changes = ["wider: rule `x` is gone", "setting `y` from `3` to `9`"]
     print_proposal(Output(as_json=False), log.state, log.state.proposed, changes)
-    said = capsys.readouterr().out
+    expected = capsys.readouterr().out
     for words in (
         f"{snapshot_name('b')} instead of {snapshot_name('a')}, by operator/rex: faster",
         log.state.proposed.snapshot.digest,
@@ -42,8 +42,8 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
         "setting `y` from `3` to `9`",
         "must sign off: 1 with a role of boss and 2; signed off so far: nobody",
     ):
-        assert words in said
-    assert "nothing changes" not in said
+        assert words in expected
+    assert "nothing changes" not in expected
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -63,11 +63,11 @@ def obeyed(**refused: str) -> CommandResult:
 def test_a_refusal_is_said_first_and_the_verb_fails(capsys: pytest.CaptureFixture[str]) -> None:
     """What a gate does not obey is not said to hold."""
     out = Output(as_json=False)
-    one = obeyed(**{"1": "unknown_key"})
-    assert not print_refusals(out, one)
+    command_result = obeyed(**{"1": "unknown_key"})
+    assert not print_refusals(out, command_result)
     assert "gate `1` refused the command as `unknown_key`" in capsys.readouterr().err
     with pytest.raises(typer.Exit) as ended:
-        report_acknowledgements(out, one)
+        report_acknowledgements(out, command_result)
     assert ended.value.exit_code == 1
     assert print_refusals(out, obeyed())
     assert not print_refusals(out, CommandResult("c", ["0"], [], {}, 20.0))

@@ -39,7 +39,7 @@ def sample(kind: inspect.Type, text: str, *, whole: bool) -> Any:
         case inspect.DictType():
             return {}
         case inspect.UnionType():
-            some = next(each for each in kind.types if not isinstance(each, inspect.NoneType))
+            some = next(item for item in kind.types if not isinstance(item, inspect.NoneType))
             return sample(some, text, whole=whole) if whole else None
         case inspect.StructType():
             return sample_struct(kind.cls, text, whole=whole)
@@ -60,12 +60,12 @@ def sample_struct(cls: type, text: str, *, whole: bool = True) -> Any:
 @pytest.mark.parametrize("name", EVENT_TYPES)
 def test_every_event_class_is_one_plain_sentence(name: str, whole: bool) -> None:
     """Each event class has a sentence: one line, no full stop, nothing of Python in it, whatever is absent."""
-    said = describe_event(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
-    assert len(said) > 10
-    assert said.isprintable()
-    assert not said.endswith(".")
+    expected = describe_event(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
+    assert len(expected) > 10
+    assert expected.isprintable()
+    assert not expected.endswith(".")
     for trace in ("None", "Sealed(", "b'", "{}", "  "):
-        assert trace not in said
+        assert trace not in expected
 
 
 @pytest.mark.parametrize("name", EVENT_TYPES)
@@ -80,25 +80,25 @@ def test_what_clickhouse_stores_gives_the_same_sentence(name: str) -> None:
 def test_no_text_of_others_steers_a_terminal(name: str) -> None:
     """Escape sequences, line ends, bidirectional and zero-width signs are spelt out in every sentence."""
     for hostile in (ESCAPE, BIDI, "two\nlines", "\x9b2J"):
-        said = describe_event(sample_struct(EVENT_TYPES[name], hostile))
-        assert said.isprintable()
-        assert "\u202e" not in said
-        assert "\u200b" not in said
+        expected = describe_event(sample_struct(EVENT_TYPES[name], hostile))
+        assert expected.isprintable()
+        assert "\u202e" not in expected
+        assert "\u200b" not in expected
 
 
 def test_every_outcome_has_its_own_words() -> None:
     """Denied, expired and withdrawn never read the same."""
     for name in EVENT_TYPES:
         cls = EVENT_TYPES[name]
-        found = inspect.type_info(cls)
-        assert isinstance(found, inspect.StructType)
-        for field in found.fields:
+        actual = inspect.type_info(cls)
+        assert isinstance(actual, inspect.StructType)
+        for field in actual.fields:
             if isinstance(field.type, inspect.LiteralType):
-                said = set()
+                expected = set()
                 for word in field.type.values:
                     event = msgspec.structs.replace(sample_struct(cls, "thing"), **{field.name: word})
-                    said.add(describe_event(event))
-                assert len(said) == len(field.type.values), (name, field.name)
+                    expected.add(describe_event(event))
+                assert len(expected) == len(field.type.values), (name, field.name)
 
 
 def test_a_sentence_never_shows_sealed_bytes() -> None:
@@ -113,9 +113,9 @@ def test_a_decision_names_rule_and_reason() -> None:
     assert isinstance(event, Decision)
     event.decision, event.job_id, event.reason = "REQUIRE_APPROVAL", "job-1", "a person decides"
     event.rules = [msgspec.structs.replace(event.rules[0], layer="change-control", id="hold")]
-    said = describe_event(event)
+    expected = describe_event(event)
     for word in ("REQUIRE_APPROVAL", "job-1", "a person decides", "change-control/hold"):
-        assert word in said
+        assert word in expected
 
 
 def test_a_result_says_whether_it_leaves() -> None:
@@ -134,9 +134,9 @@ def test_people_stand_in_a_resolution() -> None:
 
 def test_long_text_is_cut_with_a_sign_of_it() -> None:
     """A line stays a line: long texts end in three dots."""
-    said = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
-    assert len(said) < 1_000
-    assert "xxx..." in said
+    expected = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
+    assert len(expected) < 1_000
+    assert "xxx..." in expected
 
 
 def test_visible_keeps_other_alphabets() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from desk_day import ARTICLE, person
-from policy_place import BROKEN, Place, made
+from policy_place import BROKEN, PolicyWorkspace, make_workspace
 from world import World
 
 from sluicegate.cli.main import run
@@ -16,62 +16,64 @@ from sluicegate.streams.log.copy import write_copy
 
 
 @pytest.fixture
-def place(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Place:
+def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> PolicyWorkspace:
     """A bundle with the article's contract and four people, one of whom has no key yet."""
-    found = made(tmp_path, capsys, monkeypatch)
+    policy_workspace = make_workspace(tmp_path, capsys, monkeypatch)
     contract = {**json.loads(ARTICLE.read_text()), "routing": {"default": "ops"}}
     people = [person(name) for name in ("ann", "ben", "cat")] + [{"id": "dan", "name": "Dan"}]
-    found.write("p/reviewer-ops-contract.json", contract)
-    found.write("p/reviewers.json", {"people": people, "queues": {"ops": {"members": ["ann", "ben", "cat", "dan"]}}})
-    return found
+    policy_workspace.write("p/reviewer-ops-contract.json", contract)
+    policy_workspace.write(
+        "p/reviewers.json", {"people": people, "queues": {"ops": {"members": ["ann", "ben", "cat", "dan"]}}}
+    )
+    return policy_workspace
 
 
-def doctor(place: Place, *words: str, code: int = 0) -> tuple[str, str]:
-    assert run(["reviewers", "list", "--check", "--policies", "p", *words]) == code
-    out, err = place.capsys.readouterr()
+def check_staffing(position: PolicyWorkspace, *args: str, code: int = 0) -> tuple[str, str]:
+    assert run(["reviewers", "list", "--check", "--policies", "p", *args]) == code
+    out, err = position.capsys.readouterr()
     return out, err
 
 
-def test_it_works_without_a_broker(place: Place) -> None:
+def test_it_works_without_a_broker(position: PolicyWorkspace) -> None:
     """It says so, and judges by what it is told: four people keep up with forty an hour, in 45 s each."""
-    out, err = doctor(place, "--arrivals-per-hour", "40", "--handling-sec", "45")
+    out, err = check_staffing(position, "--arrivals-per-hour", "40", "--handling-sec", "45")
     assert "no measurements" in err
     assert "targets: half of the requests within 15 min, 95 % within 30 min" in out
     assert "\nops\tyes\t4\t40 (given)\t45 s (given)\tnot at all\t" in out
     assert "too many" not in out
 
 
-def test_a_target_that_cannot_hold_is_exit_1_with_what_would_make_it(place: Place) -> None:
+def test_a_target_that_cannot_hold_is_exit_1_with_what_would_make_it(position: PolicyWorkspace) -> None:
     """The limit of the article's contract, and a queue with too much work."""
-    out, _ = doctor(place, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
+    out, _ = check_staffing(position, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
     assert "a reviewer with 40 requests has 45 s for each" in out
     assert "set `max_open_requests_per_reviewer` to 7 at most" in out
     assert "\nops\tNO\t4\t80 (given)\t4 min (given)\tever longer\tever longer\t" in out
     assert "\t6\n" in out
 
 
-def answer_of(place: Place, *words: str, code: int) -> dict[str, Any]:
-    out, _ = doctor(place, *words, "--json", code=code)
+def answer_of(position: PolicyWorkspace, *args: str, code: int) -> dict[str, Any]:
+    out, _ = check_staffing(position, *args, "--json", code=code)
     assert out.count("\n") == 1
-    found = json.loads(out)
-    assert isinstance(found, dict)
-    return found
+    document = json.loads(out)
+    assert isinstance(document, dict)
+    return document
 
 
-def test_a_copy_of_the_log_says_what_came_and_what_is_held(place: Place) -> None:
+def test_a_copy_of_the_log_says_what_came_and_what_is_held(position: PolicyWorkspace) -> None:
     """One job of one was held, for a person who then approved it."""
     world = World()
     world.submit("j1", "job.deploy.web")
     world.decide("j1", "approve")
-    log = place.root / "log"
+    log = position.root / "log"
     log.touch()
     write_copy(log, "default", 3, {}, world.records())
-    answer = answer_of(place, "--log", str(log), code=1)
+    answer = answer_of(position, "--log", str(log), code=1)
     assert (answer["ok"], answer["work"]["held_share"], answer["work"]["held_place"]) == (False, 1.0, "above")
     (rule,) = answer["work"]["rules"]
     assert (rule["held"], rule["decided"], rule["approved"], rule["always_approved"]) == (1, 1, 1, False)
     assert sum(queue["requests"] for queue in answer["work"]["queues"].values()) == 1
-    out, _ = doctor(place, "--log", str(log), code=1)
+    out, _ = check_staffing(position, "--log", str(log), code=1)
     assert "held 100.0 % of 1 job (above 5 to 10 %)" in out
     assert f"{rule['rule']}\t1\t100.0 %\t1 of 1\t" in out
 
@@ -80,12 +82,12 @@ def test_a_copy_of_the_log_says_what_came_and_what_is_held(place: Place) -> None
     "words",
     [("--since", "yesterday"), ("--log", "p/money.yaml"), ("--handling-sec", "0"), ("--arrivals-per-hour", "nan")],
 )
-def test_what_cannot_be_used_is_exit_2(place: Place, words: tuple[str, ...]) -> None:
+def test_what_cannot_be_used_is_exit_2(position: PolicyWorkspace, words: tuple[str, ...]) -> None:
     """A text that is no time, a file that is no copy, no time at all for a decision, no number."""
-    doctor(place, *words, code=2)
+    check_staffing(position, *words, code=2)
 
 
-def test_a_bundle_with_a_fault_is_exit_1(place: Place) -> None:
+def test_a_bundle_with_a_fault_is_exit_1(position: PolicyWorkspace) -> None:
     """And one object for machines all the same."""
-    place.write("p/broken.yaml", BROKEN)
-    assert answer_of(place, code=1)["ok"] is False
+    position.write("p/broken.yaml", BROKEN)
+    assert answer_of(position, code=1)["ok"] is False

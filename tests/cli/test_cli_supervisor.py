@@ -73,18 +73,18 @@ def make(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     """Supervisors over a small module; all are stopped."""
     (tmp_path / "supervised.py").write_text(CHILD)
     monkeypatch.syspath_prepend(tmp_path)
-    made: list[Supervisor] = []
+    supervisors: list[Supervisor] = []
 
-    def start(*names: str, metrics_port: int = 0, **more: object) -> Supervisor:
+    def start(*names: str, metrics_port: int = 0, **overrides: object) -> Supervisor:
         own = settings.model_copy(update={"metrics_port": metrics_port})
-        found = Supervisor(own, names, module="supervised", **more)  # type: ignore[arg-type]
-        made.append(found)
-        found.start()
-        return found
+        supervisor = Supervisor(own, names, module="supervised", **overrides)  # type: ignore[arg-type]
+        supervisors.append(supervisor)
+        supervisor.start()
+        return supervisor
 
     yield start
-    for each in made:
-        each.stop(timeout_sec=2)
+    for supervisor in supervisors:
+        supervisor.stop(timeout_sec=2)
 
 
 def test_ready_means_that_this_very_process_said_so(make: Make, settings: Settings) -> None:
@@ -92,12 +92,12 @@ def test_ready_means_that_this_very_process_said_so(make: Make, settings: Settin
     stale = settings.run_dir / "run" / "mute.0.json"
     stale.parent.mkdir(parents=True)
     stale.write_text('{"pid": 1, "health_port": 1, "ready": true}')
-    found = make("good", "mute")
-    until(lambda: found.status()[0].state == "ready")
-    assert found.status()[0].health_port == 1234
-    assert found.status()[1].state == "starting"
+    supervisor = make("good", "mute")
+    until(lambda: supervisor.status()[0].state == "ready")
+    assert supervisor.status()[0].health_port == 1234
+    assert supervisor.status()[1].state == "starting"
     with pytest.raises(Unavailable, match=r"`mute\.0` is not ready"):
-        found.wait_ready(0.2)
+        supervisor.wait_ready(0.2)
 
 
 def test_a_process_that_is_busy_may_take_longer_than_the_limit(make: Make) -> None:
@@ -118,36 +118,36 @@ def test_an_endless_loop_is_no_progress(make: Make) -> None:
 
 def test_a_killed_process_is_restarted(make: Make) -> None:
     """After `kill -9` another process of the same instance becomes ready, and the restart is counted."""
-    found = make("good")
-    found.wait_ready(20)
-    killed = found.kill("good")
-    until(lambda: found.pids().get("good.0") not in (None, killed))
-    found.wait_ready(20)
-    state = found.status()[0]
+    supervisor = make("good")
+    supervisor.wait_ready(20)
+    killed = supervisor.kill("good")
+    until(lambda: supervisor.pids().get("good.0") not in (None, killed))
+    supervisor.wait_ready(20)
+    state = supervisor.status()[0]
     assert (state.restarts, state.exit_code) == (1, -signal.SIGKILL)
 
 
 def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its work stands still, and nobody would notice: it is killed, and its log says by whom."""
     monkeypatch.setattr(module, "UNREADY_SEC_MAX", 1.0)
-    found = make("still", "good")
-    until(lambda: found.status()[0].restarts == 1)
-    assert found.status()[0].exit_code == -signal.SIGKILL
-    assert "the supervisor ends this process" in Path(found.status()[0].log).read_text()
-    assert found.status()[1].restarts == 0
+    supervisor = make("still", "good")
+    until(lambda: supervisor.status()[0].restarts == 1)
+    assert supervisor.status()[0].exit_code == -signal.SIGKILL
+    assert "the supervisor ends this process" in Path(supervisor.status()[0].log).read_text()
+    assert supervisor.status()[1].restarts == 0
 
 
 def test_restarts_slow_down(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each quick end doubles the wait before the next start."""
     monkeypatch.setattr(module, "BACKOFF_FIRST_SEC", 0.1)
-    found = make("good")
+    supervisor = make("good")
     started: list[float] = []
     for number in range(4):
-        until(lambda: "good.0" in found.pids())
+        until(lambda: "good.0" in supervisor.pids())
         started.append(time.monotonic())
         if number < 3:
-            found.kill("good")
-            until(lambda: "good.0" not in found.pids())
+            supervisor.kill("good")
+            until(lambda: "good.0" not in supervisor.pids())
     gaps = [after - before for before, after in itertools.pairwise(started)]
     assert gaps[1] > 0.15
     assert gaps[2] > 0.35
@@ -155,32 +155,32 @@ def test_restarts_slow_down(make: Make, monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_an_unusable_configuration_is_not_tried_again(make: Make) -> None:
     """Exit 2 means that starting again would not help: waiting ends at once and shows the log's last lines."""
-    found = make("unusable")
+    supervisor = make("unusable")
     with pytest.raises(Unavailable, match="unusable says hello"):
-        found.wait_ready(30)
-    assert found.status()[0].restarts == 0
+        supervisor.wait_ready(30)
+    assert supervisor.status()[0].restarts == 0
 
 
 def test_stop_ends_every_process(make: Make) -> None:
     """SIGTERM for all, SIGKILL for the one that ignores it; nothing is left or restarted."""
-    found = make("good", "stubborn", instances={"good": 2})
-    found.wait_ready(20)
-    pids = list(found.pids().values())
+    supervisor = make("good", "stubborn", instances={"good": 2})
+    supervisor.wait_ready(20)
+    pids = list(supervisor.pids().values())
     assert len(pids) == 3
-    found.stop(timeout_sec=1)
+    supervisor.stop(timeout_sec=1)
     assert [pid for pid in pids if psutil.pid_exists(pid)] == []
-    assert {state.state for state in found.status()} == {"stopped"}
-    found.stop()
+    assert {state.state for state in supervisor.status()} == {"stopped"}
+    supervisor.stop()
 
 
 def test_a_removed_process_stays_away(make: Make) -> None:
     """`remove` ends one process for good; the others go on."""
-    found = make("good", "mute")
-    until(lambda: len(found.pids()) == 2)
-    found.remove("mute")
-    until(lambda: list(found.pids()) == ["good.0"])
-    assert [state.state for state in found.status()][1] == "stopped"
-    found.wait_ready(20)
+    supervisor = make("good", "mute")
+    until(lambda: len(supervisor.pids()) == 2)
+    supervisor.remove("mute")
+    until(lambda: list(supervisor.pids()) == ["good.0"])
+    assert [state.state for state in supervisor.status()][1] == "stopped"
+    supervisor.wait_ready(20)
 
 
 def test_processes_die_with_a_killed_parent(settings: Settings, tmp_path: Path) -> None:
@@ -198,12 +198,12 @@ def test_processes_die_with_a_killed_parent(settings: Settings, tmp_path: Path) 
 
 def test_processes_come_back_after_their_fork_server_was_killed(make: Make) -> None:
     """Nobody would hear of their end any more, so they end, and others take their places."""
-    found = make("good")
-    found.wait_ready(20)
-    before = psutil.Process(found.pids()["good.0"])
+    supervisor = make("good")
+    supervisor.wait_ready(20)
+    before = psutil.Process(supervisor.pids()["good.0"])
     before.parent().kill()  # type: ignore[union-attr]  # it runs
-    until(lambda: found.pids().get("good.0") not in (None, before.pid))
-    found.wait_ready(20)
+    until(lambda: supervisor.pids().get("good.0") not in (None, before.pid))
+    supervisor.wait_ready(20)
     assert psutil.wait_procs([before], timeout=10)[1] == []
 
 
@@ -214,25 +214,25 @@ def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
         "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.web.process\n"
         "print(len(os.listdir('/proc/self/task')), len(set(sys.modules) - before))"
     )
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    assert said.stdout.split() == ["1", "0"]
+    expected = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    assert expected.stdout.split() == ["1", "0"]
 
 
 def test_an_interrupt_of_the_terminal_reaches_the_parent_only(make: Make) -> None:
     """Children stand in process groups of their own, so Ctrl-C lets the supervisor end them in order."""
-    found = make("good")
-    found.wait_ready(20)
-    assert os.getpgid(found.pids()["good.0"]) != os.getpgid(0)
+    supervisor = make("good")
+    supervisor.wait_ready(20)
+    assert os.getpgid(supervisor.pids()["good.0"]) != os.getpgid(0)
 
 
 def test_metrics_ports_do_not_shift(make: Make) -> None:
     """A port depends on name and instance, not on how many others run; a process that is started again keeps it."""
-    found = make("good", "good-too", metrics_port=9100, instances={"good": 2})
-    found.wait_ready(20)
-    before = found.kill("good", "1")
-    until(lambda: found.pids().get("good.1", before) != before)
-    found.wait_ready(20)
-    assert [state.health_port for state in found.status()] == [9112, 9132, 9113]
+    supervisor = make("good", "good-too", metrics_port=9100, instances={"good": 2})
+    supervisor.wait_ready(20)
+    before = supervisor.kill("good", "1")
+    until(lambda: supervisor.pids().get("good.1", before) != before)
+    supervisor.wait_ready(20)
+    assert [state.health_port for state in supervisor.status()] == [9112, 9132, 9113]
 
 
 def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -251,11 +251,11 @@ def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatc
     """A long log is cut, one older part is kept."""
     monkeypatch.setattr(module, "LOG_BYTES_MAX", 10)
     monkeypatch.setattr(module, "TRIM_TICKS", 2)
-    found = make("good")
+    supervisor = make("good")
     log = settings.run_dir / "logs" / "good.0.log"
     until(lambda: log.with_suffix(".log.1").exists())
     assert "hello" in log.with_suffix(".log.1").read_text() or log.stat().st_size < 20
-    assert found.status()[0].pid is not None
+    assert supervisor.status()[0].pid is not None
 
 
 def test_a_printed_line_is_in_the_log_at_once(settings: Settings, tmp_path: Path) -> None:

@@ -37,8 +37,8 @@ def test_renewed_keys_work_and_the_old_ones_do_not(
     cli, settings = Cli(capsys), Settings()
     files = [settings.run_dir / name for name in ("keys/person.ken.key", "keys/audit.token", "web/sessions.key")]
     with Checkout(str(ROOT)).running(tmp_path, "sluicegate", "up", "--json"):
-        assert cli("approvals", "deny", cli.held()[1], "--as", "ken", "--reason", "before").code == 0
-        waiting, old_login = cli.held()[1], build_kafka_config(settings, "gate")
+        assert cli("approvals", "deny", cli.submit_held_job()[1], "--as", "ken", "--reason", "before").code == 0
+        waiting, old_login = cli.submit_held_job()[1], build_kafka_config(settings, "gate")
     old = [file.read_bytes() for file in files]
     for file in files:
         file.unlink()
@@ -51,7 +51,7 @@ def test_renewed_keys_work_and_the_old_ones_do_not(
             await_broker(old_login)
         assert cli("approvals", "deny", waiting, "--as", "ken", "--reason", "after").code == 0
         write_private(files[0], old[0], replace=True)
-        assert cli("approvals", "deny", cli.held()[1], "--as", "ken", "--reason", "stolen").code != 0
+        assert cli("approvals", "deny", cli.submit_held_job()[1], "--as", "ken", "--reason", "stolen").code != 0
         assert cli("verify", "--json").json()["faults"] == []
 
 
@@ -65,7 +65,7 @@ def test_no_process_is_ready_while_kafka_is_away(tmp_path: Path, monkeypatch: py
     (run_dir / "notify.yaml").write_text(NOTIFY)
 
     def ready() -> list[str]:
-        return [each.name for each in supervisor.status() if each.state == "ready"]
+        return [process_state.name for process_state in supervisor.status() if process_state.state == "ready"]
 
     with broker, Supervisor(prepared.settings, names) as supervisor:
         supervisor.start()

@@ -60,8 +60,8 @@ def test_up_runs_each_processor_as_a_process_of_its_own(up: Tenant) -> None:
 
 def test_a_denial_reaches_the_agent_with_its_reason(cli: Cli) -> None:
     """A held job is listed, shown whole, denied; the agent's status says denied, by whom and why; exit 1."""
-    job, request = cli.held()
-    assert request in [each["request_id"] for each in cli("approvals", "list", "--as", "rosa", "--json").json()]
+    job, request = cli.submit_held_job()
+    assert request in [item["request_id"] for item in cli("approvals", "list", "--as", "rosa", "--json").json()]
     shown = cli("approvals", "show", request, "--as", "ken")
     assert shown.code == 0
     for word in ("job.deploy.staging", "deployer", "rosa", "max_runtime_sec", "change-control/hold-production-changes"):
@@ -77,15 +77,15 @@ def test_a_denial_reaches_the_agent_with_its_reason(cli: Cli) -> None:
 
 def test_an_owner_does_not_approve_their_own_agents_job(cli: Cli) -> None:
     """The desk's refusal is exit 1 with its code."""
-    _, request = cli.held()
-    said = cli("approvals", "approve", request, "--as", "rosa")
-    assert said.code == 1
-    assert said.out.startswith("refused [")
+    _, request = cli.submit_held_job()
+    expected = cli("approvals", "approve", request, "--as", "rosa")
+    assert expected.code == 1
+    assert expected.out.startswith("refused [")
 
 
 def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
     """A constraint above the ceiling is refused; one below it is taken and stands in the grant."""
-    job, request = cli.held()
+    job, request = cli.submit_held_job()
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=9000", "--as", "ken").code == 1
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=60", "--as", "ken").code == 0
     cli("audit", "report", "--coverage", "--wait", "20")
@@ -95,15 +95,15 @@ def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
 
 def test_a_job_is_withdrawn_before_it_starts(cli: Cli) -> None:
     """`job cancel` ends an open request; the outcome is withdrawn, not denied."""
-    job, _ = cli.held()
-    said = cli("job", "cancel", job, "--as", "deployer", "--reason", "changed my mind", "--wait", "20", "--json")
-    assert said.code == 0, said
-    assert said.json()["answer"]["outcome"] == "withdrawn"
+    job, _ = cli.submit_held_job()
+    expected = cli("job", "cancel", job, "--as", "deployer", "--reason", "changed my mind", "--wait", "20", "--json")
+    assert expected.code == 0, expected
+    assert expected.json()["answer"]["outcome"] == "withdrawn"
 
 
 def test_a_question_is_shown_and_answered(cli: Cli, up: Tenant) -> None:
     """`job status` shows what a reviewer asks, and `--answer` answers it once; the request stays open."""
-    job, request = cli.held()
+    job, request = cli.submit_held_job()
     assert cli("job", "status", job, "--answer", "x", "--as", "deployer", "--wait", "1").code == 1
     asking = Handling(handling_id="h1", request_id=request, desk="desk", word="ask", note="which branch?")
     signer, codec = load_person_signer(up.settings(), "ken"), Codec(get_registry(""))
@@ -112,28 +112,28 @@ def test_a_question_is_shown_and_answered(cli: Cli, up: Tenant) -> None:
     publisher.close()
     status = cli("job", "status", job, "--as", "deployer", "--wait", "2")
     assert (status.code, "a reviewer asks: which branch?" in status.out) == (4, True)
-    said = cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "20", "--json")
-    assert (said.code, said.json()["taken"], said.json()["question"]["text"]) == (0, True, "which branch?")
+    expected = cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "20", "--json")
+    assert (expected.code, expected.json()["taken"], expected.json()["question"]["text"]) == (0, True, "which branch?")
     assert cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "1").code == 1
     assert cli("approvals", "approve", request, "--as", "ken").code == 0
 
 
 def test_an_unknown_job_is_said_to_be_unknown(cli: Cli) -> None:
     """No answer about a job is exit 4, in words that name both possible causes."""
-    said = cli("job", "status", "job-nobody", "--as", "deployer")
-    assert said.code == 4
-    assert "no such job" in said.out
+    expected = cli("job", "status", "job-nobody", "--as", "deployer")
+    assert expected.code == 4
+    assert "no such job" in expected.out
 
 
 def test_a_pause_holds_and_a_resume_lets_go(cli: Cli) -> None:
     """A paused scope is acknowledged by every gate, holds its jobs, and is judged again after the resume."""
     paused = cli("control", "pause", "agent:cleaner", "--reason", "drill", "--json").json()
     assert (paused["acknowledged"], paused["missing"]) == (["0"], [])
-    held = cli.submitted("cleaner", "job.report.read")
+    held = cli.submit_job("cleaner", "job.report.read")
     assert held["state"] == "paused"
     assert "agent:cleaner" in cli("control", "show").out
     assert cli("control", "resume", "agent:cleaner").code == 0
-    assert cli.awaited("cleaner", held["job_id"], "queued")["decision"]["decision"] == "ALLOW"
+    assert cli.await_job("cleaner", held["job_id"], "queued")["decision"]["decision"] == "ALLOW"
     assert cli("control", "resume", "agent:cleaner").code == 2
     assert cli("control", "pause", "nonsense").code == 2
 
@@ -142,16 +142,16 @@ def test_a_stop_pauses_its_scope_and_says_what_the_workers_answered(cli: Cli) ->
     """Where nothing runs it is done as soon as nothing more can start; it is one JSON document."""
     stopped = cli("control", "pause", "agent:cleaner", "--stop-running", "--reason", "drill", "--json")
     assert stopped.code == 0
-    found = stopped.json()
-    assert (found["acknowledged"], found["answers"], found["silent"]) == (["0"], [], [])
+    actual = stopped.json()
+    assert (actual["acknowledged"], actual["answers"], actual["silent"]) == (["0"], [], [])
     shown = cli("control", "show", "--json").json()
-    assert (shown["paused"], shown["stops"][0]["command_id"]) == (["agent:cleaner"], found["command_id"])
+    assert (shown["paused"], shown["stops"][0]["command_id"]) == (["agent:cleaner"], actual["command_id"])
     assert cli("control", "resume", "agent:cleaner").code == 0
 
 
 def test_a_job_that_waits_for_a_person_is_over_once_it_is_revoked(cli: Cli) -> None:
     """An approval afterwards permits nothing, and `control show` says who took it back."""
-    job, request = cli.held()
+    job, request = cli.submit_held_job()
     revoked = cli("control", "revoke", f"job:deployer/{job}", "--reason", "leaked", "--json")
     assert revoked.json()["acknowledged"] == ["0"]
     assert cli("control", "show", "--json").json()["revocations"][0]["reason"] == "leaked"
@@ -179,9 +179,9 @@ def test_one_goes_back_to_the_policy_before(cli: Cli, up: Tenant) -> None:
 
 def test_the_tail_says_the_log_in_sentences(cli: Cli) -> None:
     """Sentences by default, JSON lines on request, filtered by agent and by queue; no sealed byte in either."""
-    job, request = cli.held()
-    said = cli("tail", "--from-beginning", "--no-follow").out
-    assert f"deployer wants to run job.deploy.staging as job {job}" in said
+    job, request = cli.submit_held_job()
+    expected = cli("tail", "--from-beginning", "--no-follow").out
+    assert f"deployer wants to run job.deploy.staging as job {job}" in expected
     lines = [
         json.loads(line) for line in cli("tail", "--from-beginning", "--no-follow", "--all", "--json").out.splitlines()
     ]
@@ -192,7 +192,7 @@ def test_the_tail_says_the_log_in_sentences(cli: Cli) -> None:
     one = cli("tail", "--from-beginning", "--no-follow", "--agent", "researcher", "--json").out.splitlines()
     assert {json.loads(line)["event"]["agent_id"] for line in one} <= {"researcher"}
     requests = [line["event"] for line in lines if line["type"] == "ApprovalRequest"]
-    asked_in = next(each["queue"] for each in requests if each["request_id"] == request)
+    asked_in = next(item["queue"] for item in requests if item["request_id"] == request)
     queue = cli("tail", "--from-beginning", "--no-follow", "--queue", asked_in).out
     assert request in queue
     assert "wants to run" not in queue
@@ -201,21 +201,21 @@ def test_the_tail_says_the_log_in_sentences(cli: Cli) -> None:
 
 def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenant) -> None:
     """An operator gives an agent a level; without a reason, or of nobody's name, nothing is sent."""
-    said = cli("agents", "level", "deployer", "1", "--reason", "ran for a year elsewhere", "--json")
-    assert said.code == 0, said
-    found = said.json()
-    assert (found["kind"], found["scope"], found["level"]) == ("set_level", "agent:deployer", 1)
+    expected = cli("agents", "level", "deployer", "1", "--reason", "ran for a year elsewhere", "--json")
+    assert expected.code == 0, expected
+    actual = expected.json()
+    assert (actual["kind"], actual["scope"], actual["level"]) == ("set_level", "agent:deployer", 1)
     assert cli("agents", "level", "deployer", "1").code == 2
     assert cli("agents", "level", "no'body").code == 2
-    cli.held()
+    cli.submit_held_job()
     rows = cli("agents", "level", "deployer", "--wait", "20", "--json").json()["rows"]
     assert [(row["change"], row["level"], row["reason"]) for row in rows] == [("set", 1, "ran for a year elsewhere")]
 
 
 def test_an_incident_costs_the_level(cli: Cli) -> None:
     """Reported by the monitor with a key here; another one has none, and an incident says what happened."""
-    said = cli("agents", "incident", "deployer", "--kind", "safety", "--note", "it deployed on a Sunday", "--json")
-    assert said.code == 0, said
+    expected = cli("agents", "incident", "deployer", "--kind", "safety", "--note", "it deployed on a Sunday", "--json")
+    assert expected.code == 0, expected
     assert cli("agents", "incident", "deployer", "--kind", "safety", "--note", " ").code == 2
     assert cli("agents", "incident", "deployer", "--kind", "x", "--note", "y", "--as", "nobody").code == 2
     rows = cli("agents", "level", "deployer", "--wait", "20", "--json").json()["rows"]
@@ -231,7 +231,7 @@ def test_a_finished_job_is_looked_at_found_wrong_and_counted(cli: Cli, up: Tenan
     """A refund that must be looked at: its approver may not judge it, another person's word is a finding."""
     assert cli("audit", "report", "--since", "1d").code == 1  # nothing has finished yet
     order = '{"order":{"id":"o-1","total_usd":6000,"age_days":3},"customer":{"prior_refunds_this_quarter":0}}'
-    said = cli.submitted("supporter", "job.support.refund", order)
+    expected = cli.submit_job("supporter", "job.support.refund", order)
     worker = Worker(up.settings(), "default")
 
     @worker.handles("job.support.*", spends=("max_amount_usd",))
@@ -241,13 +241,13 @@ def test_a_finished_job_is_looked_at_found_wrong_and_counted(cli: Cli, up: Tenan
 
     worker.start()
     try:
-        assert cli("approvals", "approve", said["decision"]["request_id"], "--as", "mei").code == 0
-        done = cli("job", "status", said["job_id"], "--as", "supporter", "--wait", "30")
+        assert cli("approvals", "approve", expected["decision"]["request_id"], "--as", "mei").code == 0
+        done = cli("job", "status", expected["job_id"], "--as", "supporter", "--wait", "30")
         assert done.code == 0, done
     finally:
         worker.stop()
     queue = cli("approvals", "list", "--as", "mei", "--json").json()
-    (request,) = [each["request_id"] for each in queue if each["kind"] == "audit"]
+    (request,) = [item["request_id"] for item in queue if item["kind"] == "audit"]
     shown = cli("approvals", "show", request, "--as", "mei").out
     assert "approved by mei" in shown
     assert '"refunded": 1500' in shown
@@ -261,15 +261,15 @@ def test_a_finished_job_is_looked_at_found_wrong_and_counted(cli: Cli, up: Tenan
     page = tmp_path / "report.html"
     report = cli("audit", "report", "--since", "1d", "--html", str(page), "--json")
     assert report.code == 0, report
-    found = report.json()
-    assert (found["whole"]["jobs"], found["whole"]["wrong"], found["whole"]["rate"]) == (1, 1, 1.0)
+    actual = report.json()
+    assert (actual["whole"]["jobs"], actual["whole"]["wrong"], actual["whole"]["rate"]) == (1, 1, 1.0)
     assert "wrong-customer" in page.read_text()
     assert cli("audit", "report", "--confidence").code in (0, 1)
 
 
 def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
     """The live log and a copy of it are clean; a copy with one record less is not, exit 1."""
-    cli.held()
+    cli.submit_held_job()
     copy = tmp_path / "log.jsonl"
     live = cli("verify", "--copy", str(copy), "--json")
     assert live.code == 0, live
@@ -286,19 +286,19 @@ def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
 
 def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     """The key goes, the log says so; what nobody can see any more can only be denied; its decision is recomputed."""
-    job, request = cli.held()
+    job, request = cli.submit_held_job()
     asked = cli("erase", "--job", job, "--reason", "asked to")
     assert (asked.code, "give --yes" in asked.err) == (2, True)
-    said = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
-    assert said.code == 0, said
-    assert "deployer" in [unit["agent_id"] for unit in said.json()["units"]]
+    expected = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
+    assert expected.code == 0, expected
+    assert "deployer" in [unit["agent_id"] for unit in expected.json()["units"]]
     assert "[not_shown_whole]" in cli("approvals", "approve", request, "--as", "ken").out
     assert cli("approvals", "deny", request, "--reason", "erased", "--as", "ken").code == 0
     ended = cli("job", "status", job, "--as", "deployer", "--wait", "10", "--json").json()
     assert ended["outcome"]["outcome"] == "denied"
-    found = cli("verify", "--json")
-    assert found.code == 0, found
-    assert found.json()["erased"]["Decision"] == 1
+    cli_result = cli("verify", "--json")
+    assert cli_result.code == 0, cli_result
+    assert cli_result.json()["erased"]["Decision"] == 1
 
 
 def test_a_dead_letter_is_listed_shown_and_put_back(cli: Cli, up: Tenant) -> None:
@@ -320,10 +320,10 @@ def test_a_dead_letter_is_listed_shown_and_put_back(cli: Cli, up: Tenant) -> Non
 
 def test_the_reading_room_answers(cli: Cli) -> None:
     """A job's timeline begins with its intent; a query that writes is unusable input."""
-    job, _ = cli.held()
-    found = cli("audit", "job", job, "--wait", "20", "--json").json()["rows"]
-    assert found[0]["type"] == "Intent"
-    assert "Decision" in {row["type"] for row in found}
+    job, _ = cli.submit_held_job()
+    rows = cli("audit", "job", job, "--wait", "20", "--json").json()["rows"]
+    assert rows[0]["type"] == "Intent"
+    assert "Decision" in {row["type"] for row in rows}
     assert f"REQUIRE_APPROVAL: job {job} of deployer" in cli("audit", "job", job).out
     assert cli("audit", "job", "job-nobody").code == 1
     assert cli("audit", "query", "DROP TABLE events").code == 2
@@ -331,12 +331,12 @@ def test_the_reading_room_answers(cli: Cli) -> None:
 
 def test_the_check_of_reviewers_measures_the_running_log(cli: Cli, up: Tenant) -> None:
     """How much comes to each queue, and how many of the jobs wait for a person."""
-    cli.held()
-    said = cli("reviewers", "list", "--check", "--policies", str(up.policies), "--json")
-    work = said.json()["work"]
+    cli.submit_held_job()
+    expected = cli("reviewers", "list", "--check", "--policies", str(up.policies), "--json")
+    work = expected.json()["work"]
     assert 0 < work["held"] <= work["jobs"]
     assert sum(queue["requests"] for queue in work["queues"].values()) >= work["held"]
-    assert "no measurements" not in said.err
+    assert "no measurements" not in expected.err
 
 
 def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: Path) -> None:
@@ -344,20 +344,20 @@ def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: P
     before = cli("control", "show", "--json").json()
     shutil.copytree(up.policies, tmp_path / "broken")
     (tmp_path / "broken" / "more.yaml").write_text("rules:\n  - id: x\n    decision: perhaps\n")
-    said = cli("policy", "publish", str(tmp_path / "broken"))
-    assert said.code == 2
-    assert "more.yaml:3" in said.err
+    expected = cli("policy", "publish", str(tmp_path / "broken"))
+    assert expected.code == 2
+    assert "more.yaml:3" in expected.err
     assert cli("control", "show", "--json").json() == before
 
 
 def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
     """Token, login, key and entry all work without another command, and the folder is the active policy."""
-    said = cli("agents", "add", "crawler", "--owner", "ken", "--json").json()
-    assert said["login"] == "agent.crawler"
-    assert Path(said["key_file"]).stat().st_mode & 0o077 == 0
-    headers = {"Authorization": f"Bearer {said['token']}"}
-    assert httpx2.get(f"{said['url']}/v1/tools", headers=headers, trust_env=False).status_code == 200
-    judged = cli.submitted("crawler", "job.report.read")
+    expected = cli("agents", "add", "crawler", "--owner", "ken", "--json").json()
+    assert expected["login"] == "agent.crawler"
+    assert Path(expected["key_file"]).stat().st_mode & 0o077 == 0
+    headers = {"Authorization": f"Bearer {expected['token']}"}
+    assert httpx2.get(f"{expected['url']}/v1/tools", headers=headers, trust_env=False).status_code == 200
+    judged = cli.submit_job("crawler", "job.report.read")
     published = cli("policy", "publish", "--json")
     assert published.code == 0, published
     assert published.json()["acknowledged"] == ["0"]
@@ -373,15 +373,15 @@ def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Pat
     shutil.copytree(up.policies, folder)
     text = (folder / "actions.yaml").read_text().replace("pool: deploy ", "pool: moonbase ")
     (folder / "actions.yaml").write_text(text)
-    said = cli("policy", "publish", str(folder), "--json")
-    assert said.json()["pools_without_topic"] == ["moonbase"]
-    assert "moonbase" in said.err
+    expected = cli("policy", "publish", str(folder), "--json")
+    assert expected.json()["pools_without_topic"] == ["moonbase"]
+    assert "moonbase" in expected.err
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 
 def test_an_auditor_checks_keeps_and_hands_over(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Log and reading room agree, a second look reads what is new only, the archive is read, a job fits in a folder."""
-    job, request = cli.held()
+    job, request = cli.submit_held_job()
     assert cli("approvals", "deny", request, "--reason", "not today", "--as", "ken").code == 0
     whole = cli("verify", "--checkpoint", "verified", "--clickhouse", "--json").json()
     assert (whole["clean"], whole["reading_room"]["rows"] > whole["records"] > 0) == (True, True)
@@ -398,8 +398,8 @@ def test_a_killed_processor_comes_back(cli: Cli, up: Tenant) -> None:
     """After `kill -9` of the gate the next job is judged all the same, once."""
     os.kill(up.ready["processes"]["gate.0"]["pid"], signal.SIGKILL)
     job = cli("job", "submit", "job.deploy.staging", "--as", "deployer", "--wait", "0.1", "--json").json()["job_id"]
-    said = cli("job", "cancel", job, "--as", "deployer", "--wait", "40", "--json")
-    assert said.json()["answer"]["outcome"] == "withdrawn"
+    expected = cli("job", "cancel", job, "--as", "deployer", "--wait", "40", "--json")
+    assert expected.json()["answer"]["outcome"] == "withdrawn"
     assert cli("verify").code == 0
 
 

@@ -135,8 +135,8 @@ def repeating(*works: Callable[[], object]) -> Iterator[threading.Event]:
             yield ended
         finally:
             ended.set()
-            for each in running:
-                each.result()
+            for future in running:
+                future.result()
 
 
 def submit(agent: Agent, verb: str) -> Any:
@@ -182,7 +182,7 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
             first = await_work("0", "new")
             assert not failed.wait(BESIDE_SEC)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
-            assert all(psutil.pid_exists(each["pid"]) for each in up.first_output["processes"].values())
+            assert all(psutil.pid_exists(process["pid"]) for process in up.first_output["processes"].values())
             left_ms = time.time() * 1000
             old_worker.finish()
             leaving.close()

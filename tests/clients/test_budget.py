@@ -114,8 +114,8 @@ def test_threads_cannot_spend_the_same_twice() -> None:
     assert ledger.get_remaining("max_affected_rows") == 0
 
 
-@pytest.mark.parametrize(("amount", "said"), [("60", 60), ("0.1", 0.1), ("1E+308", 10**308), ("0", 0)])
-def test_what_is_left_can_be_said_in_json(amount: str, said: float) -> None:
+@pytest.mark.parametrize(("amount", "expected"), [("60", 60), ("0.1", 0.1), ("1E+308", 10**308), ("0", 0)])
+def test_what_is_left_can_be_said_in_json(amount: str, expected: float) -> None:
     """Whole amounts stay whole numbers, others become the nearest float."""
-    found = to_json_number(Decimal(amount))
-    assert (found, type(found)) == (said, type(said))
+    actual = to_json_number(Decimal(amount))
+    assert (actual, type(actual)) == (expected, type(expected))

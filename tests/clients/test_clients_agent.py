@@ -66,7 +66,7 @@ def test_asking_for_a_person_needs_only_a_reason() -> None:
 def test_an_answer_too_long_is_not_sent() -> None:
     """It would be refused: an answer is a few sentences, what is large is linked to."""
     question = OpenQuestion(job_id="j1", request_id="r1", question_id="q1", text="why now?")
-    found = build_answer(SIGNER, "default", "a", question, "a holiday")
-    assert unseal(found.answer)[0] == b'"a holiday"'
+    answer = build_answer(SIGNER, "default", "a", question, "a holiday")
+    assert unseal(answer.answer)[0] == b'"a holiday"'
     with pytest.raises(RecordTooLarge, match="shorten it"):
         build_answer(SIGNER, "default", "a", question, "x" * ANSWER_BYTES_MAX)

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from clients_events import answered, closed, decision, place, questioned, refused, repeated, result
-from clients_world import WAIT_SEC, Hand
+from clients_events import answered, closed, decision, make_cause, questioned, refused, repeated, result
+from clients_world import WAIT_SEC, RawClient
 from fixtures_kafka import TenantFactory
 from waiting import until
 
@@ -26,33 +26,33 @@ pytestmark = pytest.mark.kafka
 
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
-    found = tenant(agents=("a", "b"), services=("gate", "outputs"))
-    keys.make_master(found)
-    keys.create_agent_key(found, "a")
-    return found
+    settings = tenant(agents=("a", "b"), services=("gate", "outputs"))
+    keys.make_master(settings)
+    keys.create_agent_key(settings, "a")
+    return settings
 
 
 @pytest.fixture
-def gate(settings: Settings) -> Hand:
-    return Hand(settings, "gate")
+def gate(settings: Settings) -> RawClient:
+    return RawClient(settings, "gate")
 
 
 @pytest.fixture
-def outputs(settings: Settings) -> Hand:
-    return Hand(settings, "outputs")
+def outputs(settings: Settings) -> RawClient:
+    return RawClient(settings, "outputs")
 
 
 @pytest.fixture
 def agent(settings: Settings) -> Iterator[Agent]:
-    with Agent(settings, "a") as found:
-        yield found
+    with Agent(settings, "a") as agent:
+        yield agent
 
 
 def cause_of(pending: Pending) -> Cause:
-    return place(offset=pending.handle.offset, partition=pending.handle.partition)
+    return make_cause(offset=pending.handle.offset, partition=pending.handle.partition)
 
 
-def allow(gate: Hand, pending: Pending) -> None:
+def allow(gate: RawClient, pending: Pending) -> None:
     gate.write("job.decisions", "a", decision(cause=cause_of(pending), job_hash=pending.handle.job_hash))
 
 
@@ -75,15 +75,15 @@ def test_gate_can_verify_what_an_agent_writes(settings: Settings, agent: Agent) 
     record = records[0]
     secret = derive_agent_secret(keys.load_master(settings), "a")
     topic = f"{settings.tenant}.job.intents"
-    found = verify_record(
+    signature_check = verify_record(
         record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: HmacKey("", secret)
     )
-    assert found.code is None
+    assert signature_check.code is None
     assert (record.key, dict(record.headers)["traceparent"]) == (b"a", b"00-1-2-01")
     assert dict(record.headers)["ce_type"] == b"sluicegate.Intent.v1"
 
 
-def test_decision_and_result_come_back(agent: Agent, gate: Hand, outputs: Hand) -> None:
+def test_decision_and_result_come_back(agent: Agent, gate: RawClient, outputs: RawClient) -> None:
     """The agent reads what policy said, then what the worker returned."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, pending)
@@ -96,7 +96,7 @@ def test_decision_and_result_come_back(agent: Agent, gate: Hand, outputs: Hand) 
 
 
 def test_unanswered_job_gives_a_handle_that_another_process_resumes(
-    settings: Settings, agent: Agent, gate: Hand, outputs: Hand
+    settings: Settings, agent: Agent, gate: RawClient, outputs: RawClient
 ) -> None:
     """After the time-out the caller holds a handle; what came meanwhile is found from it, by another client too."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
@@ -111,10 +111,10 @@ def test_unanswered_job_gives_a_handle_that_another_process_resumes(
     assert outcome.succeeded
 
 
-def test_refusal_of_a_forgery_under_my_id_is_ignored(agent: Agent, gate: Hand) -> None:
+def test_refusal_of_a_forgery_under_my_id_is_ignored(agent: Agent, gate: RawClient) -> None:
     """Another's refused record under my job id does not end my job; the refusal of my own does."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
-    forged = place(offset=pending.handle.offset + 1, partition=pending.handle.partition)
+    forged = make_cause(offset=pending.handle.offset + 1, partition=pending.handle.partition)
     gate.write("job.decisions", "a", refused(cause=forged, authenticated=False))
     gate.write("job.decisions", "a", refused(cause=cause_of(pending), code="stale"))
     outcome = pending.result(WAIT_SEC)
@@ -122,13 +122,15 @@ def test_refusal_of_a_forgery_under_my_id_is_ignored(agent: Agent, gate: Hand) -
     assert (outcome.outcome, outcome.code) == ("denied", "stale")
 
 
-def test_job_sent_again_after_its_end_gets_the_first_result(agent: Agent, gate: Hand, outputs: Hand) -> None:
+def test_job_sent_again_after_its_end_gets_the_first_result(agent: Agent, gate: RawClient, outputs: RawClient) -> None:
     """A caller that crashed sends the same job again and gets the result that stands further back in the log."""
     first = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, first)
     at = outputs.write("job.results", "a", result())
     gate.write(
-        "job.decisions", "a", closed("succeeded", cause=place("job.results", at.offset, at.partition), by="outputs")
+        "job.decisions",
+        "a",
+        closed("succeeded", cause=make_cause("job.results", at.offset, at.partition), by="outputs"),
     )
     assert first.result(WAIT_SEC).done
     again = agent.submit("job.read", {"n": 1}, job_id="j1")
@@ -139,12 +141,12 @@ def test_job_sent_again_after_its_end_gets_the_first_result(agent: Agent, gate: 
     assert outcome.value == {"rows": 3}
 
 
-def test_cancelled_job_is_withdrawn(agent: Agent, gate: Hand) -> None:
+def test_cancelled_job_is_withdrawn(agent: Agent, gate: RawClient) -> None:
     """A withdrawal is a signed record, and the job then ends as withdrawn, not as denied."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, pending)
     pending.withdraw("not needed")
-    events = gate.read_until(("job.intents",), lambda found: any(isinstance(event, Withdrawal) for event in found))
+    events = gate.read_until(("job.intents",), lambda events: any(isinstance(event, Withdrawal) for event in events))
     assert [type(event) for event in events] == [Intent, Withdrawal]
     gate.write("job.decisions", "a", closed("withdrawn", reason="not needed", by="agent/a"))
     outcome = pending.cancel("again", WAIT_SEC)
@@ -152,7 +154,9 @@ def test_cancelled_job_is_withdrawn(agent: Agent, gate: Hand) -> None:
     assert outcome.outcome == "withdrawn"
 
 
-def test_job_of_another_process_is_found_by_its_id(settings: Settings, agent: Agent, gate: Hand, outputs: Hand) -> None:
+def test_job_of_another_process_is_found_by_its_id(
+    settings: Settings, agent: Agent, gate: RawClient, outputs: RawClient
+) -> None:
     """By its id alone an agent finds a job it submitted earlier."""
     allow(gate, agent.submit("job.read", {"n": 1}, job_id="j1"))
     outputs.write("job.results", "a", result())
@@ -162,27 +166,34 @@ def test_job_of_another_process_is_found_by_its_id(settings: Settings, agent: Ag
 
 @pytest.mark.parametrize(("from_start", "events_count"), [(True, 3), (False, 2)])
 def test_an_id_alone_finds_its_latest_job(
-    settings: Settings, gate: Hand, outputs: Hand, monkeypatch: pytest.MonkeyPatch, from_start: bool, events_count: int
+    settings: Settings,
+    gate: RawClient,
+    outputs: RawClient,
+    monkeypatch: pytest.MonkeyPatch,
+    from_start: bool,
+    events_count: int,
 ) -> None:
     """There is no answer while the log is still being read: the first job of this id has succeeded."""
     gate.write("job.decisions", "a", decision())
     outputs.write("job.results", "a", result())
     gate.write("job.decisions", "a", decision("DENY", seq=5, submission_seq=5))
     states: list[str] = []
-    see = Pending.see
+    see = Pending.apply
 
     def see_and_look(pending: Pending, event: Event) -> None:
         see(pending, event)
         states.append(pending.state)
 
-    monkeypatch.setattr(Pending, "see", see_and_look)
+    monkeypatch.setattr(Pending, "apply", see_and_look)
     with Agent(settings, "a") as other:
         outcome = (other.resume(Handle.of_job("a", "j1")) if from_start else other.find("j1")).result(WAIT_SEC)
     assert isinstance(outcome, Outcome)
     assert (outcome.outcome, outcome.value, states) == ("denied", None, ["submitted"] * events_count)
 
 
-def test_asyncio_waits_for_many_jobs_without_a_thread_each(settings: Settings, gate: Hand, outputs: Hand) -> None:
+def test_asyncio_waits_for_many_jobs_without_a_thread_each(
+    settings: Settings, gate: RawClient, outputs: RawClient
+) -> None:
     """A hundred jobs wait in one event loop, and their answers reach them."""
 
     async def story() -> list[Outcome | Handle]:
@@ -191,7 +202,7 @@ def test_asyncio_waits_for_many_jobs_without_a_thread_each(settings: Settings, g
             waiting = [asyncio.ensure_future(job.result(WAIT_SEC)) for job in jobs]
             await asyncio.sleep(0)
             for job in jobs:
-                cause = place(offset=job.handle.offset, partition=job.handle.partition)
+                cause = make_cause(offset=job.handle.offset, partition=job.handle.partition)
                 found = decision(job_id=job.job_id, job_hash=job.handle.job_hash, word="DENY", cause=cause)
                 await asyncio.to_thread(gate.write, "job.decisions", "a", found)
             return await asyncio.gather(*waiting)
@@ -220,20 +231,20 @@ def test_wrong_password_ends_at_once(settings: Settings, tmp_path_factory: pytes
         Agent(settings.model_copy(update={"logins_file": other}), "a")
 
 
-def test_refused_cancellation_says_why(agent: Agent, gate: Hand) -> None:
+def test_refused_cancellation_says_why(agent: Agent, gate: RawClient) -> None:
     """A cancellation that came too late is answered as such, and the job goes on."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, pending)
     assert pending.decision(WAIT_SEC).done
     pending.withdraw("too late")
-    seen = place(offset=pending.handle.offset + 1, partition=pending.handle.partition)
+    seen = make_cause(offset=pending.handle.offset + 1, partition=pending.handle.partition)
     gate.write("job.decisions", "a", refused(cause=seen, subject="withdrawal", code="started", message="it runs"))
     answer = pending._wait(pending._get_cancellation, WAIT_SEC)
     assert isinstance(answer, NotCancelled)
     assert answer.code == "started"
 
 
-def test_a_question_is_answered_in_one_line(agent: Agent, gate: Hand) -> None:
+def test_a_question_is_answered_in_one_line(agent: Agent, gate: RawClient) -> None:
     """The author waits for a question as for a decision; the answer is a signed record, and the gate's word ends it."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
     asked = decision("REQUIRE_APPROVAL", request_id="r1", cause=cause_of(pending), job_hash=pending.handle.job_hash)
@@ -242,7 +253,7 @@ def test_a_question_is_answered_in_one_line(agent: Agent, gate: Hand) -> None:
     question = pending.question(WAIT_SEC)
     assert question is not None
     agent.answer(question, "it is a holiday")
-    events = gate.read_until(("job.intents",), lambda found: any(isinstance(event, Answer) for event in found))
+    events = gate.read_until(("job.intents",), lambda events: any(isinstance(event, Answer) for event in events))
     assert isinstance(events[-1], Answer)
     assert (events[-1].question_id, events[-1].request_id) == ("q1", "r1")
     assert not pending.answered(question, 0)

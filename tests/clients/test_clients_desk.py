@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import msgspec
 import pytest
-from clients_events import approval_request, journal, place, refused, request_opened, resolved
+from clients_events import approval_request, journal, make_cause, refused, request_opened, resolved
 from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
@@ -38,21 +38,29 @@ HOUR_MS = 3_600_000
 
 
 def at(at_ms: int, offset: int = 0) -> dict[str, Any]:
-    return {**journal(place("approval.verdicts", offset)), "at_ms": at_ms}
+    return {**journal(make_cause("approval.verdicts", offset)), "at_ms": at_ms}
 
 
-def handled(word: Any, by: str, at_ms: int = 1_000, **more: Any) -> Handled:
-    values: dict[str, Any] = {"request_id": "r1", "job_id": "j1", "handling_id": f"h{at_ms}", "queue": "ops", **more}
+def handled(word: Any, by: str, at_ms: int = 1_000, **overrides: Any) -> Handled:
+    values: dict[str, Any] = {
+        "request_id": "r1",
+        "job_id": "j1",
+        "handling_id": f"h{at_ms}",
+        "queue": "ops",
+        **overrides,
+    }
     return Handled(**at(at_ms, values.pop("offset", at_ms)), word=word, by=f"person/{by}", **values)
 
 
-def said(person: str, verdict: Any = "approve", at_ms: int = 2_000, request_id: str = "r1", **more: Any) -> Any:
-    values = {"request_id": request_id, "job_id": "j1", "verdict_id": f"v{at_ms}", **more}
+def verdict_accepted_by(
+    person: str, verdict: Any = "approve", at_ms: int = 2_000, request_id: str = "r1", **overrides: Any
+) -> Any:
+    values = {"request_id": request_id, "job_id": "j1", "verdict_id": f"v{at_ms}", **overrides}
     return VerdictAccepted(**at(at_ms, at_ms), approver_id=person, verdict=verdict, **values)
 
 
-def second(before_grant: bool, **more: Any) -> SecondReviewDrawn:
-    values: dict[str, Any] = {"request_id": "r1", "job_id": "j1", "agent_id": "a", "epoch": 1, **more}
+def second(before_grant: bool, **overrides: Any) -> SecondReviewDrawn:
+    values: dict[str, Any] = {"request_id": "r1", "job_id": "j1", "agent_id": "a", "epoch": 1, **overrides}
     return SecondReviewDrawn(**at(2_000, 2_000), probability="1", drawn=True, before_grant=before_grant, **values)
 
 
@@ -60,28 +68,28 @@ def desk(*events: Any) -> DeskFold:
     """A desk with one open request, and what happened then."""
     fold = DeskFold()
     for event in (approval_request(), request_opened(expires_at_ms=HOUR_MS), *events):
-        fold.see(event)
+        fold.apply(event)
     return fold
 
 
-def shown(fold: DeskFold, now_ms: int = 0, reader: str | None = None, request_id: str = "r1") -> Request:
-    found = fold.find(request_id, now_ms=now_ms, reader=reader)
-    assert found is not None
-    return found
+def get_request(fold: DeskFold, now_ms: int = 0, reader: str | None = None, request_id: str = "r1") -> Request:
+    request = fold.find(request_id, now_ms=now_ms, reader=reader)
+    assert request is not None
+    return request
 
 
 def test_claim_is_over_by_the_readers_clock() -> None:
     """Nobody writes that a lease ran out: who reads later sees the request free."""
     fold = desk(handled("claim", "rosa", until_ms=5_000))
-    assert shown(fold, 4_999).claims == (Claim("rosa", 5_000),)
-    assert shown(fold, 5_000).claims == ()
+    assert get_request(fold, 4_999).claims == (Claim("rosa", 5_000),)
+    assert get_request(fold, 5_000).claims == ()
 
 
 def test_renewed_claim_is_one_moment() -> None:
     """A page renews its claim every few minutes; the history tells of the first one."""
     fold = desk(handled("claim", "rosa", 1_000, until_ms=5_000), handled("claim", "rosa", 4_000, until_ms=9_000))
-    assert shown(fold, 6_000).held_by("rosa")
-    assert [moment.what for moment in shown(fold).history] == ["opened", "claim"]
+    assert get_request(fold, 6_000).held_by("rosa")
+    assert [moment.what for moment in get_request(fold).history] == ["opened", "claim"]
 
 
 def test_hand_over_moves_the_claim_with_its_note() -> None:
@@ -90,22 +98,22 @@ def test_hand_over_moves_the_claim_with_its_note() -> None:
         handled("claim", "rosa", until_ms=5_000),
         handled("hand_over", "rosa", 1_100, to="ken", note="the limit is odd", until_ms=6_000),
     )
-    assert shown(fold).claims == (Claim("ken", 6_000),)
-    assert shown(fold).history[-1].note == "the limit is odd"
-    fold.see(handled("hand_over", "lea", 1_200, to="mia", until_ms=7_000))
-    assert shown(fold).claims == (Claim("mia", 7_000),)
+    assert get_request(fold).claims == (Claim("ken", 6_000),)
+    assert get_request(fold).history[-1].note == "the limit is odd"
+    fold.apply(handled("hand_over", "lea", 1_200, to="mia", until_ms=7_000))
+    assert get_request(fold).claims == (Claim("mia", 7_000),)
 
 
 def test_snooze_gives_the_claim_back() -> None:
     """Who puts a request off does not hold it, and is not offered it until then."""
     fold = desk(handled("claim", "rosa", until_ms=5_000), handled("snooze", "rosa", 1_100, until_ms=9_000))
-    assert (shown(fold).claims, shown(fold).snoozed) == ((), (Claim("rosa", 9_000),))
+    assert (get_request(fold).claims, get_request(fold).snoozed) == ((), (Claim("rosa", 9_000),))
 
 
 def test_clocks_follow_extension_and_escalation() -> None:
     """The deadline is the desk's latest word on it, and the ladder is told in order."""
     fold = desk(handled("extend", "rosa", until_ms=2 * HOUR_MS))
-    assert shown(fold).expires_at_ms == 2 * HOUR_MS
+    assert get_request(fold).expires_at_ms == 2 * HOUR_MS
     up = RequestEscalated(
         **at(3_000),
         request_id="r1",
@@ -118,10 +126,10 @@ def test_clocks_follow_extension_and_escalation() -> None:
         expires_at_ms=3 * HOUR_MS,
         escalates_at_ms=5_000,
     )
-    fold.see(up)
-    found = shown(fold)
-    assert (found.queue, found.queues, found.escalations) == ("leads", ("ops", "leads"), 1)
-    assert (found.expires_at_ms, found.escalates_at_ms) == (3 * HOUR_MS, 5_000)
+    fold.apply(up)
+    request = get_request(fold)
+    assert (request.queue, request.queues, request.escalations) == ("leads", ("ops", "leads"), 1)
+    assert (request.expires_at_ms, request.escalates_at_ms) == (3 * HOUR_MS, 5_000)
     assert [request.request_id for request in fold.open(queue="leads")] == ["r1"]
 
 
@@ -137,55 +145,63 @@ def test_question_and_answer_are_shown_together() -> None:
         answer=seal(b'{"why":"a typo"}', b"s" * 16),
     )
     fold = desk()
-    fold.see(answer, 4_000)  # stands on another topic than the question, and may be read first
-    fold.see(handled("ask", "rosa", note="why so much?"))
-    texts, found = fold.texts("r1"), shown(fold)
+    fold.apply(answer, 4_000)  # stands on another topic than the question, and may be read first
+    fold.apply(handled("ask", "rosa", note="why so much?"))
+    texts, request = fold.texts("r1"), get_request(fold)
     assert texts is not None
-    assert [(inquiry.text, inquiry.answered, inquiry.answer) for inquiry in found.inquiries] == [
+    assert [(inquiry.text, inquiry.answered, inquiry.answer) for inquiry in request.inquiries] == [
         ("why so much?", True, None)
     ]
-    assert "a typo" in (add_decrypted_texts(found, texts, NoKeyring()).inquiries[0].answer or "")
-    assert (found.history[-1].what, found.history[-1].at_ms) == ("answered", 4_000)
+    assert "a typo" in (add_decrypted_texts(request, texts, NoKeyring()).inquiries[0].answer or "")
+    assert (request.history[-1].what, request.history[-1].at_ms) == ("answered", 4_000)
 
 
 def test_second_look_before_the_grant_is_blind() -> None:
     """Who decides next does not learn that, by whom or how it was decided; who gave the first verdict does."""
-    first = (handled("claim", "rosa", until_ms=9_000), said("rosa", reason="looks right", still_needed=["x/y"]))
+    first = (
+        handled("claim", "rosa", until_ms=9_000),
+        verdict_accepted_by("rosa", reason="looks right", still_needed=["x/y"]),
+    )
     fold = desk(*first, second(before_grant=True))
-    blind, known = shown(fold, reader="ken"), shown(fold, reader="rosa")
+    blind, known = get_request(fold, reader="ken"), get_request(fold, reader="rosa")
     assert (blind.blind, blind.votes, blind.still_needed) == (True, (), ())
     assert [moment.what for moment in blind.history] == ["opened"]
     assert [vote.person for vote in known.votes] == ["rosa"]
-    fold.see(resolved())
-    assert [vote.person for vote in shown(fold, reader="ken").votes] == ["rosa"]
+    fold.apply(resolved())
+    assert [vote.person for vote in get_request(fold, reader="ken").votes] == ["rosa"]
 
 
 def test_second_look_afterwards_is_a_request_of_its_own() -> None:
     """The desk asks for no new request: the first one is shown again under another id, without its verdicts."""
-    fold = desk(said("rosa"), second(before_grant=False, second_request_id="r2"), resolved())
-    fold.see(request_opened("r2", "leads", expires_at_ms=HOUR_MS))
+    fold = desk(verdict_accepted_by("rosa"), second(before_grant=False, second_request_id="r2"), resolved())
+    fold.apply(request_opened("r2", "leads", expires_at_ms=HOUR_MS))
     assert [request.request_id for request in fold.open()] == ["r2"]
-    again, texts = shown(fold, request_id="r2", reader="ken"), fold.texts("r2")
+    again, texts = get_request(fold, request_id="r2", reader="ken"), fold.texts("r2")
     assert texts is not None
     assert (again.kind, again.of_request_id, again.votes, again.queue) == ("second_review", "r1", (), "leads")
-    assert (again.excluded, shown(fold, request_id="r2", reader="rosa").excluded) == ((), ("rosa",))
+    assert (again.excluded, get_request(fold, request_id="r2", reader="rosa").excluded) == ((), ("rosa",))
     assert texts.key_request_id == "r1"
-    assert (shown(fold, reader="ken").by, shown(fold, reader="rosa").by) == (None, "rosa")
+    assert (get_request(fold, reader="ken").by, get_request(fold, reader="rosa").by) == (None, "rosa")
 
 
 def test_whose_place_was_filled_is_not_offered_the_second_look() -> None:
     """As the desk has it: the two never count as two."""
     drawn = second(before_grant=False, second_request_id="r2")
-    fold = desk(said("rosa", acting_for="mia"), drawn, resolved(), request_opened("r2"))
-    assert shown(fold, request_id="r2", reader="mia").excluded == ("mia", "rosa")
+    fold = desk(verdict_accepted_by("rosa", acting_for="mia"), drawn, resolved(), request_opened("r2"))
+    assert get_request(fold, request_id="r2", reader="mia").excluded == ("mia", "rosa")
 
 
 def test_second_look_is_shown_whatever_is_read_first() -> None:
     """The request itself may be read after everything that became of it."""
     fold = DeskFold()
-    events = (request_opened(), said("rosa"), second(before_grant=False, second_request_id="r2"), resolved())
+    events = (
+        request_opened(),
+        verdict_accepted_by("rosa"),
+        second(before_grant=False, second_request_id="r2"),
+        resolved(),
+    )
     for event in (*events, request_opened("r2"), approval_request()):
-        fold.see(event)
+        fold.apply(event)
     assert [(request.request_id, request.of_request_id) for request in fold.open()] == [("r2", "r1")]
 
 
@@ -195,7 +211,7 @@ def test_every_input_has_its_answer() -> None:
     alarm = Alarmed(**at(1, 6), code="p95_wait", message="too slow")
     noted = Noted(**at(1, 7), kind="release", detail="not held")
     fold = desk(handled("claim", "rosa", offset=4, until_ms=8), rest, alarm, noted)
-    fold.see(refused(cause=place("approval.verdicts", 8), code="at_limit"))
+    fold.apply(refused(cause=make_cause("approval.verdicts", 8), code="at_limit"))
     answers = [fold.answer(0, offset) for offset in range(3, 9)]
     assert answers[0] is None
     assert [answer and (answer.status, answer.code, answer.until_ms) for answer in answers[1:]] == [
@@ -209,7 +225,7 @@ def test_every_input_has_its_answer() -> None:
 
 def test_verdict_answers_for_what_came_with_it() -> None:
     """An approval may bring a claim and a rest with it; the answer is about the verdict."""
-    fold = desk(handled("claim", "rosa", 2_000, until_ms=8), said("rosa", still_needed=["safety/prod"]))
+    fold = desk(handled("claim", "rosa", 2_000, until_ms=8), verdict_accepted_by("rosa", still_needed=["safety/prod"]))
     answer = fold.answer(0, 2_000)
     assert answer is not None
     assert (answer.verdict_id, answer.still_needed) == ("v2000", ("safety/prod",))
@@ -219,16 +235,16 @@ def test_memory_is_bounded(monkeypatch: Any) -> None:
     """Ended requests are forgotten by number and by size, also those whose request is read later."""
     fold = DeskFold(closed_cached_max=2)
     for number in range(5):
-        fold.see(request_opened(f"r{number}"))
-        fold.see(resolved(f"r{number}"))
+        fold.apply(request_opened(f"r{number}"))
+        fold.apply(resolved(f"r{number}"))
     for number in range(5):
-        fold.see(approval_request(f"r{number}"))
+        fold.apply(approval_request(f"r{number}"))
     assert [request.request_id for request in fold.closed()] == ["r4", "r3"]
     assert fold.find("r0") is None
     monkeypatch.setattr(requests_view, "CLOSED_BYTES_MAX", 40)
-    fold.see(request_opened("r9"))
-    fold.see(approval_request("r9"))
-    fold.see(resolved("r9"))
+    fold.apply(request_opened("r9"))
+    fold.apply(approval_request("r9"))
+    fold.apply(resolved("r9"))
     assert [request.request_id for request in fold.closed()] == ["r9"]
 
 
@@ -246,7 +262,7 @@ def test_delegation_is_known_on_both_sides() -> None:
     assert [acting.person for acting in fold.record("rosa", 8).deputies] == ["ken"]
     assert [acting.absent for acting in fold.record("ken", 8).acts_for] == ["rosa"]
     assert fold.record("ken", 9).acts_for == ()
-    fold.see(msgspec.structs.replace(acts, word="undelegate"))
+    fold.apply(msgspec.structs.replace(acts, word="undelegate"))
     assert fold.record("ken", 8).acts_for == ()
 
 
@@ -255,14 +271,14 @@ def test_record_times_a_verdict_from_when_it_came_into_view() -> None:
     fold = desk(
         handled("look", "rosa", 10_000),
         handled("look", "rosa", 12_000, shown_ms=2_000),
-        said("rosa", at_ms=60_000),
+        verdict_accepted_by("rosa", at_ms=60_000),
         handled("claim", "ken", 10_000, until_ms=90_000),
-        said("ken", at_ms=30_000),
+        verdict_accepted_by("ken", at_ms=30_000),
         handled("claim", "mia", 40_000, until_ms=90_000),
-        said("mia", at_ms=40_000),
+        verdict_accepted_by("mia", at_ms=40_000),
     )
-    found = {record.person: (record.timed, record.median_ms, record.hurried) for record in fold.records(60_000)}
-    assert found == {"rosa": (1, 2_000, 1), "ken": (1, 20_000, 0), "mia": (0, None, 0)}
+    actual = {record.person: (record.timed, record.median_ms, record.hurried) for record in fold.records(60_000)}
+    assert actual == {"rosa": (1, 2_000, 1), "ken": (1, 20_000, 0), "mia": (0, None, 0)}
 
 
 def test_run_of_approvals_ends_with_a_pause() -> None:
@@ -270,17 +286,29 @@ def test_run_of_approvals_ends_with_a_pause() -> None:
     assert reviewer_record.STREAK_GAP_MS == desk_terms.REST_GAP_MS
     times = (10_000, 20_000, 30_000, 40_000 + reviewer_record.STREAK_GAP_MS)
     fold = desk(
-        *[said("rosa", at_ms=at_ms) for at_ms in times[:3]], said("rosa", "deny", 35_000), said("rosa", at_ms=times[3])
+        *[verdict_accepted_by("rosa", at_ms=at_ms) for at_ms in times[:3]],
+        verdict_accepted_by("rosa", "deny", 35_000),
+        verdict_accepted_by("rosa", at_ms=times[3]),
     )
-    found = fold.record("rosa", times[3])
-    assert (found.decisions, found.approvals, found.longest_run, found.approvals_in_a_row) == (5, 4, 3, 1)
+    actual = fold.record("rosa", times[3])
+    assert (actual.decisions, actual.approvals, actual.longest_run, actual.approvals_in_a_row) == (5, 4, 3, 1)
 
 
 def test_disagreement_of_a_second_person_is_counted() -> None:
     """A denial of the second look speaks against the first approval, whichever way the second look came."""
-    before = desk(said("rosa"), second(before_grant=True), said("ken", "deny"), resolved(outcome="denied"))
-    after = desk(said("rosa"), second(before_grant=False, second_request_id="r2"), resolved(), request_opened("r2"))
-    after.see(said("ken", request_id="r2", at_ms=3_000))
+    before = desk(
+        verdict_accepted_by("rosa"),
+        second(before_grant=True),
+        verdict_accepted_by("ken", "deny"),
+        resolved(outcome="denied"),
+    )
+    after = desk(
+        verdict_accepted_by("rosa"),
+        second(before_grant=False, second_request_id="r2"),
+        resolved(),
+        request_opened("r2"),
+    )
+    after.apply(verdict_accepted_by("ken", request_id="r2", at_ms=3_000))
     assert [(fold.record("rosa").second_reviews, fold.record("rosa").disagreements) for fold in (before, after)] == [
         (1, 1),
         (1, 0),
@@ -293,14 +321,14 @@ CONTRACT = {
 }
 
 
-def say(world: World, event: Any, person: str = "ken") -> None:
+def send_to_desk(world: World, event: Any, person: str = "ken") -> None:
     """What a person says to the real desk."""
     world.signed(PEOPLE[person], "approval.verdicts", "desk", event)
     world.run()
 
 
-def do(word: Any, **more: Any) -> Handling:
-    return Handling(handling_id=word, request_id="r1", desk="desk", word=word, **more)
+def do(word: Any, **overrides: Any) -> Handling:
+    return Handling(handling_id=word, request_id="r1", desk="desk", word=word, **overrides)
 
 
 def verdict(world: World, person: str, word: Any, request_id: str) -> Verdict:
@@ -321,7 +349,7 @@ def fold_of(world: World) -> DeskFold:
     fold = DeskFold()
     for topic in ("approval.events", "approval.requests"):
         for record in world.log.records(topic):
-            fold.see(CODEC.decode(record.value), record.timestamp_ms)
+            fold.apply(CODEC.decode(record.value), record.timestamp_ms)
     return fold
 
 
@@ -333,28 +361,28 @@ def test_fold_knows_what_the_desk_knows(tier: Any) -> None:
     asked = msgspec.structs.replace(
         approval_request(), tier=tier, created_at_ms=now_ms, expires_at_ms=now_ms + HOUR_MS, extension_sec=60
     )
-    world.plain("approval.requests", "desk", asked)
+    world.write_unsigned("approval.requests", "desk", asked)
     for handling in (do("claim"), do("ask", note="why now?"), do("extend", until_ms=now_ms + HOUR_MS + 9)):
-        say(world, handling)
-    found = shown(fold_of(world), now_ms)
-    assert ([claim.person for claim in found.claims], found.expires_at_ms) == (["ken"], now_ms + HOUR_MS + 9)
-    assert found.escalates_at_ms is not None
-    assert found.inquiries[0].question_id == world.last("approval.resolutions", Question).question_id
-    say(world, verdict(world, "ken", "approve", "r1"))
+        send_to_desk(world, handling)
+    request = get_request(fold_of(world), now_ms)
+    assert ([claim.person for claim in request.claims], request.expires_at_ms) == (["ken"], now_ms + HOUR_MS + 9)
+    assert request.escalates_at_ms is not None
+    assert request.inquiries[0].question_id == world.last("approval.resolutions", Question).question_id
+    send_to_desk(world, verdict(world, "ken", "approve", "r1"))
     fold = fold_of(world)
     second_look = fold.open(now_ms=now_ms, reader="mia")[0]
     assert (second_look.of_request_id, second_look.votes) == (None if tier == "high" else "r1", ())
     assert fold.record("ken", now_ms).sent_by_desk
-    say(world, verdict(world, "mia", "deny", second_look.request_id), "mia")
+    send_to_desk(world, verdict(world, "mia", "deny", second_look.request_id), "mia")
     fold = fold_of(world)
     assert fold.open() == []
-    assert shown(fold, request_id=second_look.request_id, reader="ken").outcome == "denied"
+    assert get_request(fold, request_id=second_look.request_id, reader="ken").outcome == "denied"
     assert (fold.record("ken").second_reviews, fold.record("ken").disagreements) == (1, 1)
 
 
 def test_who_approves_several_at_once_does_not_say_that_they_saw_them_whole() -> None:
     """A list shows a line of each. What could not be opened is said to be hidden, and the desk refuses it."""
-    said: list[Verdict] = []
+    expected: list[Verdict] = []
 
     class View:
         """A desk that takes everything, and two requests, one of them sealed."""
@@ -364,13 +392,15 @@ def test_who_approves_several_at_once_does_not_say_that_they_saw_them_whole() ->
         def refresh(self) -> None: ...
 
         def find(self, request_id: str, *_: Any, **__: Any) -> Request:
-            return msgspec.structs.replace(shown(desk()), request_id=request_id, tier="low", whole=request_id == "r1")
+            return msgspec.structs.replace(
+                get_request(desk()), request_id=request_id, tier="low", whole=request_id == "r1"
+            )
 
-        def say(self, signer: Any, event: Verdict, *_: Any) -> None:
-            said.append(event)
+        def send(self, signer: Any, event: Verdict, *_: Any) -> None:
+            expected.append(event)
 
         def await_answer(self, *_: Any) -> None: ...
 
     reviewer = Reviewer(Settings(), "rosa", signer=PEOPLE["rosa"], view=cast(Any, View()))
     reviewer.approve_many(["r1", "r2"], "fine", 0)
-    assert [(each.request_id, each.shown_whole) for each in said] == [("r1", None), ("r2", False)]
+    assert [(verdict.request_id, verdict.shown_whole) for verdict in expected] == [("r1", None), ("r2", False)]

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from clients_events import approval_request, journal, place, request_opened
-from clients_world import WAIT_SEC, Hand, now_ms
+from clients_events import approval_request, journal, make_cause, request_opened
+from clients_world import WAIT_SEC, RawClient, now_ms
 from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.desk.view import DeskView
@@ -22,8 +22,8 @@ from sluicegate.schemas.events import (
     Event,
     Handled,
     Handling,
+    RiskTier,
     Sealed,
-    TierWord,
     Verdict,
     VerdictAccepted,
 )
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.kafka
 
 def answer_to(event: Event, record: Record) -> Event:
     """What a desk that permits everything writes."""
-    head = journal(place("approval.verdicts", record.offset, record.partition))
+    head = journal(make_cause("approval.verdicts", record.offset, record.partition))
     if isinstance(event, Verdict):
         return VerdictAccepted(
             **head,
@@ -63,7 +63,7 @@ class Desk:
     """Answers everything that people say, and remembers it."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._hand, self._gate = settings, Hand(settings, "desk"), Hand(settings, "gate")
+        self._settings, self._hand, self._gate = settings, RawClient(settings, "desk"), RawClient(settings, "gate")
         self.heard: list[Event] = []
         self._ending = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -80,9 +80,9 @@ class Desk:
                 self._hand.write("approval.events", "desk", answer_to(self.heard[-1], record))
         tail.close()
 
-    def asks(self, request_id: str, tier: TierWord = "low", **more: object) -> ApprovalRequest:
+    def asks(self, request_id: str, tier: RiskTier = "low", **overrides: object) -> ApprovalRequest:
         """Put a request on the desk."""
-        asked = msgspec.structs.replace(approval_request(request_id), tier=tier, **more)
+        asked = msgspec.structs.replace(approval_request(request_id), tier=tier, **overrides)
         self._gate.write("approval.requests", "desk", asked)
         self._hand.write(
             "approval.events", "desk", request_opened(request_id, tier=tier, expires_at_ms=now_ms() + 60_000)
@@ -99,23 +99,23 @@ class Desk:
 
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
-    found = tenant(services=("gate", "desk", "reviewer"))
+    settings = tenant(services=("gate", "desk", "reviewer"))
     for person in ("rosa", "ken"):
-        keys.create_person_key(found, person)
-    return found
+        keys.create_person_key(settings, person)
+    return settings
 
 
 @pytest.fixture
 def desk(settings: Settings) -> Iterator[Desk]:
-    found = Desk(settings)
-    yield found
-    found.close()
+    desk = Desk(settings)
+    yield desk
+    desk.close()
 
 
 @pytest.fixture
 def view(settings: Settings, desk: Desk) -> Iterator[DeskView]:
-    with DeskView(settings) as found:
-        yield found
+    with DeskView(settings) as desk_view:
+        yield desk_view
 
 
 @pytest.fixture
@@ -164,10 +164,10 @@ def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
     for request_id in ("r1", "r2"):
         desk.asks(request_id)
     assert [answer.request_id for answer in rosa.deny_many(["r2", "r1", "r2"], "not on a Friday")] == ["r2", "r1"]
-    said = desk.verdicts()
-    assert [verdict.request_id for verdict in said] == ["r2", "r1"]
-    assert len({verdict.batch_id for verdict in said}) == 1
-    assert said[0].batch_id
+    expected = desk.verdicts()
+    assert [verdict.request_id for verdict in expected] == ["r2", "r1"]
+    assert len({verdict.batch_id for verdict in expected}) == 1
+    assert expected[0].batch_id
 
 
 def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, rosa: Reviewer) -> None:

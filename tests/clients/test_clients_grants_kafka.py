@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 
 import pytest
-from clients_world import WAIT_SEC, Hand
+from clients_world import WAIT_SEC, RawClient
 from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.grants.consumer import GrantConsumer
@@ -28,7 +28,7 @@ def grants_of(settings: Settings, member: str) -> GrantConsumer:
 def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: TenantFactory) -> None:
     """It had paused them since it could take nothing, and the broker was away for longer than its session."""
     settings = tenant(agents=("a",), services=("gate",))
-    gate = Hand(settings, "gate")
+    gate = RawClient(settings, "gate")
     for number in range(WAITING_MAX + 40):
         gate.grant(f"g{number}")
     with closing(grants_of(settings, "0")) as grants:

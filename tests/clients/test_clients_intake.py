@@ -67,18 +67,18 @@ def test_metadata_of_another_hand_ends_the_worker() -> None:
 def test_any_order_of_taking_and_restarting_takes_each_grant_once() -> None:
     """Whatever waits, whatever restarts (seeded): each grant is taken exactly once."""
     for seed in range(200):
-        chance = random.Random(seed)
-        log = sorted(chance.sample(range(100), 30))
+        rng = random.Random(seed)
+        log = sorted(rng.sample(range(100), 30))
         position, metadata, taken = 0, "", list[int]()
         while len(taken) < len(log):
             intake = PartitionState(position, metadata)
             for offset in (found for found in log if found >= position):
-                if intake.add(at(offset)) and chance.random() < 0.5:
-                    some = [found for found in intake.waiting if chance.random() < 0.4]
+                if intake.add(at(offset)) and rng.random() < 0.5:
+                    some = [found for found in intake.waiting if rng.random() < 0.4]
                     if some:
                         position, metadata = intake.compute_commit(some)
                         intake.mark_taken(some)
                         taken += some
-                if chance.random() < 0.1:
+                if rng.random() < 0.1:
                     break
         assert sorted(taken) == log, f"seed {seed}"

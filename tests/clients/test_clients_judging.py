@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Start, Wait, judge_grant
+from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Sealed
 from sluicegate.schemas.payload import seal
@@ -13,9 +13,9 @@ from sluicegate.schemas.sealing import NoKeyring
 
 
 def judged(
-    now_ms: int = 5_000, seen: Any = (), paused: str | None = None, revoked: str | None = None, **more: Any
+    now_ms: int = 5_000, seen: Any = (), paused: str | None = None, revoked: str | None = None, **overrides: Any
 ) -> Judgement:
-    return judge_grant(grant(**more), now_ms, seen, paused, tenant="default", pool="default", revoked=revoked)
+    return judge_grant(grant(**overrides), now_ms, seen, paused, tenant="default", pool="default", revoked=revoked)
 
 
 def test_sound_grant_starts_with_payload_and_constraints() -> None:
@@ -35,16 +35,16 @@ def test_sound_grant_starts_with_payload_and_constraints() -> None:
 )
 def test_altered_grant_runs_nothing(altered: dict[str, Any]) -> None:
     """Arguments, topic, agent or tags that changed after the judgement are refused as `grant_altered`."""
-    found = judged(**altered)
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_altered"
+    actual = judged(**altered)
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_altered"
 
 
 def test_payload_of_an_unknown_envelope_runs_nothing() -> None:
     """What cannot be opened cannot be checked, and is refused."""
-    found = judged(payload=Sealed(algorithm="rot13", key_id="", nonce=b"", content=b"x" * 40))
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_unreadable"
+    actual = judged(payload=Sealed(algorithm="rot13", key_id="", nonce=b"", content=b"x" * 40))
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_unreadable"
 
 
 def test_erased_payload_takes_its_grant_back() -> None:
@@ -54,23 +54,23 @@ def test_erased_payload_takes_its_grant_back() -> None:
         def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
             raise KeyErased("erased by olga")
 
-    found = judge_grant(grant(), 5_000, (), None, tenant="default", pool="default", keys=Erased())
-    assert found == Refuse("revoked", "payload erased: erased by olga")
+    actual = judge_grant(grant(), 5_000, (), None, tenant="default", pool="default", keys=Erased())
+    assert actual == Refuse("revoked", "payload erased: erased by olga")
 
 
 def test_grant_seen_before_is_refused() -> None:
     """One grant starts one attempt: the same grant again is refused, even after its time."""
-    found = judged(now_ms=99_999, seen={"g1"})
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_repeated"
+    actual = judged(now_ms=99_999, seen={"g1"})
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_repeated"
 
 
 @pytest.mark.parametrize("where", [{"pool": "other"}, {"tenant": "other"}])
 def test_misrouted_grant_is_refused(where: dict[str, Any]) -> None:
     """A worker runs only what is granted to its pool and tenant."""
-    found = judged(**where)
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_misrouted"
+    actual = judged(**where)
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_misrouted"
 
 
 def test_start_by_itself_is_still_in_time() -> None:
@@ -104,6 +104,6 @@ def test_payload_that_is_no_strict_json_is_refused(broken: str) -> None:
 
     salt = b"s" * 16
     content = broken.encode()
-    found = judged(payload=seal(content, salt), job_hash=job_hash(content, "job.read", "a", [], salt))
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_unreadable"
+    actual = judged(payload=seal(content, salt), job_hash=job_hash(content, "job.read", "a", [], salt))
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_unreadable"

@@ -3,7 +3,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import answered, closed, decision, journal, place, questioned, refused, repeated, result
+from clients_events import answered, closed, decision, journal, make_cause, questioned, refused, repeated, result
 from msgspec.structs import replace
 from world import World, policy_files
 
@@ -15,10 +15,10 @@ MINE = Handle(agent_id="a", job_id="j1", job_hash="h1", partition=0, offset=7, d
 
 
 def fold(*events: object, handle: Handle = MINE) -> JobFold:
-    found = JobFold(handle)
+    job_fold = JobFold(handle)
     for event in events:
-        found.see(event)  # type: ignore[arg-type]  # any event at all
-    return found
+        job_fold.apply(event)  # type: ignore[arg-type]  # any event at all
+    return job_fold
 
 
 def test_allowed_job_ends_with_its_result() -> None:
@@ -30,10 +30,10 @@ def test_allowed_job_ends_with_its_result() -> None:
 
 def test_result_met_before_its_decision_waits_for_it() -> None:
     """Two topics have no common order: a result counts once the gate is known to have taken this submission."""
-    found = fold(result())
-    assert found.outcome is None
-    found.see(decision())
-    assert found.outcome is not None
+    job_fold = fold(result())
+    assert job_fold.outcome is None
+    job_fold.apply(decision())
+    assert job_fold.outcome is not None
 
 
 def test_denied_by_policy_gives_the_reason() -> None:
@@ -44,10 +44,10 @@ def test_denied_by_policy_gives_the_reason() -> None:
 
 
 def ended_in(world: World, job_id: str) -> str | None:
-    found = JobFold(Handle.of_job("deployer", job_id))
+    job_fold = JobFold(Handle.of_job("deployer", job_id))
     for event in world.events("job.decisions", Event):
-        found.see(event)
-    return None if found.outcome is None else found.outcome.outcome
+        job_fold.apply(event)
+    return None if job_fold.outcome is None else job_fold.outcome.outcome
 
 
 def test_only_an_enforced_denial_ends_the_job() -> None:
@@ -94,52 +94,54 @@ def test_refusal_of_my_record_is_a_denial() -> None:
 @pytest.mark.parametrize("authenticated", [True, False])
 def test_refusal_of_another_record_changes_nothing(authenticated: bool) -> None:
     """What somebody else writes under my job id, and the gate refuses, is not my job's end."""
-    assert fold(refused(cause=place(offset=8), authenticated=authenticated), decision()).outcome is None
+    assert fold(refused(cause=make_cause(offset=8), authenticated=authenticated), decision()).outcome is None
 
 
 def test_decision_of_other_content_is_not_mine() -> None:
     """A decision counts only for the content that was submitted here: its hash must be the same."""
-    found = fold(decision(job_hash="h2"), result())
-    assert found.judged is None
-    assert found.outcome is None
+    job_fold = fold(decision(job_hash="h2"), result())
+    assert job_fold.judged is None
+    assert job_fold.outcome is None
 
 
 def test_repeat_gets_the_first_answer_and_looks_for_its_end() -> None:
     """A job sent again gets the first decision; its end stands further back in the log and is wanted."""
-    found = fold(repeated("succeeded"))
-    assert found.judged is not None
-    assert found.judged.again
-    assert found.wants_closed
-    found.see(closed("succeeded", cause=place("job.results", 12), by="outputs"))
-    assert found.wanted_result == place("job.results", 12)
-    found.see(result())
-    assert found.outcome is not None
-    assert found.outcome.value == {"rows": 3}
+    job_fold = fold(repeated("succeeded"))
+    assert job_fold.judged is not None
+    assert job_fold.judged.again
+    assert job_fold.wants_closed
+    job_fold.apply(closed("succeeded", cause=make_cause("job.results", 12), by="outputs"))
+    assert job_fold.wanted_result == make_cause("job.results", 12)
+    job_fold.apply(result())
+    assert job_fold.outcome is not None
+    assert job_fold.outcome.value == {"rows": 3}
 
 
 def test_a_denied_job_that_is_sent_again_is_denied_at_once() -> None:
     """A denial by policy has no `Closed` event to look for."""
-    found = fold(replace(repeated("denied"), decision="DENY"))
-    assert not found.wants_closed
-    assert found.outcome is not None
-    assert (found.outcome.outcome, found.outcome.by) == ("denied", "policy")
+    job_fold = fold(replace(repeated("denied"), decision="DENY"))
+    assert not job_fold.wants_closed
+    assert job_fold.outcome is not None
+    assert (job_fold.outcome.outcome, job_fold.outcome.by) == ("denied", "policy")
 
 
 def test_a_handle_stays_with_its_own_submission() -> None:
     """Not with an earlier or a later one of the same id and content."""
-    earlier = decision("DENY", cause=place(offset=1), submission_seq=1)
+    earlier = decision("DENY", cause=make_cause(offset=1), submission_seq=1)
     own = decision("REQUIRE_APPROVAL", seq=2, submission_seq=2, request_id="r1")
-    later = decision("DENY", cause=place(offset=9), seq=3, submission_seq=3)
+    later = decision("DENY", cause=make_cause(offset=9), seq=3, submission_seq=3)
     assert (fold(earlier).state, fold(earlier, own, later).state) == ("submitted", "waiting")
 
 
 def test_end_whose_result_is_gone_is_still_an_end() -> None:
     """When nothing of this job stands where its result should be, the closing word alone is the answer."""
-    found = fold(decision(), closed("failed", cause=place("job.results", 12), by="outputs", reason="attempts used up"))
-    assert found.outcome is None
-    found.result_absent()
-    assert found.outcome is not None
-    assert (found.outcome.outcome, found.outcome.reason) == ("failed", "attempts used up")
+    job_fold = fold(
+        decision(), closed("failed", cause=make_cause("job.results", 12), by="outputs", reason="attempts used up")
+    )
+    assert job_fold.outcome is None
+    job_fold.result_absent()
+    assert job_fold.outcome is not None
+    assert (job_fold.outcome.outcome, job_fold.outcome.reason) == ("failed", "attempts used up")
 
 
 def test_quarantined_result_is_waited_for() -> None:
@@ -149,13 +151,13 @@ def test_quarantined_result_is_waited_for() -> None:
 
 def test_refused_withdrawal_is_told_by_its_place() -> None:
     """A cancellation that the gate refuses is told apart from the job's own end."""
-    found = JobFold(MINE)
-    found.withdrawal_sent(0, 9)
-    found.see(decision())
-    found.see(refused(cause=place(offset=9), subject="withdrawal", code="started", message="it runs"))
-    assert found.outcome is None
-    assert found.not_cancelled is not None
-    assert found.not_cancelled.code == "started"
+    job_fold = JobFold(MINE)
+    job_fold.withdrawal_sent(0, 9)
+    job_fold.apply(decision())
+    job_fold.apply(refused(cause=make_cause(offset=9), subject="withdrawal", code="started", message="it runs"))
+    assert job_fold.outcome is None
+    assert job_fold.not_cancelled is not None
+    assert job_fold.not_cancelled.code == "started"
 
 
 def test_events_met_twice_change_nothing() -> None:
@@ -166,9 +168,9 @@ def test_events_met_twice_change_nothing() -> None:
 
 def test_later_judgement_replaces_the_first() -> None:
     """After an approval the gate judges again: the later decision is the job's."""
-    found = fold(decision("REQUIRE_APPROVAL", seq=1), decision("ALLOW_WITH_CONSTRAINTS", seq=5), decision(seq=1))
-    assert found.judged is not None
-    assert found.judged.decision == "ALLOW_WITH_CONSTRAINTS"
+    job_fold = fold(decision("REQUIRE_APPROVAL", seq=1), decision("ALLOW_WITH_CONSTRAINTS", seq=5), decision(seq=1))
+    assert job_fold.judged is not None
+    assert job_fold.judged.decision == "ALLOW_WITH_CONSTRAINTS"
 
 
 def test_handle_survives_as_text() -> None:
@@ -185,25 +187,29 @@ def test_broken_handle_is_named() -> None:
 def test_withdrawal_that_went_to_the_desk_is_not_refused() -> None:
     """While the desk closes the request a cancellation has no answer yet; one that came too late has."""
     note: dict[str, Any] = {"job_id": "j1", "agent_id": "a"}
-    found = JobFold(MINE)
-    found.withdrawal_sent(0, 9)
-    found.see(Noted(**journal(place(offset=9)), **note, kind="withdrawal", detail="passed to the desk"))
-    assert found.not_cancelled is None
-    found.withdrawal_sent(0, 10)
-    found.see(NotWithdrawn(**journal(place(offset=10)), **note, reason="too late: granted"))
-    assert found.not_cancelled is not None
-    assert found.not_cancelled.reason == "too late: granted"
+    job_fold = JobFold(MINE)
+    job_fold.withdrawal_sent(0, 9)
+    job_fold.apply(Noted(**journal(make_cause(offset=9)), **note, kind="withdrawal", detail="passed to the desk"))
+    assert job_fold.not_cancelled is None
+    job_fold.withdrawal_sent(0, 10)
+    job_fold.apply(NotWithdrawn(**journal(make_cause(offset=10)), **note, reason="too late: granted"))
+    assert job_fold.not_cancelled is not None
+    assert job_fold.not_cancelled.reason == "too late: granted"
 
 
 def test_an_open_question_is_the_first_that_nobody_answered() -> None:
     """Answered, or overtaken by what the gate did next, it is open no more; the order of reading does not matter."""
     asked = decision("REQUIRE_APPROVAL", request_id="r1")
-    found = fold(questioned("q2", 4), questioned("q1", 2), asked)
-    assert found.question is not None
-    assert (found.question.question_id, found.question.text, found.question.request_id) == ("q1", "why now?", "r1")
-    found.see(answered("q1"))
-    found.see(questioned("q1", 2))
-    assert found.question is not None
-    assert found.question.question_id == "q2"
+    job_fold = fold(questioned("q2", 4), questioned("q1", 2), asked)
+    assert job_fold.question is not None
+    assert (job_fold.question.question_id, job_fold.question.text, job_fold.question.request_id) == (
+        "q1",
+        "why now?",
+        "r1",
+    )
+    job_fold.apply(answered("q1"))
+    job_fold.apply(questioned("q1", 2))
+    assert job_fold.question is not None
+    assert job_fold.question.question_id == "q2"
     assert fold(questioned(), decision(seq=3)).question is None
     assert fold(asked, questioned(), closed("denied")).question is None

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from clients_events import approval_request, journal, place, request_opened, verdict_accepted
-from clients_world import WAIT_SEC, Hand, now_ms
+from clients_events import approval_request, journal, make_cause, request_opened, verdict_accepted
+from clients_world import WAIT_SEC, RawClient, now_ms
 from fixtures_kafka import TenantFactory
 from house import ROOT
 
@@ -34,31 +34,31 @@ pytestmark = pytest.mark.kafka
 
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
-    found = tenant(services=("gate", "desk", "reviewer"))
-    keys.create_person_key(found, "rosa")
-    return found
+    settings = tenant(services=("gate", "desk", "reviewer"))
+    keys.create_person_key(settings, "rosa")
+    return settings
 
 
 @pytest.fixture
-def desk(settings: Settings) -> Hand:
-    hand = Hand(settings, "desk")
-    gate = Hand(settings, "gate")
+def desk(settings: Settings) -> RawClient:
+    client = RawClient(settings, "desk")
+    gate = RawClient(settings, "gate")
     gate.write("approval.requests", "desk", approval_request())
-    hand.write("approval.events", "desk", request_opened())
-    return hand
+    client.write("approval.events", "desk", request_opened())
+    return client
 
 
 @pytest.fixture
-def reviewer(settings: Settings, desk: Hand) -> Iterator[Reviewer]:
-    with Reviewer(settings, "rosa") as found:
-        yield found
+def reviewer(settings: Settings, desk: RawClient) -> Iterator[Reviewer]:
+    with Reviewer(settings, "rosa") as reviewer:
+        yield reviewer
 
 
 Answering = Callable[[Callable[[Record, Verdict], Event]], list[Record]]
 
 
 @pytest.fixture
-def answering(settings: Settings, desk: Hand) -> Iterator[Answering]:
+def answering(settings: Settings, desk: RawClient) -> Iterator[Answering]:
     """Answers the next verdict as the test says; returns the list that the verdict's record will be in."""
     threads: list[threading.Thread] = []
 
@@ -84,12 +84,12 @@ def answering(settings: Settings, desk: Hand) -> Iterator[Answering]:
 
 
 def accept(record: Record, _: Verdict) -> Event:
-    return verdict_accepted(place("approval.verdicts", record.offset, record.partition))
+    return verdict_accepted(make_cause("approval.verdicts", record.offset, record.partition))
 
 
 def refuse(record: Record, verdict: Verdict) -> Event:
     return Refused(
-        **journal(place("approval.verdicts", record.offset, record.partition)),
+        **journal(make_cause("approval.verdicts", record.offset, record.partition)),
         job_id="j1",
         agent_id="a",
         subject="verdict",
@@ -105,16 +105,16 @@ def refuse(record: Record, verdict: Verdict) -> Event:
 
 def test_open_request_is_listed_and_shown(reviewer: Reviewer) -> None:
     """A reviewer sees the open requests, and one of them whole."""
-    assert [found.request_id for found in reviewer.requests()] == ["r1"]
+    assert [request.request_id for request in reviewer.requests()] == ["r1"]
     assert json.loads(reviewer.show("r1").payload) == {"n": 1}
 
 
-def test_request_that_comes_later_is_listed(reviewer: Reviewer, settings: Settings, desk: Hand) -> None:
+def test_request_that_comes_later_is_listed(reviewer: Reviewer, settings: Settings, desk: RawClient) -> None:
     """Each list is as of its call."""
     reviewer.requests()
-    Hand(settings, "gate").write("approval.requests", "desk", approval_request("r2"))
+    RawClient(settings, "gate").write("approval.requests", "desk", approval_request("r2"))
     desk.write("approval.events", "desk", request_opened("r2"))
-    assert [found.request_id for found in reviewer.requests()] == ["r1", "r2"]
+    assert [request.request_id for request in reviewer.requests()] == ["r1", "r2"]
 
 
 def test_verdict_is_signed_and_carries_its_evidence(
@@ -137,8 +137,10 @@ def test_verdict_is_signed_and_carries_its_evidence(
     assert verdict.constraints == '{"rows_max":5}'
     verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
     topic = f"{settings.tenant}.approval.verdicts"
-    found = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
-    assert found.code is None
+    signature_check = verify_record(
+        record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier
+    )
+    assert signature_check.code is None
 
 
 def test_second_verdict_learns_who_won(reviewer: Reviewer, answering: Answering) -> None:
@@ -195,8 +197,10 @@ def test_service_without_our_code_decides(
     record = seen[0]
     verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
     topic = f"{settings.tenant}.approval.verdicts"
-    found = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier)
-    assert found.code is None
+    signature_check = verify_record(
+        record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier
+    )
+    assert signature_check.code is None
 
 
 def test_service_imports_nothing_of_ours() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from clients_events import intent
-from clients_world import Calls, Hand, now_ms, of_grant
+from clients_world import RawClient, RecordingHandler, now_ms, of_grant
 from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.handler.call import Call
@@ -26,7 +26,7 @@ from sluicegate.streams.settings import Settings
 pytestmark = pytest.mark.kafka
 
 
-class Patient(Calls):
+class WaitingHandler(RecordingHandler):
     """A handler that waits on `job.long` until it is told to stop."""
 
     def __call__(self, call: Call) -> Any:
@@ -37,23 +37,23 @@ class Patient(Calls):
 
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
-    found = tenant(agents=("a",), services=("gate", "outputs", "operator"))
-    keys.create_operator_key(found, "o")
-    return found
+    settings = tenant(agents=("a",), services=("gate", "outputs", "operator"))
+    keys.create_operator_key(settings, "o")
+    return settings
 
 
 @pytest.fixture
-def handler(tmp_path: Path) -> Patient:
-    return Patient(tmp_path)
+def handler(tmp_path: Path) -> WaitingHandler:
+    return WaitingHandler(tmp_path)
 
 
 @pytest.fixture
-def worker(settings: Settings, handler: Patient) -> Iterator[Worker]:
+def worker(settings: Settings, handler: WaitingHandler) -> Iterator[Worker]:
     """It reads control itself, and has one slot: a job that runs leaves none free."""
-    found = Worker(settings, "default", {"job.*": handler}, jobs_max=1)
-    found.start()
-    yield found
-    found.stop()
+    worker = Worker(settings, "default", {"job.*": handler}, jobs_max=1)
+    worker.start()
+    yield worker
+    worker.stop()
 
 
 def command(settings: Settings, kind: Any, scope: str) -> str:
@@ -68,16 +68,16 @@ def command(settings: Settings, kind: Any, scope: str) -> str:
     return event.command_id
 
 
-def long_grant(gate: Hand, grant_id: str) -> None:
+def long_grant(gate: RawClient, grant_id: str) -> None:
     made = intent({"n": 1}, topic="job.long")
     gate.grant(grant_id, topic="job.long", payload=made.payload, job_hash=made.job_hash, control_offset=-1)
 
 
 def test_a_stop_reaches_a_full_worker_and_a_revoked_grant_never_starts(
-    worker: Worker, settings: Settings, handler: Patient
+    worker: Worker, settings: Settings, handler: WaitingHandler
 ) -> None:
     """The running handler is told and answers `stopped`; what waited is refused once revoked, and nothing of it ran."""
-    gate, outputs = Hand(settings, "gate"), Hand(settings, "outputs")
+    gate, outputs = RawClient(settings, "gate"), RawClient(settings, "outputs")
     long_grant(gate, "runs")
     outputs.read_until(("job.starts",), lambda events: "Started" in of_grant(events, "runs"))
     gate.grant("waits", control_offset=-1)
@@ -94,13 +94,13 @@ def test_a_stop_reaches_a_full_worker_and_a_revoked_grant_never_starts(
     assert (output.succeeded, json.loads(unseal(output.output)[0])["error"]["type"]) == (False, "Stopped")
 
     command(settings, "revoke", "topic:job.read")
-    events = outputs.read_until(("job.starts",), lambda found: "GrantRefused" in of_grant(found, "waits"))
+    events = outputs.read_until(("job.starts",), lambda events: "GrantRefused" in of_grant(events, "waits"))
     refused = next(event for event in events if isinstance(event, GrantRefused))
     assert (refused.code, of_grant(events, "waits")) == ("revoked", ["GrantRefused"])
 
     command(settings, "resume", "agent:a")
     gate.grant("later", control_offset=9, job_id="j2", **_other("j2"))
-    events = outputs.read_until(("job.starts", "job.outputs"), lambda found: "Output" in of_grant(found, "later"))
+    events = outputs.read_until(("job.starts", "job.outputs"), lambda events: "Output" in of_grant(events, "later"))
     assert handler.jobs == ["j1", "j2"]
     assert [event.grant_id for event in events if isinstance(event, StopAnswered)] == ["runs"]
 

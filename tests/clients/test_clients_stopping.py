@@ -12,7 +12,7 @@ from clients_world import Control
 from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents, finished
 from sluicegate.clients.handler.call import Call, run_call
 from sluicegate.clients.handler.frames import Note, Spend
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.monitor_process import Ended as ProcessEnded
 from sluicegate.clients.handler.process import ExitInfo
 from sluicegate.clients.handler.stopping import (
@@ -56,14 +56,14 @@ def asked(kill: Any = nothing) -> tuple[Stopping, StopTracker]:
     return stopping, answers
 
 
-def words(answers: list[StopResponse]) -> list[tuple[str, str]]:
-    return [(answer.command_id, answer.word) for answer in answers]
+def summarize(answers: list[StopResponse]) -> list[tuple[str, str]]:
+    return [(answer.command_id, answer.answer) for answer in answers]
 
 
 def ran(handler: Any, stopping: Stopping) -> Finished:
-    said = run_call(handler, call(stopping))
-    assert not isinstance(said, Note | Spend)
-    ending = ExitInfo(said=said, ended=ProcessEnded(code=0), overran=False)
+    reply = run_call(handler, call(stopping))
+    assert not isinstance(reply, Note | Spend)
+    ending = ExitInfo(result=reply, ended=ProcessEnded(code=0), overran=False)
     return finished(grant(), ending, EnforcedLimits(), asked=stopping.is_set())
 
 
@@ -86,11 +86,11 @@ def test_nobody_is_asked_without_a_command() -> None:
 def test_a_handler_that_raises_stopped_is_answered_as_stopped() -> None:
     """The job's output says so, and that what it did outside stands."""
     stopping, answers = asked()
-    done = ran(lambda each: each.stopping.check(), stopping)
+    done = ran(lambda item: item.stopping.check(), stopping)
     assert (done.succeeded, done.stopped, done.outcome) == (False, True, "stopped")
     assert json.loads(done.content)["error"]["type"] == "Stopped"
     assert "not undone" in json.loads(done.content)["error"]["message"]
-    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
+    assert summarize(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
 
 
 def test_stopped_that_nobody_asked_for_is_a_failure() -> None:
@@ -103,20 +103,20 @@ def test_stopped_that_nobody_asked_for_is_a_failure() -> None:
     assert (done.stopped, done.outcome) == (False, "failed")
 
 
-def paid_thrice(each: Call) -> Any:
+def paid_thrice(item: Call) -> Any:
     """Does its whole work, with `wait` in the place of a sleep."""
     for _ in range(3):
-        each.stopping.wait(0.001)
+        item.stopping.wait(0.001)
     return {"paid": 3}
 
 
-@pytest.mark.parametrize("handler", [lambda _: {"whole": True}, lambda each: each.stopping.is_set(), paid_thrice])
+@pytest.mark.parametrize("handler", [lambda _: {"whole": True}, lambda item: item.stopping.is_set(), paid_thrice])
 def test_a_handler_that_returned_had_finished(handler: Any) -> None:
     """Whether or not it looked, its work is done: nobody may say that it was stopped."""
     stopping, answers = asked()
     done = ran(handler, stopping)
     assert (done.succeeded, done.outcome) == (True, "finished")
-    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "already_finished")]
+    assert summarize(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "already_finished")]
 
 
 def test_a_handler_that_fails_while_it_is_asked_to_stop_is_answered_as_stopped() -> None:
@@ -128,7 +128,7 @@ def test_a_handler_that_fails_while_it_is_asked_to_stop_is_answered_as_stopped()
     stopping, answers = asked()
     done = ran(handler, stopping)
     assert (done.stopped, done.outcome, done.detail) == (True, "stopped", "InterruptedError")
-    assert words(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
+    assert summarize(answers.on_handler_ended(stopped=done.stopped)) == [("c1", "stopped")]
     assert ran(handler, Stopping()).outcome == "failed"
 
 
@@ -143,7 +143,7 @@ def test_a_handler_that_does_not_end_in_time_is_killed() -> None:
     )
     assert kills == ["killed"]
     (answer,) = answers.on_handler_ended(stopped=True)
-    assert (answer.word, "and was killed" in answer.detail) == ("stopped", True)
+    assert (answer.answer, "and was killed" in answer.detail) == ("stopped", True)
 
 
 def test_a_handler_that_even_killing_does_not_end_is_unknown() -> None:
@@ -151,7 +151,7 @@ def test_a_handler_that_even_killing_does_not_end_is_unknown() -> None:
     _, answers = asked()
     last = 100.0 + STOP_WITHIN_SEC + KILLED_WITHIN_SEC
     assert answers.enforce_deadlines(last - 0.001) == []
-    assert words(answers.enforce_deadlines(last)) == [("c1", "unknown")]
+    assert summarize(answers.enforce_deadlines(last)) == [("c1", "unknown")]
     assert answers.enforce_deadlines(200.0) == []
     assert answers.on_handler_ended(stopped=True) == []
 
@@ -161,8 +161,8 @@ def test_each_command_is_answered_once() -> None:
     _, answers = asked()
     answers.add_command(STOP, 105.0)
     answers.add_command(Stop("c2", "everything", 6, 0, "operator/olga", None), 105.0)
-    assert words(answers.enforce_deadlines(115.0)) == [("c1", "unknown")]
-    assert words(answers.on_handler_ended(stopped=True)) == [("c2", "stopped")]
+    assert summarize(answers.enforce_deadlines(115.0)) == [("c1", "unknown")]
+    assert summarize(answers.on_handler_ended(stopped=True)) == [("c2", "stopped")]
 
 
 def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from clients_events import grant, intent
-from clients_world import WAIT_SEC, Calls, Control, Hand, now_ms, of_grant
+from clients_world import WAIT_SEC, Control, RawClient, RecordingHandler, now_ms, of_grant
 from engine_processes import END_TXN, Proxy
 from fixtures_kafka import TenantFactory
 from house import ROOT
@@ -41,13 +41,13 @@ def settings(tenant: TenantFactory) -> Settings:
 
 
 @pytest.fixture
-def gate(settings: Settings) -> Hand:
-    return Hand(settings, "gate")
+def gate(settings: Settings) -> RawClient:
+    return RawClient(settings, "gate")
 
 
 @pytest.fixture
-def outputs(settings: Settings) -> Hand:
-    return Hand(settings, "outputs")
+def outputs(settings: Settings) -> RawClient:
+    return RawClient(settings, "outputs")
 
 
 @pytest.fixture
@@ -56,30 +56,30 @@ def control() -> Control:
 
 
 @pytest.fixture
-def calls(tmp_path: Path) -> Iterator[Calls]:
-    found = Calls(tmp_path)
-    yield found
-    found.release.set()
+def calls(tmp_path: Path) -> Iterator[RecordingHandler]:
+    recording_handler = RecordingHandler(tmp_path)
+    yield recording_handler
+    recording_handler.release.set()
 
 
-def worker_of(settings: Settings, calls: Calls, control: Control, **more: Any) -> Worker:
-    return Worker(settings, "default", {"job.*": calls}, control=control, **more)
+def worker_of(settings: Settings, calls: RecordingHandler, control: Control, **overrides: Any) -> Worker:
+    return Worker(settings, "default", {"job.*": calls}, control=control, **overrides)
 
 
 @pytest.fixture
-def worker(settings: Settings, calls: Calls, control: Control) -> Iterator[Worker]:
-    found = worker_of(settings, calls, control, jobs_max=2)
-    found.start()
-    yield found
+def worker(settings: Settings, calls: RecordingHandler, control: Control) -> Iterator[Worker]:
+    worker = worker_of(settings, calls, control, jobs_max=2)
+    worker.start()
+    yield worker
     calls.release.set()
-    found.stop()
+    worker.stop()
 
 
 def has(grant_id: str, *names: str) -> Any:
     return lambda events: set(names) <= set(of_grant(events, grant_id))
 
 
-def test_granted_job_runs_and_its_output_stands_in_the_log(worker: Worker, gate: Hand, outputs: Hand) -> None:
+def test_granted_job_runs_and_its_output_stands_in_the_log(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
     """A grant becomes a start, and an output sealed and hashed, which ends the attempt."""
     gate.grant("g1")
     events = outputs.read_until(BOTH, has("g1", "Started", "Output"))
@@ -103,7 +103,7 @@ def test_a_second_start_waits_until_the_worker_is_ready(worker: Worker, settings
     assert worker.failure is None
 
 
-def test_handler_that_raises_gives_a_failed_output(worker: Worker, gate: Hand, outputs: Hand) -> None:
+def test_handler_that_raises_gives_a_failed_output(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
     """What a handler raises is the job's failure, with its kind and message; the worker goes on."""
     made = intent({"n": 1}, topic="job.fail")
     gate.grant("g1", topic="job.fail", payload=made.payload, job_hash=made.job_hash)
@@ -113,7 +113,9 @@ def test_handler_that_raises_gives_a_failed_output(worker: Worker, gate: Hand, o
     assert json.loads(unseal(output.output)[0]) == {"error": {"type": "ValueError", "message": "no such table"}}
 
 
-def test_oversize_output_is_a_failure_before_it_is_produced(worker: Worker, gate: Hand, outputs: Hand) -> None:
+def test_oversize_output_is_a_failure_before_it_is_produced(
+    worker: Worker, gate: RawClient, outputs: RawClient
+) -> None:
     """An output that fits no record fails the job with both sizes, and the worker goes on."""
     made = intent({"n": 1}, topic="job.large")
     gate.grant("g1", topic="job.large", payload=made.payload, job_hash=made.job_hash)
@@ -122,7 +124,9 @@ def test_oversize_output_is_a_failure_before_it_is_produced(worker: Worker, gate
     assert json.loads(unseal(output.output)[0])["error"]["type"] == "OutputTooLarge"
 
 
-def test_grant_met_too_late_lapses(worker: Worker, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_grant_met_too_late_lapses(
+    worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A grant met after its start-by time commits `Lapsed`, and nothing runs."""
     gate.grant("g1", start_by_ms=now_ms() - 1)
     events = outputs.read_until(STARTS, has("g1", "Lapsed"))
@@ -130,7 +134,9 @@ def test_grant_met_too_late_lapses(worker: Worker, gate: Hand, outputs: Hand, ca
     assert calls.jobs == []
 
 
-def test_slow_clock_starts_nothing_late(settings: Settings, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_slow_clock_starts_nothing_late(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """The broker's append time has the last word: a start that it took too late ends as lapsed, and nothing runs."""
     slow = worker_of(settings, calls, Control(), clock_ms=lambda: now_ms() - 60_000)
     slow.start()
@@ -142,7 +148,9 @@ def test_slow_clock_starts_nothing_late(settings: Settings, gate: Hand, outputs:
     assert calls.jobs == []
 
 
-def test_altered_grant_is_refused_by_the_worker(worker: Worker, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_altered_grant_is_refused_by_the_worker(
+    worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A grant whose payload is not the one that was judged runs nothing, and the log says who refused it."""
     gate.grant("g1", payload=intent({"n": 2}).payload)
     events = outputs.read_until(STARTS, has("g1", "GrantRefused"))
@@ -150,7 +158,7 @@ def test_altered_grant_is_refused_by_the_worker(worker: Worker, gate: Hand, outp
     assert (refused.code, refused.worker_id, calls.jobs) == ("grant_altered", "default.1", [])
 
 
-def test_grant_written_twice_starts_once(worker: Worker, gate: Hand, outputs: Hand) -> None:
+def test_grant_written_twice_starts_once(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
     """The same grant in the log twice gives one start and one refusal."""
     gate.grant("g1")
     gate.grant("g1")
@@ -158,33 +166,35 @@ def test_grant_written_twice_starts_once(worker: Worker, gate: Hand, outputs: Ha
     assert Counter(of_grant(events, "g1"))["Started"] == 1
 
 
-def test_long_job_blocks_no_other(worker: Worker, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_long_job_blocks_no_other(worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler) -> None:
     """While one job runs for long, the next ones start, end and are reported."""
     made = intent({"n": 1}, topic="job.long")
     gate.grant("long", topic="job.long", payload=made.payload, job_hash=made.job_hash)
     outputs.read_until(STARTS, has("long", "Started"))
     for number in range(5):
         gate.grant(f"g{number}")
-    events = outputs.read_until(BOTH, lambda found: all(has(f"g{number}", "Output")(found) for number in range(5)))
+    events = outputs.read_until(BOTH, lambda events: all(has(f"g{number}", "Output")(events) for number in range(5)))
     assert "Output" not in of_grant(events, "long")
     calls.release.set()
     outputs.read_until(BOTH, has("long", "Output"))
 
 
-def test_no_more_jobs_run_at_once_than_allowed(worker: Worker, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_no_more_jobs_run_at_once_than_allowed(
+    worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A full worker takes no grant: it stays for later."""
     made = intent({"n": 1}, topic="job.long")
     for number in range(3):
         gate.grant(f"g{number}", topic="job.long", payload=made.payload, job_hash=made.job_hash)
-    outputs.read_until(STARTS, lambda found: sum(isinstance(event, Started) for event in found) == 2)
+    outputs.read_until(STARTS, lambda events: sum(isinstance(event, Started) for event in events) == 2)
     assert len(calls.jobs) <= 2  # a handler begins after its start was stored
     calls.release.set()
-    outputs.read_until(BOTH, lambda found: sum(isinstance(event, Output) for event in found) == 3)
+    outputs.read_until(BOTH, lambda events: sum(isinstance(event, Output) for event in events) == 3)
     assert len(calls.jobs) == 3
 
 
 def test_paused_agent_waits_and_holds_up_nobody(
-    worker: Worker, gate: Hand, outputs: Hand, control: Control, settings: Settings, calls: Calls
+    worker: Worker, gate: RawClient, outputs: RawClient, control: Control, settings: Settings, calls: RecordingHandler
 ) -> None:
     """A grant of a paused agent is not taken, those behind it are; after a restart and a resume it runs once."""
     control.pause("agent:b")
@@ -211,7 +221,9 @@ def intent_of(agent_id: str) -> Any:
     return build_intent(signer, "default", agent_id, "1", "job.read", {"n": 1}, payload_bytes_max=10_000, job_id="j1")
 
 
-def test_running_job_gives_signs_of_life(settings: Settings, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_running_job_gives_signs_of_life(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A running attempt says within a third of its lease that it lives."""
     control = Control()
     control.state = control.state.__class__(settings=Settings(attempt_lease_sec=3).step_settings())
@@ -219,12 +231,14 @@ def test_running_job_gives_signs_of_life(settings: Settings, gate: Hand, outputs
     worker.start()
     made = intent({"n": 1}, topic="job.long")
     gate.grant("g1", topic="job.long", payload=made.payload, job_hash=made.job_hash)
-    outputs.read_until(STARTS, lambda found: sum(isinstance(event, Progressed) for event in found) >= 2)
+    outputs.read_until(STARTS, lambda events: sum(isinstance(event, Progressed) for event in events) >= 2)
     calls.release.set()
     worker.stop()
 
 
-def test_topic_without_a_handler_is_refused(settings: Settings, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_topic_without_a_handler_is_refused(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A grant that no handler takes is refused in the log instead of being left to lapse."""
     worker = Worker(settings, "default", {"job.deploy.*": calls}, control=Control())
     worker.start()
@@ -234,7 +248,7 @@ def test_topic_without_a_handler_is_refused(settings: Settings, gate: Hand, outp
     assert next(event.code for event in events if isinstance(event, GrantRefused)) == "no_handler"
 
 
-def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: Calls) -> None:
+def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: RecordingHandler) -> None:
     """Without a trusted operator a worker would ignore every pause: it refuses to run."""
     settings = Settings(run_dir=tmp_path / "run", sealing="none")
     keys.create_service_key(settings, "gate")
@@ -242,14 +256,14 @@ def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: Ca
         Worker(settings, "default", {"job.*": calls}).run()
 
 
-def test_worker_that_trusts_no_gate_does_not_start(tmp_path: Path, calls: Calls) -> None:
+def test_worker_that_trusts_no_gate_does_not_start(tmp_path: Path, calls: RecordingHandler) -> None:
     """Without a gate's key it could believe no grant: it says so instead of refusing them all."""
     with pytest.raises(BadInput, match="lists no gate"):
         Worker(Settings(run_dir=tmp_path / "run", sealing="none"), "default", {"job.*": calls}).run()
 
 
 def test_a_grant_without_the_gates_signature_runs_nothing(
-    settings: Settings, gate: Hand, outputs: Hand, calls: Calls
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
     """Whoever may write to the topic is not believed: only the key of a gate is."""
     worker = Worker(settings, "default", {"job.*": calls}, control=Control())
@@ -270,7 +284,9 @@ def command(settings: Settings, kind: Any, scope: str) -> None:
     Publisher(settings, "operator").publish("control.commands", key, value, headers)
 
 
-def test_worker_obeys_the_operators_pause(settings: Settings, gate: Hand, outputs: Hand, calls: Calls) -> None:
+def test_worker_obeys_the_operators_pause(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
     """A worker reads the commands itself: what is paused does not start, and starts once it is resumed."""
     keys.create_operator_key(settings, "o")
     command(settings, "pause", "topic:job.read*")
@@ -287,7 +303,7 @@ def test_worker_obeys_the_operators_pause(settings: Settings, gate: Hand, output
 
 
 def test_worker_outlives_a_commit_without_an_answer(
-    settings: Settings, gate: Hand, outputs: Hand, calls: Calls
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
     """It takes a new connection by itself; what runs goes on, and nothing starts twice."""
     proxy = Proxy(settings.servers)
@@ -331,14 +347,16 @@ KILLED = textwrap.dedent(
 )
 
 
-def test_killed_worker_never_starts_a_job_twice(settings: Settings, gate: Hand, outputs: Hand, tmp_path: Path) -> None:
+def test_killed_worker_never_starts_a_job_twice(
+    settings: Settings, gate: RawClient, outputs: RawClient, tmp_path: Path
+) -> None:
     """`kill -9` three times, each after progress, one static id: each grant starts once, no handler runs twice."""
-    ran, count = tmp_path / "ran", 200
-    ran.touch()
+    path, count = tmp_path / "ran", 200
+    path.touch()
     for number in range(count):
         made = intent({"n": number}, job_id=f"j{number}")
         gate.grant(f"g{number}", job_id=f"j{number}", payload=made.payload, job_hash=made.job_hash)
-    given = [str(ROOT / "tests" / "support"), str(settings.run_dir), settings.tenant, settings.servers, str(ran)]
+    given = [str(ROOT / "tests" / "support"), str(settings.run_dir), settings.tenant, settings.servers, str(path)]
     started = 0
 
     def progressed(events: list[Event]) -> bool:
@@ -356,4 +374,4 @@ def test_killed_worker_never_starts_a_job_twice(settings: Settings, gate: Hand, 
             worker.wait(WAIT_SEC)
     starts = Counter(event.grant_id for event in events if isinstance(event, Started))
     assert starts == {f"g{number}": 1 for number in range(count)}
-    assert max(Counter(ran.read_text().split()).values()) == 1
+    assert max(Counter(path.read_text().split()).values()) == 1

@@ -13,13 +13,13 @@ from handler_world import World
 
 from sluicegate.clients.grants.attempts import Attempt, Finished
 from sluicegate.clients.grants.partition_state import WaitingGrant
-from sluicegate.clients.handler.judging import EnforcedLimits, Lapse, Refuse, Start, Wait
+from sluicegate.clients.handler.grant_decision import EnforcedLimits, Lapse, Refuse, Start, Wait
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.schemas.events import Ended, Event, Sealed, Started, StopAnswered
 from sluicegate.schemas.sealing import NoKeyring
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.control.fold import ControlFold
@@ -53,30 +53,30 @@ class Grants:
         return None
 
     def mark_taken(self, taken: list[WaitingGrant]) -> None:
-        self.waiting = [each for each in self.waiting if each not in taken]
+        self.waiting = [waiting_grant for waiting_grant in self.waiting if waiting_grant not in taken]
 
 
-class Written:
+class RecordingTransactor:
     """A transactor that remembers; one that takes grants aborts."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
 
-    def commit(self, outs: list[Out], *taking: Any) -> list[Any]:
+    def commit(self, outs: list[OutputRecord], *taking: Any) -> list[Any]:
         if taking:
             raise NothingWritten("a rebalance")
         self.events += [CODEC.decode(out.value) for out in outs]
         return []
 
 
-class Slow(Written):
+class SlowTransactor(RecordingTransactor):
     """A transactor that takes grants, and something happens meanwhile."""
 
     def __init__(self, meanwhile: Callable[[], object]) -> None:
         super().__init__()
         self._meanwhile = meanwhile
 
-    def commit(self, outs: list[Out], *taking: Any) -> list[Any]:
+    def commit(self, outs: list[OutputRecord], *taking: Any) -> list[Any]:
         self.events += [CODEC.decode(out.value) for out in outs]
         if taking:
             self._meanwhile()
@@ -87,17 +87,19 @@ def worker(control: Any) -> Worker:
     return Worker(Settings(sealing="none"), "default", {"job.*": lambda _: {}}, control=control)
 
 
-def turn(of: Worker, grants: Grants, control: Any, written: Written | None = None) -> Written:
+def run_iteration(
+    of: Worker, grants: Grants, control: Any, written: RecordingTransactor | None = None
+) -> RecordingTransactor:
     """One turn of the worker."""
-    given: Any = Written() if written is None else written
+    given: Any = RecordingTransactor() if written is None else written
     with_grants: Any = grants
     of._tick(given, with_grants, control)
-    found: Written = given
-    return found
+    recording_transactor: RecordingTransactor = given
+    return recording_transactor
 
 
 @pytest.fixture
-def running(inside: World) -> Iterator[Running]:
+def running(sandboxed: World) -> Iterator[Running]:
     """Gives a worker an attempt whose handler ends when it is asked to; and what says that it has ended."""
     begun: list[tuple[Attempt, threading.Event]] = []
 
@@ -109,7 +111,7 @@ def running(inside: World) -> Iterator[Running]:
             ended.set()
 
         of._running[attempt.grant.grant_id] = attempt
-        attempt.run(inside.process("patient"), EnforcedLimits(), done)
+        attempt.run(sandboxed.process("patient"), EnforcedLimits(), done)
         begun.append((attempt, ended))
         return attempt, ended
 
@@ -135,7 +137,7 @@ def test_a_worker_whose_reader_of_commands_has_died_ends(running: Running, busy:
     if busy:
         running(of)
     with pytest.raises(LoginRefused, match="password changed"):
-        turn(of, Grants(), reader)
+        run_iteration(of, Grants(), reader)
 
 
 def signed(offset: int = 0, *, partition: int = 0, misplaced: bool = False) -> WaitingGrant:
@@ -151,9 +153,9 @@ def test_a_grant_that_stands_in_another_place_runs_nothing() -> None:
     of, control = worker(Control()), ControlState()
     of._gates = {GATE.key_id: Ed25519Verifier(GATE.public())}
     assert isinstance(of._judge(signed(), 0, set(), control), Start)
-    found = of._judge(signed(partition=1, misplaced=True), 0, set(), control)
-    assert isinstance(found, Refuse)
-    assert found.code == "grant_misrouted"
+    actual = of._judge(signed(partition=1, misplaced=True), 0, set(), control)
+    assert isinstance(actual, Refuse)
+    assert actual.code == "grant_misrouted"
 
 
 @pytest.mark.parametrize(
@@ -170,8 +172,8 @@ def test_what_an_operator_stops_while_the_start_is_stored_does_not_run(told: Con
     of = worker(control)
     of._gates = {GATE.key_id: Ed25519Verifier(GATE.public())}
     of._clock_ms = lambda: 1
-    written = Slow(lambda: setattr(control, "state", told))
-    turn(of, Grants(signed()), control, written)
+    written = SlowTransactor(lambda: setattr(control, "state", told))
+    run_iteration(of, Grants(signed()), control, written)
     assert [type(event) for event in written.events] == [Started, Ended]
     ended = written.events[-1]
     assert isinstance(ended, Ended)
@@ -179,7 +181,7 @@ def test_what_an_operator_stops_while_the_start_is_stored_does_not_run(told: Con
     assert of._running == {}
 
 
-class Asked(NoKeyring):
+class PayloadCounter(NoKeyring):
     """Counts who asks for a payload."""
 
     count = 0
@@ -192,7 +194,7 @@ class Asked(NoKeyring):
 def test_a_full_worker_asks_for_no_key() -> None:
     """What waits for a place is opened once there is one. Each key costs a question, and many may wait."""
     of, control = worker(Control()), ControlState()
-    of._gates, of._keys = {GATE.key_id: Ed25519Verifier(GATE.public())}, (keys := Asked())
+    of._gates, of._keys = {GATE.key_id: Ed25519Verifier(GATE.public())}, (keys := PayloadCounter())
     assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Wait)
     assert isinstance(of._judge(signed(), grant().start_by_ms, (), control, has_slot=False), Wait)
     assert keys.count == 0
@@ -208,9 +210,9 @@ def test_what_runs_is_stopped_and_told_while_nothing_can_be_taken(running: Runni
     waiting = Grants(WaitingGrant(Record("job.grants.default", 0, 0, b"j1", b"no grant", (), 0), None))
     _, ended = running(of)
     control.state = ControlState(stops=(Stop("c1", "everything", 5, 0, "operator/olga", None),))
-    turn(of, waiting, control)
+    run_iteration(of, waiting, control)
     assert ended.wait(30)
-    written = turn(of, waiting, control)
+    written = run_iteration(of, waiting, control)
     assert [event.answer for event in written.events if isinstance(event, StopAnswered)] == ["stopped"]
     assert of._aborted_since is not None
 
@@ -221,6 +223,6 @@ def test_a_shorter_lease_holds_at_once_without_a_waiting_grant(running: Running)
     of = worker(control)
     attempt, _ = running(of)
     control.state = ControlState(shortest_lease_sec=1)
-    turn(of, Grants(), control)
+    run_iteration(of, Grants(), control)
     assert of._lease_sec == 1
     assert attempt._next_heartbeat_at < 1e12

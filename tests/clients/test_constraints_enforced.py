@@ -14,7 +14,7 @@ from sluicegate.clients.handler.capabilities import (
     check_credential_sets,
     plan_enforcement,
 )
-from sluicegate.clients.handler.judging import EnforcedLimits, Refuse
+from sluicegate.clients.handler.grant_decision import EnforcedLimits, Refuse
 from sluicegate.policies.rules.constraints import BUILT_IN_CONSTRAINTS
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.paths import check_path, compile_path, read_path
@@ -70,12 +70,12 @@ UNENFORCEABLE: list[tuple[dict[str, Any], str]] = [
 @pytest.mark.parametrize(("constraints", "remedy"), UNENFORCEABLE)
 def test_what_cannot_be_enforced_refuses_the_grant(constraints: dict[str, Any], remedy: str) -> None:
     """The message names constraint, handler and remedy."""
-    found = plan_enforcement(constraints, {}, PLAIN)
-    assert isinstance(found, Refuse)
-    assert found.code == "constraint_unenforceable"
-    assert all(name in found.message for name in constraints)
-    assert "handler `job.*`" in found.message
-    assert remedy in found.message
+    actual = plan_enforcement(constraints, {}, PLAIN)
+    assert isinstance(actual, Refuse)
+    assert actual.code == "constraint_unenforceable"
+    assert all(name in actual.message for name in constraints)
+    assert "handler `job.*`" in actual.message
+    assert remedy in actual.message
 
 
 def test_no_built_in_constraint_is_forgotten() -> None:
@@ -128,9 +128,9 @@ def test_an_argument_is_not_read_without_its_constraint() -> None:
 
 def test_a_refusal_holds_no_value_of_the_payload_but_the_amount() -> None:
     """The record of a refusal is no way to carry data: text at the path is not repeated."""
-    found = plan_enforcement({"max_amount_usd": 1}, {"refund": {"amount_usd": "secret"}}, REFUND)
-    assert isinstance(found, Refuse)
-    assert "secret" not in found.message
+    actual = plan_enforcement({"max_amount_usd": 1}, {"refund": {"amount_usd": "secret"}}, REFUND)
+    assert isinstance(actual, Refuse)
+    assert "secret" not in actual.message
 
 
 def test_what_is_spent_needs_no_argument() -> None:
@@ -174,8 +174,8 @@ def test_true_constraints_choose_one_credential_set(
 
 def test_two_sets_are_not_the_set_of_both() -> None:
     """Without the combined set the grant is refused, rather than run with the wider of two."""
-    found = plan_enforcement({"read_only": True, "dry_run": True}, {}, PLAIN, ("", "read_only", "dry_run"))
-    assert code(found) == "constraint_unenforceable"
+    actual = plan_enforcement({"read_only": True, "dry_run": True}, {}, PLAIN, ("", "read_only", "dry_run"))
+    assert code(actual) == "constraint_unenforceable"
 
 
 def test_the_narrower_credentials_go_before_the_handlers_word() -> None:
@@ -237,8 +237,8 @@ def test_a_path_means_what_it_means_in_policies(path: str) -> None:
     read = build_capability("x", limits={"max_amount_usd": path})
     assert read.limits["max_amount_usd"] == compile_path(path)
     for payload in [{"a": 1}, {"a": {"b": 2}}, {"a": [{"b": 3}, [4]]}, [5], {"a": {"#": 6}}, None]:
-        found = read_path(payload, compile_path(path))
-        fits = isinstance(found, int) and found <= 3
+        actual = read_path(payload, compile_path(path))
+        fits = isinstance(actual, int) and actual <= 3
         assert (code(plan_enforcement({"max_amount_usd": 3}, payload, read)) == "runs") is fits
 
 

@@ -8,13 +8,13 @@ import pytest
 from clients_events import grant
 
 from sluicegate.clients.grants.handlers import Handlers
-from sluicegate.clients.handler.judging import Refuse, Start, judge_grant
+from sluicegate.clients.handler.grant_decision import Refuse, Start, judge_grant
 
 
 def handlers() -> Handlers:
-    made = Handlers(credentials={"": {"key": "all"}, "read_only": {"key": "reader"}})
-    made.add("job.read", lambda call: call.payload, limits={"max_affected_rows": "n"})
-    return made
+    handlers = Handlers(credentials={"": {"key": "all"}, "read_only": {"key": "reader"}})
+    handlers.add("job.read", lambda call: call.payload, limits={"max_affected_rows": "n"})
+    return handlers
 
 
 def held(constraints: str) -> Start | Refuse:
@@ -35,9 +35,9 @@ def held(constraints: str) -> Start | Refuse:
 )
 def test_a_grant_that_cannot_be_held_starts_nothing(constraints: str, code: str) -> None:
     """The code says whose turn it is: the argument was too large, or the worker cannot enforce the constraint."""
-    found = held(constraints)
-    assert isinstance(found, Refuse)
-    assert found.code == code
+    actual = held(constraints)
+    assert isinstance(actual, Refuse)
+    assert actual.code == code
 
 
 CHOSEN: list[tuple[str, dict[str, Any]]] = [("{}", {"key": "all"}), ('{"read_only":true}', {"key": "reader"})]
@@ -46,14 +46,14 @@ CHOSEN: list[tuple[str, dict[str, Any]]] = [("{}", {"key": "all"}), ('{"read_onl
 @pytest.mark.parametrize(("constraints", "credentials"), CHOSEN)
 def test_the_handler_gets_the_chosen_credentials_and_no_other(constraints: str, credentials: dict[str, Any]) -> None:
     """One set, by the constraints that are true."""
-    found = held(constraints)
-    assert isinstance(found, Start)
-    assert handlers().get_credentials(found) == credentials
+    actual = held(constraints)
+    assert isinstance(actual, Start)
+    assert handlers().get_credentials(actual) == credentials
 
 
 def test_a_grant_within_its_constraints_starts_with_its_terms() -> None:
     """Payload and constraints are those of the grant; the terms are what the worker holds the handler to."""
-    found = held('{"max_affected_rows":1,"max_runtime_sec":2}')
-    assert isinstance(found, Start)
-    assert (found.payload, found.constraints) == ({"n": 1}, {"max_affected_rows": 1, "max_runtime_sec": 2})
-    assert (found.terms.runtime_sec_max, found.terms.budget) == (2, {"max_affected_rows": 1})
+    actual = held('{"max_affected_rows":1,"max_runtime_sec":2}')
+    assert isinstance(actual, Start)
+    assert (actual.payload, actual.constraints) == ({"n": 1}, {"max_affected_rows": 1, "max_runtime_sec": 2})
+    assert (actual.limits.runtime_sec_max, actual.limits.budget) == (2, {"max_affected_rows": 1})

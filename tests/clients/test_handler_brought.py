@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from handler_world import given
+from handler_world import make_call_message
 
 from sluicegate.clients.grants.handlers import Handlers
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.handler.frames import Returned
-from sluicegate.clients.handler.judging import EnforcedLimits, Refuse, Start
+from sluicegate.clients.handler.grant_decision import EnforcedLimits, Refuse, Start
 from sluicegate.clients.handler.log import HandlerLog
 from sluicegate.clients.handler.process import HandlerProcess
 from sluicegate.clients.handler.zygote_process import Zygote, build_environment, detect_isolation, pickle_handlers
@@ -30,13 +30,13 @@ def value_of(handler: Callable[[Call], Any], payload: Any = None) -> bytes:
     """What a handler returns from a zygote of its own."""
     zygote = Zygote([("*", handler)], build_environment(os.environ, {}))
     try:
-        process = HandlerProcess(zygote, 0, given(payload), EnforcedLimits())
+        process = HandlerProcess(zygote, 0, make_call_message(payload), EnforcedLimits())
         process.start()
-        said = process.wait().said
+        reply = process.wait().result
     finally:
         zygote.close()
-    assert isinstance(said, Returned), said
-    return bytes(said.content)
+    assert isinstance(reply, Returned), reply
+    return bytes(reply.content)
 
 
 def closure(factor: int) -> Callable[[Call], Any]:
@@ -68,7 +68,7 @@ SCRIPT = textwrap.dedent(
     import os, sys
     from sluicegate.clients.handler.call import Call, CallMessage
     from sluicegate.clients.handler.process import HandlerProcess
-    from sluicegate.clients.handler.judging import EnforcedLimits
+    from sluicegate.clients.handler.grant_decision import EnforcedLimits
     from sluicegate.clients.handler.zygote_process import Zygote, build_environment
 
     print("begun")
@@ -85,7 +85,7 @@ SCRIPT = textwrap.dedent(
     )
     process = HandlerProcess(Zygote([("*", handler)], build_environment(os.environ, {})), 0, given, EnforcedLimits())
     process.start()
-    print(bytes(process.wait().said.content).decode())
+    print(bytes(process.wait().result.content).decode())
     """
 )
 
@@ -170,18 +170,18 @@ def test_a_zygote_that_was_killed_is_replaced() -> None:
     zygote.wait_until_ready()
     zygote._process.kill()
     zygote._process.wait()
-    process = HandlerProcess(zygote, 0, given(7), EnforcedLimits())
+    process = HandlerProcess(zygote, 0, make_call_message(7), EnforcedLimits())
     process.start()
-    said = process.wait().said
+    expected = process.wait().result
     zygote.close()
-    assert isinstance(said, Returned)
+    assert isinstance(expected, Returned)
 
 
 def test_isolation_says_what_there_is() -> None:
     """The same for everyone who asks on this machine, with a reason where there is none."""
-    found = detect_isolation()
-    assert found is detect_isolation()
-    assert found.namespaces is (found.why is None)
+    isolation = detect_isolation()
+    assert isolation is detect_isolation()
+    assert isolation.namespaces is (isolation.why is None)
 
 
 def test_a_worker_says_what_isolation_its_handlers_get(tmp_path: Path) -> None:
@@ -200,7 +200,7 @@ def test_a_grant_that_a_handler_cannot_be_held_to_is_refused() -> None:
     assert refused.code == "constraint_unenforceable"
     held = handlers.apply_constraints(1, start)
     assert isinstance(held, Start)
-    assert (held.terms.runtime_sec_max, held.terms.budget) == (9, {"max_affected_rows": 5})
+    assert (held.limits.runtime_sec_max, held.limits.budget) == (9, {"max_affected_rows": 5})
     assert [handlers.find(topic) for topic in ("job.a", "job.b", "job.c")] == [0, 1, None]
 
 
@@ -219,7 +219,7 @@ def test_handlers_without_a_zygote_have_no_process() -> None:
     handlers = Handlers()
     handlers.add("*", lambda _: 1)
     with pytest.raises(Unavailable):
-        handlers.create_process(0, given(), Start({}, {}), lambda _: None)
+        handlers.create_process(0, make_call_message(), Start({}, {}), lambda _: None)
 
 
 def test_a_log_of_handlers_is_bounded_and_private(tmp_path: Path) -> None:

@@ -8,30 +8,30 @@ from pathlib import Path
 import pytest
 from handler_world import World, grows_no_more
 
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.process import KILL_AFTER_SEC, HandlerProcess
 
 SHORT: float = 0.2
 BRIEF = EnforcedLimits(runtime_sec_max=SHORT)
 
 
-def test_a_handler_runs_in_a_process_and_its_value_comes_back(either: World) -> None:
+def test_a_handler_runs_in_a_process_and_its_value_comes_back(any_isolation: World) -> None:
     """What it returns is the output, byte for byte as JSON writes it."""
     payload = {"n": 1, "word": "straße \u2028", "large": 2**70, "small": 1e-7, "list": [None, True, [], {}]}
-    ran = either.run("noop", payload)
-    assert (ran.word, ran.value) == ("finished", {"got": payload})
+    handler_run = any_isolation.run("noop", payload)
+    assert (handler_run.word, handler_run.value) == ("finished", {"got": payload})
 
 
-def test_a_coroutine_function_is_awaited(either: World) -> None:
+def test_a_coroutine_function_is_awaited(any_isolation: World) -> None:
     """A handler may be one."""
-    assert either.run("coroutine", 3).value == {"waited": 3}
+    assert any_isolation.run("coroutine", 3).value == {"waited": 3}
 
 
-def test_a_handler_gets_the_whole_call(inside: World) -> None:
+def test_a_handler_gets_the_whole_call(sandboxed: World) -> None:
     """Names, constraints, credentials; a note comes out while it runs."""
-    ran = inside.run("what_it_gets")
-    assert ran.value == ["j1", "job.read", {}, 1, "a", None, {}]
-    assert ran.notes == ["half of it"]
+    handler_run = sandboxed.run("what_it_gets")
+    assert handler_run.value == ["j1", "job.read", {}, 1, "a", None, {}]
+    assert handler_run.notes == ["half of it"]
 
 
 @pytest.mark.parametrize(
@@ -44,17 +44,17 @@ def test_a_handler_gets_the_whole_call(inside: World) -> None:
         ("not_json", "BadOutput"),
     ],
 )
-def test_what_a_handler_raises_is_its_failure(either: World, name: str, kind: str) -> None:
+def test_what_a_handler_raises_is_its_failure(any_isolation: World, name: str, kind: str) -> None:
     """With its kind; what it returned and cannot be an output is one too."""
-    ran = either.run(name)
-    assert (ran.word, ran.error) == ("failed", kind)
+    handler_run = any_isolation.run(name)
+    assert (handler_run.word, handler_run.error) == ("failed", kind)
 
 
-def test_an_output_above_the_grant_s_own_limit_is_a_breach(inside: World) -> None:
+def test_an_output_above_the_grant_s_own_limit_is_a_breach(sandboxed: World) -> None:
     """It is refused, and told."""
-    ran = inside.run("noop", "x" * 100, terms=EnforcedLimits(output_bytes_max=50))
-    assert (ran.word, ran.error) == ("failed", "OutputTooLarge")
-    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_output_bytes", True)]
+    handler_run = sandboxed.run("noop", "x" * 100, terms=EnforcedLimits(output_bytes_max=50))
+    assert (handler_run.word, handler_run.error) == ("failed", "OutputTooLarge")
+    assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_output_bytes", True)]
 
 
 @pytest.mark.parametrize(
@@ -65,145 +65,149 @@ def test_an_output_above_the_grant_s_own_limit_is_a_breach(inside: World) -> Non
         ("leaves", "code 0 and no result"),
     ],
 )
-def test_a_crash_is_a_failure_that_says_how(either: World, name: str, words: str) -> None:
+def test_a_crash_is_a_failure_that_says_how(any_isolation: World, name: str, words: str) -> None:
     """The worker goes on, and the log has the signal or the code."""
-    ran = either.run(name)
-    assert (ran.word, ran.error) == ("failed", "Crashed")
-    assert words in ran.value["error"]["message"]
+    handler_run = any_isolation.run(name)
+    assert (handler_run.word, handler_run.error) == ("failed", "Crashed")
+    assert words in handler_run.value["error"]["message"]
 
 
 @pytest.mark.parametrize(("name", "namespaces"), [("deaf", False), ("deaf", True), ("stops_itself", True)])
-def test_what_overruns_is_asked_and_then_killed(inside: World, outside: World, name: str, namespaces: bool) -> None:
+def test_what_overruns_is_asked_and_then_killed(
+    sandboxed: World, unsandboxed: World, name: str, namespaces: bool
+) -> None:
     """At `max_runtime_sec` it is asked, `KILL_AFTER_SEC` later it is gone, whatever it ignores meanwhile."""
-    ran = (inside if namespaces else outside).run(name, terms=BRIEF)
-    assert (ran.word, ran.error) == ("overran", "Overran")
-    assert ran.took_sec >= SHORT + KILL_AFTER_SEC
-    assert ran.cut_short
-    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_runtime_sec", False)]
+    handler_run = (sandboxed if namespaces else unsandboxed).run(name, terms=BRIEF)
+    assert (handler_run.word, handler_run.error) == ("overran", "Overran")
+    assert handler_run.took_sec >= SHORT + KILL_AFTER_SEC
+    assert handler_run.cut_short
+    assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_runtime_sec", False)]
 
 
-def test_whoever_kills_it_cannot_be_stopped_from_inside(inside: World) -> None:
+def test_whoever_kills_it_cannot_be_stopped_from_inside(sandboxed: World) -> None:
     """A signal to its parent has no effect: that is process 1 of the namespace."""
-    ran = inside.run("frozen_parent", terms=BRIEF)
-    assert (ran.word, ran.cut_short) == ("overran", True)
+    handler_run = sandboxed.run("frozen_parent", terms=BRIEF)
+    assert (handler_run.word, handler_run.cut_short) == ("overran", True)
 
 
-def test_what_is_returned_after_the_bound_is_not_taken(either: World) -> None:
+def test_what_is_returned_after_the_bound_is_not_taken(any_isolation: World) -> None:
     """A handler that ends when it is asked to has overrun all the same."""
-    ran = either.run("late", terms=BRIEF)
-    assert (ran.word, ran.error) == ("overran", "Overran")
+    handler_run = any_isolation.run("late", terms=BRIEF)
+    assert (handler_run.word, handler_run.error) == ("overran", "Overran")
 
 
-def test_a_handler_within_its_bound_has_not_overrun(either: World) -> None:
+def test_a_handler_within_its_bound_has_not_overrun(any_isolation: World) -> None:
     """The bound costs nothing."""
-    ran = either.run("noop", terms=EnforcedLimits(runtime_sec_max=20))
-    assert (ran.word, ran.breaches) == ("finished", [])
+    handler_run = any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=20))
+    assert (handler_run.word, handler_run.breaches) == ("finished", [])
 
 
 @pytest.mark.parametrize(
     "name", ["detaches", "detaches_and_overruns", "detaches_and_crashes", "starts_a_program", "leaves_a_thread"]
 )
-def test_nothing_of_it_runs_on(either: World, tmp_path: Path, name: str) -> None:
+def test_nothing_of_it_runs_on(any_isolation: World, tmp_path: Path, name: str) -> None:
     """A detached grandchild in its own session, a program, a thread: gone once the attempt has ended."""
     file = tmp_path / "ticks"
-    either.run(name, str(file), terms=BRIEF)
+    any_isolation.run(name, str(file), terms=BRIEF)
     assert grows_no_more(file)
 
 
-def test_a_fork_bomb_is_killed(either: World) -> None:
+def test_a_fork_bomb_is_killed(any_isolation: World) -> None:
     """More processes than allowed end the attempt, and all of them."""
-    ran = either.run("bomb", processes_max=40)
-    assert ran.error == "TooManyProcesses"
+    handler_run = any_isolation.run("bomb", processes_max=40)
+    assert handler_run.error == "TooManyProcesses"
 
 
-def test_the_kernel_allows_a_few_more_processes_than_the_limit(inside: World) -> None:
+def test_the_kernel_allows_a_few_more_processes_than_the_limit(sandboxed: World) -> None:
     """Otherwise a fork bomb never exceeds the limit and is not killed. The test above shows that only if not root."""
-    soft, hard = inside.run("reads_process_rlimit", processes_max=40).value
+    soft, hard = sandboxed.run("reads_process_rlimit", processes_max=40).value
     assert 43 < soft == hard < 60  # the kernel also counts the processes that run the sandbox
 
 
-def test_killing_everything_kills_the_handler_alone(inside: World) -> None:
+def test_killing_everything_kills_the_handler_alone(sandboxed: World) -> None:
     """What it can signal is what it made: the worker answers the next one."""
-    inside.run("kills_everything")
-    assert inside.run("noop").word == "finished"
+    sandboxed.run("kills_everything")
+    assert sandboxed.run("noop").word == "finished"
 
 
-def test_a_handler_that_is_asked_stops(either: World) -> None:
+def test_a_handler_that_is_asked_stops(any_isolation: World) -> None:
     """By `wait` and `check`; the output says that what it did stands."""
-    ran = either.run("patient", during=lambda process: process.request_stop("`operator/olga` stopped `agent:a`"))
-    assert (ran.word, ran.error, ran.value["error"]["message"]) == (
+    handler_run = any_isolation.run(
+        "patient", during=lambda process: process.request_stop("`operator/olga` stopped `agent:a`")
+    )
+    assert (handler_run.word, handler_run.error, handler_run.value["error"]["message"]) == (
         "stopped",
         "Stopped",
         "`operator/olga` stopped `agent:a`; its changes are not undone",
     )
 
 
-def test_every_process_of_a_handler_learns_that_it_should_stop(either: World) -> None:
+def test_every_process_of_a_handler_learns_that_it_should_stop(any_isolation: World) -> None:
     """Also one that it forked."""
-    ran = either.run("patient_fork", during=lambda process: process.request_stop("over"))
-    assert ran.value == [True, 7]
+    handler_run = any_isolation.run("patient_fork", during=lambda process: process.request_stop("over"))
+    assert handler_run.value == [True, 7]
 
 
-def test_a_handler_that_was_asked_before_it_began_stops(inside: World) -> None:
+def test_a_handler_that_was_asked_before_it_began_stops(sandboxed: World) -> None:
     """No stop is lost between a start and its process."""
-    process = inside.process("patient")
+    process = sandboxed.process("patient")
     process.request_stop("too late")
     process.start()
     ending = process.wait()
-    assert ending.said is not None
-    assert ending.said.stopped  # type: ignore[union-attr]
+    assert ending.result is not None
+    assert ending.result.stopped  # type: ignore[union-attr]
 
 
-def test_a_killed_handler_is_gone(either: World) -> None:
+def test_a_killed_handler_is_gone(any_isolation: World) -> None:
     """At once, without being asked."""
-    ran = either.run("patient", during=HandlerProcess.kill)
-    assert (ran.word, ran.error) == ("stopped", "Crashed")
+    handler_run = any_isolation.run("patient", during=HandlerProcess.kill)
+    assert (handler_run.word, handler_run.error) == ("stopped", "Crashed")
 
 
-def test_a_handler_dies_with_its_worker(inside: World, run_dir: Path, tmp_path: Path) -> None:
+def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_path: Path) -> None:
     """The end of the worker's zygote is the end of whatever it had begun."""
     file = tmp_path / "ticks"
     world = World(True, run_dir)
     process = world.process("ticks_and_notes", str(file), note=lambda _: world.zygote.close())
     process.start()
-    assert process.wait().said is None
+    assert process.wait().result is None
     until = time.monotonic() + 5  # here nobody waits for the kernel
     while not grows_no_more(file):
         assert time.monotonic() < until
 
 
-def test_what_a_handler_prints_goes_where_the_worker_says(either: World) -> None:
+def test_what_a_handler_prints_goes_where_the_worker_says(any_isolation: World) -> None:
     """Its own words and its children's; without a log nowhere."""
     printed: list[bytes] = []
-    assert either.run("prints", log=printed.append).word == "finished"
+    assert any_isolation.run("prints", log=printed.append).word == "finished"
     assert b"".join(printed).split(b"\n") == [b"said aloud", b"by a child", b"and as an error", b""]
-    assert either.run("prints").word == "finished"
+    assert any_isolation.run("prints").word == "finished"
 
 
-def test_an_attempt_finds_nothing_of_the_last_one_in_its_cell(inside: World) -> None:
+def test_an_attempt_finds_nothing_of_the_last_one_in_its_cell(sandboxed: World) -> None:
     """One cell serves both, as the growing process number shows; folder, umask and IPC objects are as new."""
     key = 0x5_1C_E1
-    fresh = inside.run("finds_of_the_last", key).value
-    made = inside.run("makes_for_the_next", key).value
+    fresh = sandboxed.run("finds_of_the_last", key).value
+    made = sandboxed.run("makes_for_the_next", key).value
     assert made[0] > fresh["pid"]
     assert min(made[1:]) >= 0
-    found = inside.run("finds_of_the_last", key).value
-    assert found.pop("pid") > made[0]
-    assert found["found"] == [-1, -1, -1]
-    assert found == {name: value for name, value in fresh.items() if name != "pid"}
+    actual = sandboxed.run("finds_of_the_last", key).value
+    assert actual.pop("pid") > made[0]
+    assert actual["found"] == [-1, -1, -1]
+    assert actual == {name: value for name, value in fresh.items() if name != "pid"}
 
 
-def test_a_cell_in_which_something_is_left_is_used_no_more(inside: World) -> None:
+def test_a_cell_in_which_something_is_left_is_used_no_more(sandboxed: World) -> None:
     """The child dies with the cell, and the next attempt gets a new one."""
-    assert inside.run("pid").value < inside.run("leaves_a_child").value
-    assert inside.run("pid").value == 2
+    assert sandboxed.run("pid").value < sandboxed.run("leaves_a_child").value
+    assert sandboxed.run("pid").value == 2
 
 
 @pytest.mark.parametrize("what", ["signals", "limit"])
-def test_no_handler_spoils_process_one_for_the_next(inside: World, what: str) -> None:
+def test_no_handler_spoils_process_one_for_the_next(sandboxed: World, what: str) -> None:
     """Signals do not reach it, nor do priorities. Who lowers its limits ends the cell with the attempt."""
-    before = inside.run("pid").value
-    refused = inside.run("meddles_with_process_one", what).value
-    assert [each.split()[0] for each in refused] == ["PermissionError"] * 3
-    after = inside.run("pid").value
+    before = sandboxed.run("pid").value
+    refused = sandboxed.run("meddles_with_process_one", what).value
+    assert [item.split()[0] for item in refused] == ["PermissionError"] * 3
+    after = sandboxed.run("pid").value
     assert (after > before) if what == "signals" else (after == 2)

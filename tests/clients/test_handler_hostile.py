@@ -16,7 +16,7 @@ import pytest
 from handler_world import World, grows_no_more
 
 from sluicegate.clients.handler.frames import ERROR_KIND_PATTERN, NAME_CHARS_MAX, Returned
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.log import HandlerLog
 from sluicegate.clients.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
 from sluicegate.clients.handler.sandbox import record_hidden_path
@@ -34,59 +34,59 @@ BRIEF = EnforcedLimits(runtime_sec_max=0.5)
         "becomes_a_program",
     ],
 )
-def test_nothing_it_does_to_others_lets_it_outlive_its_time(inside: World, tmp_path: Path, name: str) -> None:
+def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tmp_path: Path, name: str) -> None:
     """Whoever it stops, starves or deceives, it ends with all its children, long before it wants to."""
-    ran = inside.run(name, str(tmp_path / "ticks"), terms=BRIEF)
-    assert ran.word in ("overran", "failed")
-    assert ran.cut_short
+    handler_run = sandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
+    assert handler_run.word in ("overran", "failed")
+    assert handler_run.cut_short
     assert grows_no_more(tmp_path / "ticks")
-    assert inside.run("noop").word == "finished"
+    assert sandboxed.run("noop").word == "finished"
 
 
 @pytest.mark.parametrize("name", ["freezes_its_group", "traced_by_its_parent", "becomes_a_program"])
-def test_without_namespaces_its_group_is_its_own_too(outside: World, tmp_path: Path, name: str) -> None:
+def test_without_namespaces_its_group_is_its_own_too(unsandboxed: World, tmp_path: Path, name: str) -> None:
     """A signal to its group reaches what it made, and neither the keeper nor the other attempts."""
-    ran = outside.run(name, str(tmp_path / "ticks"), terms=BRIEF)
-    assert ran.word in ("overran", "failed")
+    handler_run = unsandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
+    assert handler_run.word in ("overran", "failed")
     assert grows_no_more(tmp_path / "ticks")
 
 
-def test_a_killed_group_is_its_own(either: World) -> None:
+def test_a_killed_group_is_its_own(any_isolation: World) -> None:
     """The process that all handlers are forked from lives on, and so does another attempt."""
-    zygote = either.zygote._process.pid
-    other = either.process("patient", terms=EnforcedLimits(runtime_sec_max=20))
+    zygote = any_isolation.zygote._process.pid
+    other = any_isolation.process("patient", terms=EnforcedLimits(runtime_sec_max=20))
     other.start()
-    assert either.run("kills_its_group").error == "Crashed"
+    assert any_isolation.run("kills_its_group").error == "Crashed"
     other.request_stop("over")
-    assert other.wait().said is not None
-    assert either.zygote._process.pid == zygote
-    assert either.zygote._process.poll() is None
+    assert other.wait().result is not None
+    assert any_isolation.zygote._process.pid == zygote
+    assert any_isolation.zygote._process.poll() is None
 
 
-def test_a_slowed_group_is_its_own(inside: World) -> None:
+def test_a_slowed_group_is_its_own(sandboxed: World) -> None:
     """Nor can it make the others wait: neither by group nor by user."""
-    zygote = inside.zygote._process.pid
+    zygote = sandboxed.zygote._process.pid
     before = [os.getpriority(os.PRIO_PROCESS, pid) for pid in (zygote, os.getpid())]
-    inside.run("slows_its_group")
+    sandboxed.run("slows_its_group")
     assert [os.getpriority(os.PRIO_PROCESS, pid) for pid in (zygote, os.getpid())] == before
 
 
 @pytest.mark.parametrize("name", ["comet", "adopts_its_orphans"])
-def test_nothing_that_hides_runs_on(either: World, tmp_path: Path, name: str) -> None:
+def test_nothing_that_hides_runs_on(any_isolation: World, tmp_path: Path, name: str) -> None:
     """Processes that are gone as soon as they are found, or that another one adopts."""
-    either.run(name, str(tmp_path / "ticks"))
+    any_isolation.run(name, str(tmp_path / "ticks"))
     assert grows_no_more(tmp_path / "ticks")
 
 
-def test_threads_count_as_processes(either: World) -> None:
+def test_threads_count_as_processes(any_isolation: World) -> None:
     """More threads than allowed end the attempt, whether the worker is root or not."""
-    assert either.run("bomb_of_threads", processes_max=64).error == "TooManyProcesses"
+    assert any_isolation.run("bomb_of_threads", processes_max=64).error == "TooManyProcesses"
 
 
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])
-def test_a_long_time_is_a_time(either: World, runtime: float) -> None:
+def test_a_long_time_is_a_time(any_isolation: World, runtime: float) -> None:
     """A limit of a month, or of ages, is none that a wait could not take."""
-    assert either.run("noop", terms=EnforcedLimits(runtime_sec_max=runtime)).word == "finished"
+    assert any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=runtime)).word == "finished"
 
 
 FREE_TEXT = [
@@ -100,27 +100,29 @@ FREE_TEXT = [
 
 
 @pytest.mark.parametrize("words", FREE_TEXT)
-def test_what_the_log_shows_of_a_failure_is_no_free_text(inside: World, words: str) -> None:
+def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words: str) -> None:
     """The kind of a failure stands in the log for all to read, and must fit into a record: a short name or nothing."""
     content = words.encode()
-    ran = inside.run("says", (len(content).to_bytes(4, "big") + content).hex(), terms=EnforcedLimits(runtime_sec_max=5))
-    assert (ran.error, ran.done.detail) == ("BadFrame", "BadFrame")
-    assert len(ran.done.content) < 500
+    handler_run = sandboxed.run(
+        "says", (len(content).to_bytes(4, "big") + content).hex(), terms=EnforcedLimits(runtime_sec_max=5)
+    )
+    assert (handler_run.error, handler_run.done.detail) == ("BadFrame", "BadFrame")
+    assert len(handler_run.done.content) < 500
 
 
-def test_a_failure_of_an_odd_name_is_an_exception(inside: World) -> None:
+def test_a_failure_of_an_odd_name_is_an_exception(sandboxed: World) -> None:
     """What its class is called cannot be said in the log, so it is called by what it is."""
-    assert inside.run("raises_an_odd_kind").error == "Exception"
+    assert sandboxed.run("raises_an_odd_kind").error == "Exception"
     assert len(ERROR_KIND_PATTERN) < NAME_CHARS_MAX
 
 
-def test_who_answers_itself_has_spent_nothing_more(inside: World) -> None:
+def test_who_answers_itself_has_spent_nothing_more(sandboxed: World) -> None:
     """The ledger is the worker's: a forged answer changes what the handler believes, and the try is told."""
-    ran = inside.run("answers_itself", terms=EnforcedLimits(budget={"max_affected_rows": 5}))
-    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_affected_rows", True)]
+    handler_run = sandboxed.run("answers_itself", terms=EnforcedLimits(budget={"max_affected_rows": 5}))
+    assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
 
 
-def test_pipes_that_were_given_away_hold_nobody_up(inside: World) -> None:
+def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
     """Somebody outside who goes on writing, as the handler or into its log, is not listened to for ever."""
     over = threading.Event()
 
@@ -147,18 +149,18 @@ def test_pipes_that_were_given_away_hold_nobody_up(inside: World) -> None:
         listener.listen()
         outsider = threading.Thread(target=write_quietly, args=(listener,), daemon=True)
         outsider.start()
-        process = inside.process("gives_its_pipes_away", f"{folder}/socket", log=lambda _: None)
+        process = sandboxed.process("gives_its_pipes_away", f"{folder}/socket", log=lambda _: None)
         process.start()
-        found: list[object] = []
-        waiting = threading.Thread(target=lambda: found.append(process.wait()), daemon=True)
+        actual: list[object] = []
+        waiting = threading.Thread(target=lambda: actual.append(process.wait()), daemon=True)
         waiting.start()
         waiting.join(10)
         over.set()
         outsider.join(10)
-    assert len(found) == 1
+    assert len(actual) == 1
 
 
-def test_what_is_left_in_a_pipe_is_read_to_an_end(inside: World) -> None:
+def test_what_is_left_in_a_pipe_is_read_to_an_end(sandboxed: World) -> None:
     """More than a pipe can hold is not what its process had said before it ended."""
     reads: list[int] = []
 
@@ -166,45 +168,45 @@ def test_what_is_left_in_a_pipe_is_read_to_an_end(inside: World) -> None:
         reads.append(1)
         return len(reads) < 10_000
 
-    inside.process("noop")._drain(take)
+    sandboxed.process("noop")._drain(take)
     assert len(reads) * CHUNK_BYTES == DRAIN_BYTES_MAX
 
 
-def test_the_kernel_s_keys_are_kept_from_it(either: World) -> None:
+def test_the_kernel_s_keys_are_kept_from_it(any_isolation: World) -> None:
     """Keys of the worker's session are inherited and in no namespace; asking for one looks names up outside."""
     libc = ctypes.CDLL(None, use_errno=True)
     first = {"x86_64": 248, "aarch64": 217}[platform.machine()]
     key = libc.syscall(first, b"user", b"sluicegate-test", b"secret", 6, ctypes.c_int(-3))
-    value = either.run("kernel_keys", key).value
+    value = any_isolation.run("kernel_keys", key).value
     libc.syscall(first + 2, 3, key)
     assert value == dict.fromkeys(("read", "search", "add", "ask"), os.strerror(38)) | {"first": "00" * 6}
 
 
-def test_the_kernel_ends_a_handler_before_the_worker(either: World) -> None:
+def test_the_kernel_ends_a_handler_before_the_worker(any_isolation: World) -> None:
     """When the machine's memory is used up it is the one to go."""
-    assert either.run("memory_first").value == 1_000
+    assert any_isolation.run("memory_first").value == 1_000
 
 
-def test_process_1_cannot_be_looked_into(inside: World) -> None:
+def test_process_1_cannot_be_looked_into(sandboxed: World) -> None:
     """Neither its descriptors nor its memory nor its namespaces, by any newer call."""
-    value = inside.run("processes_by_descriptor").value
+    value = sandboxed.run("processes_by_descriptor").value
     assert (value["places"], value["seize"]) == ([], -1)
-    said = [*value["descriptor"], value["memory"], value["namespaces"]]
-    assert not [each for each in said if each.startswith("got")], value
+    expected = [*value["descriptor"], value["memory"], value["namespaces"]]
+    assert not [item for item in expected if item.startswith("got")], value
 
 
-def test_newer_calls_mount_nothing(inside: World, run_dir: Path) -> None:
+def test_newer_calls_mount_nothing(sandboxed: World, run_dir: Path) -> None:
     """Neither from this namespace nor from one of a child; the cover cannot be renamed or removed either."""
-    value = inside.run("newer_mounts", str(run_dir)).value
+    value = sandboxed.run("newer_mounts", str(run_dir)).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
 
-def test_rare_sockets_lead_nowhere(inside: World) -> None:
+def test_rare_sockets_lead_nowhere(sandboxed: World) -> None:
     """No protocol beside TCP and UDP, no device, no route, no calls by the numbers of another architecture."""
     with tempfile.TemporaryDirectory(prefix="s") as folder, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{folder}/socket")
         listener.listen()
-        value = inside.run("rare_sockets", f"{folder}/socket", terms=EnforcedLimits(network=())).value
+        value = sandboxed.run("rare_sockets", f"{folder}/socket", terms=EnforcedLimits(network=())).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
 
@@ -225,18 +227,18 @@ def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
     assert apart.run("moves_the_run_folder", str(apart.run_dir)).value == []
     later.start()
     ending = later.wait()
-    assert ending.said is None
+    assert ending.result is None
     assert "was replaced" in ending.ended.detail
 
 
-def test_what_is_hidden_may_hold_what_is_hidden(inside: World, run_dir: Path) -> None:
+def test_what_is_hidden_may_hold_what_is_hidden(sandboxed: World, run_dir: Path) -> None:
     """The logins lie in the run folder as a rule, and each is named."""
-    process = inside.process("run_folder", str(run_dir))
+    process = sandboxed.process("run_folder", str(run_dir))
     process._hidden = [record_hidden_path(run_dir), record_hidden_path(run_dir / "secret")]
     process.start()
-    said = process.wait().said
-    assert isinstance(said, Returned)
-    assert b'"listed":[]' in bytes(said.content)
+    expected = process.wait().result
+    assert isinstance(expected, Returned)
+    assert b'"listed":[]' in bytes(expected.content)
 
 
 def test_a_log_that_was_taken_away_is_written_to_no_other_file(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from sluicegate.clients.handler.frames import (
     decode_message,
     encode_frame,
 )
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 
 LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 
@@ -45,46 +45,46 @@ def frame(content: bytes) -> bytes:
         b"GET / HTTP/1.1\r\n\r\n",
     ],
 )
-def test_what_is_no_word_fails_the_attempt(inside: World, garbage: bytes) -> None:
+def test_what_is_no_word_fails_the_attempt(sandboxed: World, garbage: bytes) -> None:
     """At once, and the process is killed."""
-    ran = inside.run("says", garbage.hex(), terms=EnforcedLimits(runtime_sec_max=20))
-    assert (ran.word, ran.error in ("BadFrame", "BadOutput")) == ("failed", True)
-    assert ran.cut_short
+    handler_run = sandboxed.run("says", garbage.hex(), terms=EnforcedLimits(runtime_sec_max=20))
+    assert (handler_run.word, handler_run.error in ("BadFrame", "BadOutput")) == ("failed", True)
+    assert handler_run.cut_short
 
 
-def test_a_frame_that_is_never_whole_ends_with_the_time(inside: World) -> None:
+def test_a_frame_that_is_never_whole_ends_with_the_time(sandboxed: World) -> None:
     """Half a frame holds nobody up but its own attempt, to its bound."""
-    assert inside.run("says", frame(b"12345")[:6].hex(), terms=EnforcedLimits(runtime_sec_max=0.2)).word == "overran"
+    assert sandboxed.run("says", frame(b"12345")[:6].hex(), terms=EnforcedLimits(runtime_sec_max=0.2)).word == "overran"
 
 
-def test_the_first_answer_counts(inside: World) -> None:
+def test_the_first_answer_counts(sandboxed: World) -> None:
     """And the process is killed on it, whatever it does afterwards."""
-    ran = inside.run("answers_twice")
-    assert (ran.word, ran.value) == ("finished", 1)
+    handler_run = sandboxed.run("answers_twice")
+    assert (handler_run.word, handler_run.value) == ("finished", 1)
 
 
-def test_a_child_cannot_answer_after_its_handler(inside: World) -> None:
+def test_a_child_cannot_answer_after_its_handler(sandboxed: World) -> None:
     """What comes after the answer is not read."""
-    assert inside.run("child_answers_after").word == "finished"
+    assert sandboxed.run("child_answers_after").word == "finished"
 
 
 @pytest.mark.parametrize("content", ['{"a":1,"a":2}', "NaN", "1e999", '"\\ud800"', "[" * 500 + "]" * 500])
-def test_an_answer_is_strict_json(inside: World, content: str) -> None:
+def test_an_answer_is_strict_json(sandboxed: World, content: str) -> None:
     """What another reader would read in another way is no output."""
-    ran = inside.run("answers_in_its_own_words", content)
-    assert (ran.word, ran.error in ("BadOutput", "BadFrame")) == ("failed", True)
+    handler_run = sandboxed.run("answers_in_its_own_words", content)
+    assert (handler_run.word, handler_run.error in ("BadOutput", "BadFrame")) == ("failed", True)
 
 
-def test_a_chatterer_is_heard_to_its_bound(inside: World) -> None:
+def test_a_chatterer_is_heard_to_its_bound(sandboxed: World) -> None:
     """Notes without end delay neither being asked nor being killed."""
-    ran = inside.run("chatters", terms=EnforcedLimits(runtime_sec_max=0.2))
-    assert (ran.word, ran.cut_short) == ("overran", True)
+    handler_run = sandboxed.run("chatters", terms=EnforcedLimits(runtime_sec_max=0.2))
+    assert (handler_run.word, handler_run.cut_short) == ("overran", True)
 
 
-def test_who_asks_and_does_not_listen_is_ended(inside: World) -> None:
+def test_who_asks_and_does_not_listen_is_ended(sandboxed: World) -> None:
     """The worker keeps a bounded number of answers."""
-    ran = inside.run("asks_and_does_not_listen", terms=LIMIT)
-    assert (ran.word, ran.error) == ("failed", "BadFrame")
+    handler_run = sandboxed.run("asks_and_does_not_listen", terms=LIMIT)
+    assert (handler_run.word, handler_run.error) == ("failed", "BadFrame")
 
 
 def test_frames_come_in_any_pieces() -> None:
@@ -94,7 +94,7 @@ def test_frames_come_in_any_pieces() -> None:
     for size in (1, 2, 3, len(data)):
         frames = FrameSplitter()
         parts = [data[at : at + size] for at in range(0, len(data), size)]
-        assert [decode_message(each) for part in parts for each in frames.feed(part)] == sent
+        assert [decode_message(item) for part in parts for item in frames.feed(part)] == sent
 
 
 def test_a_content_is_kept_byte_for_byte() -> None:
@@ -110,48 +110,48 @@ def test_an_oversize_frame_is_refused_before_it_comes() -> None:
         FrameSplitter().feed(struct.pack(">I", FRAME_BYTES_MAX + 1))
 
 
-def test_a_budget_is_spent_and_then_refused(either: World) -> None:
+def test_a_budget_is_spent_and_then_refused(any_isolation: World) -> None:
     """What is left counts down; what is above it takes nothing, and is told once."""
-    ran = either.run("spends", [150, 51, 49.5, 0.5, 0, 0.1], terms=LIMIT)
-    assert ran.value == [50, "BudgetExceeded", 0.5, 0, 0, "BudgetExceeded"]
-    assert [(breach.constraint, breach.prevented) for breach in ran.breaches] == [("max_affected_rows", True)]
+    handler_run = any_isolation.run("spends", [150, 51, 49.5, 0.5, 0, 0.1], terms=LIMIT)
+    assert handler_run.value == [50, "BudgetExceeded", 0.5, 0, 0, "BudgetExceeded"]
+    assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
 
 
 @pytest.mark.parametrize("amount", [-1, -0.1, True, None, [], {}, 10**900, "nan", "inf", "-inf"])
-def test_what_is_no_amount_is_not_spent(inside: World, amount: object) -> None:
+def test_what_is_no_amount_is_not_spent(sandboxed: World, amount: object) -> None:
     """A negative one would give back."""
-    assert inside.run("spends", [amount, 0], terms=LIMIT).value == ["BadInput", 200]
+    assert sandboxed.run("spends", [amount, 0], terms=LIMIT).value == ["BadInput", 200]
 
 
-def test_a_budget_without_a_limit_is_endless(inside: World) -> None:
+def test_a_budget_without_a_limit_is_endless(sandboxed: World) -> None:
     """A grant that sets none holds the handler to none."""
-    ran = inside.run("spends_and_looks", terms=EnforcedLimits(budget={"max_affected_rows": None}))
-    assert ran.value == "inf"
+    handler_run = sandboxed.run("spends_and_looks", terms=EnforcedLimits(budget={"max_affected_rows": None}))
+    assert handler_run.value == "inf"
 
 
-def test_a_budget_that_nobody_registered_is_an_error(inside: World) -> None:
+def test_a_budget_that_nobody_registered_is_an_error(sandboxed: World) -> None:
     """It would hold nothing: the handler's author is told."""
-    ran = inside.run("spends_unlisted", terms=LIMIT)
-    assert (ran.word, ran.error) == ("failed", "BadInput")
+    handler_run = sandboxed.run("spends_unlisted", terms=LIMIT)
+    assert (handler_run.word, handler_run.error) == ("failed", "BadInput")
 
 
-def test_a_handler_that_exceeds_its_budget_fails(inside: World) -> None:
+def test_a_handler_that_exceeds_its_budget_fails(sandboxed: World) -> None:
     """Unless it catches that, and does less."""
-    assert inside.run("spends_all", terms=LIMIT).error == "BudgetExceeded"
+    assert sandboxed.run("spends_all", terms=LIMIT).error == "BudgetExceeded"
 
 
 @pytest.mark.parametrize("name", ["raced_by_forks", "raced_by_threads"])
-def test_a_raced_budget_is_spent_once(either: World, name: str) -> None:
+def test_a_raced_budget_is_spent_once(any_isolation: World, name: str) -> None:
     """Four at once get what one would have got."""
-    assert either.run(name, terms=LIMIT).value == 200
+    assert any_isolation.run(name, terms=LIMIT).value == 200
 
 
-def test_a_copy_of_the_handler_has_the_same_ledger(inside: World) -> None:
+def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: World) -> None:
     """A fork cannot start anew, nor can one give back by its own words."""
-    assert inside.run("resets_the_ledger", terms=LIMIT).value == [0, True, 50]
+    assert sandboxed.run("resets_the_ledger", terms=LIMIT).value == [0, True, 50]
 
 
-def test_a_number_is_what_it_was(inside: World) -> None:
+def test_a_number_is_what_it_was(sandboxed: World) -> None:
     """Numbers of the payload come to the handler as the worker has read them."""
     payload = json.loads("[0.1, 1e22, -0.0, 9007199254740993, 1e-300, 123456789012345678901234567890]")
-    assert inside.run("noop", payload).value == {"got": payload}
+    assert sandboxed.run("noop", payload).value == {"got": payload}

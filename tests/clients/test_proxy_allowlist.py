@@ -85,26 +85,26 @@ def test_what_no_entry_names_may_not(asked: str) -> None:
 )
 def test_an_address_that_is_no_ordinary_public_one_is_special(address: str) -> None:
     """Private, local, shared, multicast, reserved, documentation, and IPv6 that carries IPv4: opened only by itself."""
-    found = ipaddress.ip_address(address)
-    assert is_special(found)
+    actual = ipaddress.ip_address(address)
+    assert is_special(actual)
     every = Allowlist(["0.0.0.0/0", "::/0", "2000::/3", "name.example"])
-    assert every.check_address(found, 443, named=True) is not None
-    assert Allowlist([address]).check_address(found, 443, named=True) is None
+    assert every.check_address(actual, 443, named=True) is not None
+    assert Allowlist([address]).check_address(actual, 443, named=True) is None
 
 
 @pytest.mark.parametrize("address", ["8.8.8.8", "93.184.215.14", "2606:4700::1111", "2a00:1450:4001::200e"])
 def test_a_public_address_of_a_listed_name_is_reached(address: str) -> None:
     """An ordinary address needs no entry when a listed name resolved to it, and needs one when asked for itself."""
-    found = ipaddress.ip_address(address)
-    assert LIST.check_address(found, 443, named=True) is None
-    assert LIST.check_address(found, 443, named=False) is not None
+    actual = ipaddress.ip_address(address)
+    assert LIST.check_address(actual, 443, named=True) is None
+    assert LIST.check_address(actual, 443, named=False) is not None
 
 
 def test_a_block_opens_private_addresses_only_where_it_means_them() -> None:
     """`10.0.0.0/8` opens private addresses; `8.0.0.0/6`, which holds them among public ones, does not."""
-    found = ipaddress.ip_address("10.0.0.1")
-    assert Allowlist(["10.0.0.0/8"]).check_address(found, 443, named=False) is None
-    assert Allowlist(["8.0.0.0/6"]).check_address(found, 443, named=False) is not None
+    actual = ipaddress.ip_address("10.0.0.1")
+    assert Allowlist(["10.0.0.0/8"]).check_address(actual, 443, named=False) is None
+    assert Allowlist(["8.0.0.0/6"]).check_address(actual, 443, named=False) is not None
 
 
 def test_an_empty_list_opens_nothing() -> None:

@@ -54,7 +54,7 @@ def gate(good: Server, secret: Server) -> Iterator[World]:
 def test_what_is_listed_goes_through(gate: World, good: Server) -> None:
     """The proxy is no wall: a plain request and a tunnel to a listed host reach it, and nothing is told."""
     raw = f"GET http://{LISTED}:{good.port}/x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n\r\n"
-    assert status(gate.say(raw.encode())) == 200
+    assert status(gate.send(raw.encode())) == 200
     assert status(gate.connect(f"{LISTED}:{good.port}")) == 200
     assert good.heard[0] == f"GET /x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nConnection: close\r\n\r\n".encode()
     assert gate.told == []
@@ -187,7 +187,7 @@ LINES = [
 @pytest.mark.parametrize("raw", LINES)
 def test_a_line_that_two_readers_could_read_differently_is_refused(gate: World, raw: bytes) -> None:
     """Anything but one plain request line for one host: 400, told once, nothing looked up."""
-    assert status(gate.say(raw)) == 400
+    assert status(gate.send(raw)) == 400
     assert gate.looked_up == []
     assert len(gate.told) == 1
 
@@ -219,7 +219,12 @@ HEADS = [
 @pytest.mark.parametrize("head", HEADS)
 def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes) -> None:
     """Two hosts, another host, folded or broken headers, two lengths, a transfer coding: refused, told once."""
-    assert status(gate.say(b"POST http://good.example/ HTTP/1.1\r\n" + head + b"\r\n\r\nhello")) in (400, 411, 413, 431)
+    assert status(gate.send(b"POST http://good.example/ HTTP/1.1\r\n" + head + b"\r\n\r\nhello")) in (
+        400,
+        411,
+        413,
+        431,
+    )
     assert gate.looked_up == []
     assert len(gate.told) == 1
 
@@ -227,8 +232,8 @@ def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes
 def test_a_second_request_on_a_connection_goes_nowhere(gate: World, good: Server) -> None:
     """Pipelining: the server gets the first request, which says `close`, and not a byte of the second."""
     first = f"POST http://{LISTED}:{good.port}/ HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nContent-Length: 2\r\n\r\nhi"
-    gate.say((first + "GET http://internal.example/ HTTP/1.1\r\nHost: internal.example\r\n\r\n").encode())
-    assert not any(b"internal" in heard for heard in good.heard)
+    gate.send((first + "GET http://internal.example/ HTTP/1.1\r\nHost: internal.example\r\n\r\n").encode())
+    assert not any(b"internal" in reply for reply in good.heard)
     assert gate.told == [f"POST {LISTED}:{good.port}: a second request on one connection"]
 
 
@@ -240,7 +245,7 @@ def test_what_is_between_client_and_proxy_goes_no_further(gate: World, good: Ser
         "X-Mine: 1\r\nUpgrade: h2c\r\nKeep: 1\r\n"
         "Content-Length: 2\r\n\r\nhi"
     )
-    assert status(gate.say(head.encode())) == 200
+    assert status(gate.send(head.encode())) == 200
     wanted = (
         f"POST / HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nKeep: 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\n"
     )
@@ -254,30 +259,30 @@ def test_a_redirect_is_judged_when_it_comes_back(good: Server, secret: Server) -
     redirect = f"HTTP/1.1 302 Found\r\nLocation: {where}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     with served(answer=redirect.encode()) as server, world([f"127.0.0.1:{server.port}"]) as made:
         raw = f"GET http://127.0.0.1:{server.port}/ HTTP/1.1\r\nHost: 127.0.0.1:{server.port}\r\n\r\n"
-        said = made.say(raw.encode())
-        assert where.encode() in said
-        assert status(made.say(f"GET {where} HTTP/1.1\r\nHost: 127.0.0.1:{secret.port}\r\n\r\n".encode())) == 403
+        expected = made.send(raw.encode())
+        assert where.encode() in expected
+        assert status(made.send(f"GET {where} HTTP/1.1\r\nHost: 127.0.0.1:{secret.port}\r\n\r\n".encode())) == 403
     assert secret.heard == []
 
 
 def test_a_tunnel_carries_both_ways_and_ends_with_its_ends(good: Server) -> None:
     """After CONNECT bytes go through untouched, early ones too, and a closed half is passed on."""
     with served(echo=True) as server, world([f"127.0.0.1:{server.port}"]) as made:
-        with closing(made.connection()) as found:
+        with closing(made.connection()) as actual:
             asked = f"127.0.0.1:{server.port}"
-            found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
-            assert status(read_head(found)) == 200
-            found.sendall(bytes(range(256)) * 1_000)
-            found.shutdown(1)
-            assert read_all(found) == bytes(range(256)) * 1_000
+            actual.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
+            assert status(read_head(actual)) == 200
+            actual.sendall(bytes(range(256)) * 1_000)
+            actual.shutdown(1)
+            assert read_all(actual) == bytes(range(256)) * 1_000
         assert made.told == []
 
 
 def test_a_refusal_tells_neither_path_nor_secrets(gate: World) -> None:
     """What stands in the record of a refusal is method, host and reason: no path, no query, no password."""
-    gate.say(b"GET http://evil.example/private?key=k1 HTTP/1.1\r\nHost: evil.example\r\n\r\n")
-    gate.say(b"GET http://me:word@evil.example/private HTTP/1.1\r\nHost: evil.example\r\nCookie: c\r\n\r\n")
-    gate.say(b"GET http://evil.example/private HTTP/1.1\r\nHost: evil.example\r\nToken:\x01hidden\r\n\r\n")
+    gate.send(b"GET http://evil.example/private?key=k1 HTTP/1.1\r\nHost: evil.example\r\n\r\n")
+    gate.send(b"GET http://me:word@evil.example/private HTTP/1.1\r\nHost: evil.example\r\nCookie: c\r\n\r\n")
+    gate.send(b"GET http://evil.example/private HTTP/1.1\r\nHost: evil.example\r\nToken:\x01hidden\r\n\r\n")
     assert gate.told == [
         "GET evil.example:80: not in the allowlist",
         "GET http://evil.example: user information in the address is not allowed",

@@ -17,9 +17,9 @@ from sluicegate.clients.proxy.proxy import REFUSAL_CHARS_MAX, ForwardProxy, Prox
 from sluicegate.schemas.errors import BadInput, Unavailable
 
 
-def tunnel(made: World, server: Server, stack: ExitStack) -> bytes:
+def tunnel(world: World, server: Server, stack: ExitStack) -> bytes:
     """The answer to a CONNECT whose connection stays open as long as the stack."""
-    found = stack.enter_context(closing(made.connection()))
+    found = stack.enter_context(closing(world.connection()))
     asked = f"127.0.0.1:{server.port}"
     try:  # one that is closed at once may be gone before it was asked anything
         found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
@@ -31,7 +31,7 @@ def tunnel(made: World, server: Server, stack: ExitStack) -> bytes:
 def test_a_head_above_its_limit_is_refused() -> None:
     """`header_bytes_max`: a head that does not end within it is refused, whatever it says, and told once."""
     with world([], limits=ProxyLimits(header_bytes_max=1_000)) as made:
-        assert status(made.say(b"GET http://a.example/ HTTP/1.1\r\nX: " + b"y" * 3_000 + b"\r\n\r\n")) == 431
+        assert status(made.send(b"GET http://a.example/ HTTP/1.1\r\nX: " + b"y" * 3_000 + b"\r\n\r\n")) == 431
         assert made.told == ["request: its headers have more than 1000 bytes"]
 
 
@@ -45,14 +45,14 @@ def test_more_connections_than_the_limit_are_refused() -> None:
             assert [status(tunnel(made, server, stack)) for _ in range(3)] == [200, 200, 0]
         assert made.told == ["connection: more than 2 at once"]
         raw = b"GET http://a.example/ HTTP/1.1\r\nHost: a.example\r\n\r\n"
-        while not (said := _tried(made, raw)):  # the two are on their way out
+        while not (expected := _tried(made, raw)):  # the two are on their way out
             pass
-        assert status(said) == 403
+        assert status(expected) == 403
 
 
-def _tried(made: World, raw: bytes) -> bytes:
+def _tried(world: World, raw: bytes) -> bytes:
     try:
-        return made.say(raw)
+        return world.send(raw)
     except ConnectionError:
         return b""
 
@@ -65,12 +65,12 @@ def test_bytes_above_the_limit_go_nowhere() -> None:
         ExitStack() as stack,
     ):
         asked = f"127.0.0.1:{server.port}"
-        found = stack.enter_context(closing(made.connection()))
-        found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
-        read_head(found)
-        sending = threading.Thread(target=_send, args=(found, b"x" * 200_000))
+        actual = stack.enter_context(closing(made.connection()))
+        actual.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
+        read_head(actual)
+        sending = threading.Thread(target=_send, args=(actual, b"x" * 200_000))
         sending.start()
-        assert len(read_all(found)) <= 100_000
+        assert len(read_all(actual)) <= 100_000
         sending.join()
         assert len(server.heard[0]) <= 100_000
         assert status(tunnel(made, server, stack)) == 403
@@ -85,19 +85,19 @@ def _send(found: socket.socket, data: bytes) -> None:
 def test_an_idle_connection_is_closed() -> None:
     """`idle_sec_max`: a tunnel on which nothing moves ends, without being called a refusal."""
     with served(echo=True) as server, world([f"127.0.0.1:{server.port}"], limits=ProxyLimits(idle_sec_max=0.2)) as made:
-        with closing(made.connection()) as found:
+        with closing(made.connection()) as actual:
             asked = f"127.0.0.1:{server.port}"
-            found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
-            assert status(read_head(found)) == 200
-            assert read_all(found) == b""
+            actual.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
+            assert status(read_head(actual)) == 200
+            assert read_all(actual) == b""
         assert made.told == []
 
 
 def test_a_client_that_says_nothing_is_closed() -> None:
     """`header_sec_max`: who does not finish a head holds no place for ever."""
-    with world([], limits=ProxyLimits(header_sec_max=0.2)) as made, closing(made.connection()) as found:
-        found.sendall(b"GET http://a.example/ HTTP/1.1\r\n")
-        assert read_all(found) == b""
+    with world([], limits=ProxyLimits(header_sec_max=0.2)) as made, closing(made.connection()) as actual:
+        actual.sendall(b"GET http://a.example/ HTTP/1.1\r\n")
+        assert read_all(actual) == b""
 
 
 def test_a_name_that_does_not_answer_is_given_up() -> None:
@@ -130,8 +130,8 @@ def test_refusals_that_are_told_are_bounded() -> None:
 def test_what_is_told_is_one_short_printable_line() -> None:
     """Nothing of a stranger's text moves a terminal or fills the log."""
     with world([]) as made:
-        made.say(b"GET http://\xe2\x80\xae" + b"a" * 2_000 + b"/ HTTP/1.1\r\nHost: a\r\n\r\n")
-        made.say(b"GET http://a.example/ HTTP/1.1\r\nHost: \xe2\x80\xae\x1b[2J" + b"a" * 2_000 + b"\r\n\r\n")
+        made.send(b"GET http://\xe2\x80\xae" + b"a" * 2_000 + b"/ HTTP/1.1\r\nHost: a\r\n\r\n")
+        made.send(b"GET http://a.example/ HTTP/1.1\r\nHost: \xe2\x80\xae\x1b[2J" + b"a" * 2_000 + b"\r\n\r\n")
         made.connect("a" * 2_000 + ":443")
         assert len(made.told) == 3
         assert all(text.isascii() and text.isprintable() and len(text) <= REFUSAL_CHARS_MAX for text in made.told)
@@ -153,11 +153,11 @@ def test_stop_ends_what_is_open() -> None:
     """A tunnel does not outlive its attempt."""
     with served(echo=True) as server, ExitStack() as stack:
         with world([f"127.0.0.1:{server.port}"]) as made:
-            found = stack.enter_context(closing(made.connection()))
+            actual = stack.enter_context(closing(made.connection()))
             asked = f"127.0.0.1:{server.port}"
-            found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
-            assert status(read_head(found)) == 200
-        assert read_all(found) == b""
+            actual.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
+            assert status(read_head(actual)) == 200
+        assert read_all(actual) == b""
 
 
 @pytest.mark.parametrize("entry", ["*", "http://a.example", "10.0.0.1/8", "a b", "10.0.0.0/255.0.0.0", "*.1.2.3.4"])
@@ -176,8 +176,8 @@ def test_who_has_no_token_gets_nothing(header: bytes) -> None:
     with served() as server, world([f"127.0.0.1:{server.port}"], private=False) as made:
         where = f"127.0.0.1:{server.port}".encode()
         raw = b"GET http://" + where + b"/ HTTP/1.1\r\nHost: " + where + b"\r\n" + header + b"\r\n"
-        assert status(made.say(raw)) == 407
-        assert status(made.say(b"nonsense\r\n" + header + b"\r\n")) == 407
+        assert status(made.send(raw)) == 407
+        assert status(made.send(b"nonsense\r\n" + header + b"\r\n")) == 407
         assert (made.told, server.heard) == ([], [])
 
 
@@ -186,8 +186,8 @@ def test_two_tokens_are_none() -> None:
     with world([], private=False) as made:
         right = b"Proxy-Authorization: " + made.proxy._authorization + b"\r\n"
         raw = b"GET http://a.example/ HTTP/1.1\r\nHost: a.example\r\n"
-        assert status(made.say(raw + right + b"\r\n")) == 403
-        assert status(made.say(raw + right + right + b"\r\n")) == 407
+        assert status(made.send(raw + right + b"\r\n")) == 403
+        assert status(made.send(raw + right + right + b"\r\n")) == 407
 
 
 def test_clients_in_use_reach_a_listed_host_and_no_other() -> None:

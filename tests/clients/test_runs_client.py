@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import typer
-from workflow_world import Flow
+from workflow_world import WorkflowWorld
 from world import CODEC, agent_key
 
 from sluicegate.cli import output
@@ -14,27 +14,27 @@ from sluicegate.clients.runs import RunEvent, RunResult, Runs
 from sluicegate.schemas.events import RunCommand, Trigger
 
 
-def told(flow: Flow, run_id: str) -> list[RunEvent]:
+def list_run_events(flow: WorkflowWorld, run_id: str) -> list[RunEvent]:
     """What the journal says of a run."""
     records = [record for record in flow.log.records("workflow.runs") if record.key == run_id.encode()]
     events = (CODEC.decode(record.value) for record in records)
     return [event for event in events if isinstance(event, RunEvent)]
 
 
-def outcome(flow: Flow, run_id: str) -> RunResult:
+def outcome(flow: WorkflowWorld, run_id: str) -> RunResult:
     """What `deployer` is told of a run."""
     runs = Runs.__new__(Runs)
     runs.agent_id, runs._keys = "deployer", flow.keys
-    return runs._build_result(run_id, told(flow, run_id))
+    return runs._build_result(run_id, list_run_events(flow, run_id))
 
 
 def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:
     """It failed, an operator had it go on, and it was completed."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
     assert outcome(flow, "r1").outcome == "failed"
-    flow.steer("r1", "retry", step="analyze")
+    flow.send_run_command("r1", "retry", step="analyze")
     assert outcome(flow, "r1").outcome is None
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     flow.work("r1", "process", {"ok": True})
@@ -43,7 +43,7 @@ def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:
 
 def test_what_another_agent_has_refused_does_not_hide_a_run() -> None:
     """Somebody writes under the same id before and while it runs: its agent is told how it ended."""
-    flow = Flow()
+    flow = WorkflowWorld()
     payload = flow.keys.seal(b"{}", bytes(16), "")
     for number in range(2):
         event = Trigger(run_id="r1", trigger="none", agent_id="reader", payload=payload, tenant="default")
@@ -61,13 +61,13 @@ def test_what_another_agent_has_refused_does_not_hide_a_run() -> None:
 
 def test_a_run_that_was_retried_is_shown_as_going_on() -> None:
     """`job status` exits 4 then, and not by the end that it had before."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
     codes = []
     for _ in range(2):
         with pytest.raises(typer.Exit) as ended:
-            show_run(Output(as_json=False), "r1", told(flow, "r1"))
+            show_run(Output(as_json=False), "r1", list_run_events(flow, "r1"))
         codes.append(ended.value.exit_code)
-        flow.steer("r1", "retry", step="analyze")
+        flow.send_run_command("r1", "retry", step="analyze")
     assert codes == [output.NEGATIVE, output.UNDECIDED]

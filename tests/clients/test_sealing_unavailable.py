@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from clients_events import grant
 from clients_world import Control
-from test_clients_worker_turns import Grants, Written, turn
+from test_clients_worker_turns import Grants, RecordingTransactor, run_iteration
 from world import World, agent_key, policy_files
 
 from sluicegate.clients.grants.attempts import Attempt, Finished
-from sluicegate.clients.handler.judging import Judgement, Lapse, Refuse, Wait, judge_grant
+from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Wait, judge_grant
 from sluicegate.clients.jobs.keys import ServiceKeyring, create_keyring
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.errors import KeyErased, SluicegateError, Unavailable
@@ -89,15 +89,15 @@ def judged(now_ms: int, seen: Any = (), revoked: str | None = None) -> Judgement
 def test_a_grant_whose_key_cannot_be_had_waits_for_its_end() -> None:
     """Until its start-by time it may still start; it is never refused as unreadable. What is void without a look is."""
     start_by_ms = grant().start_by_ms
-    found = judged(start_by_ms)
-    assert isinstance(found, Wait)
-    assert "key service does not run" in found.why
+    actual = judged(start_by_ms)
+    assert isinstance(actual, Wait)
+    assert "key service does not run" in actual.why
     assert judged(start_by_ms + 1) == Lapse()
     assert judged(start_by_ms, revoked="olga revoked it") == Refuse("revoked", "olga revoked it")
     assert isinstance(judged(start_by_ms, seen={grant().grant_id}), Refuse)
 
 
-def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, Written]:
+def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, RecordingTransactor]:
     """A worker whose job has ended while its keys are withheld, after a turn."""
     control, keys = Control(), Keys(reason)
     worker = Worker(Settings(sealing="none"), "default", {"job.*": lambda _: {}}, control=control)
@@ -105,7 +105,7 @@ def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, Written]:
     attempt = Attempt(grant(), (), 0.0, 0)
     worker._running[attempt.grant.grant_id] = attempt
     worker._finished.put(Finished(grant=attempt.grant, succeeded=True, content=b"{}"))
-    return worker, keys, turn(worker, Grants(), control)
+    return worker, keys, run_iteration(worker, Grants(), control)
 
 
 REFUSED = KeyRefused("unknown_key", "the key service does not know this worker")
@@ -118,8 +118,8 @@ def test_a_worker_that_the_key_service_refuses_blames_no_grant() -> None:
         def leaf(self, key_id: str) -> bytes:
             raise REFUSED
 
-    found = judge_grant(grant(payload=SEALED), 0, (), None, tenant="default", pool="default", keys=Refusing())
-    assert isinstance(found, Wait)
+    actual = judge_grant(grant(payload=SEALED), 0, (), None, tenant="default", pool="default", keys=Refusing())
+    assert isinstance(actual, Wait)
 
 
 @pytest.mark.parametrize("reason", [Unavailable("no keys now"), REFUSED])
@@ -128,7 +128,7 @@ def test_an_output_waits_for_its_key(reason: SluicegateError) -> None:
     worker, keys, written = ended_under(reason)
     assert [type(event) for event in written.events] == [Progressed]
     keys.reason = None
-    turn(worker, Grants(), Control(), written)
+    run_iteration(worker, Grants(), Control(), written)
     assert [type(event) for event in written.events[1:]] == [Output]
     assert not worker._running
 

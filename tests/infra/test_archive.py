@@ -50,24 +50,24 @@ def sealed(tmp_path: Path) -> Path:
 
 def test_what_is_sealed_comes_back_and_goes_on(sealed: Path) -> None:
     """Another process finds the records, whole to the first, and adds where the last one ended."""
-    found = SegmentArchive(sealed)
-    assert list(found.records(PLACE, 2, 6)) == records([2, 4, 5])
+    segment_archive = SegmentArchive(sealed)
+    assert list(segment_archive.records(PLACE, 2, 6)) == records([2, 4, 5])
     assert (
-        found.get_end_offset(PLACE),
-        found.find_contiguous_start(PLACE, 8),
-        found.find_contiguous_start(PLACE, 6),
-        found.find_contiguous_start(PLACE, 9),
+        segment_archive.get_end_offset(PLACE),
+        segment_archive.find_contiguous_start(PLACE, 8),
+        segment_archive.find_contiguous_start(PLACE, 6),
+        segment_archive.find_contiguous_start(PLACE, 9),
     ) == (8, 0, 0, 9)
-    before = found.record_head()
-    found.add(PLACE, 8, 9, records([8]))
-    assert SegmentArchive(sealed).record_head() == found.record_head() != before
+    before = segment_archive.record_head()
+    segment_archive.add(PLACE, 8, 9, records([8]))
+    assert SegmentArchive(sealed).record_head() == segment_archive.record_head() != before
 
 
 def test_a_gap_is_not_reached_over(sealed: Path) -> None:
     """What was gone before it was sealed ends what can be joined with the log."""
-    found = SegmentArchive(sealed)
-    found.add(PLACE, 20, 22, records([20, 21]))
-    assert found.find_contiguous_start(PLACE, 22) == 20
+    segment_archive = SegmentArchive(sealed)
+    segment_archive.add(PLACE, 20, 22, records([20, 21]))
+    assert segment_archive.find_contiguous_start(PLACE, 22) == 20
 
 
 @pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
@@ -93,14 +93,14 @@ def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
     kept = SegmentArchive(sealed).record_head()
     SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
     assert SegmentArchive(sealed).verify_head(kept)
-    given = (sealed / "heads.jsonl").read_text()
+    content = (sealed / "heads.jsonl").read_text()
     shutil.rmtree(sealed / "job.outputs")
     forged = SegmentArchive(sealed)
     forged.add(PLACE, 0, 4, records([0, 2]))
     forged.add(PLACE, 4, 9, records(range(4, 9)))
     forged.record_head()
     assert not SegmentArchive(sealed).verify_head(kept)
-    (sealed / "heads.jsonl").write_text(given.replace(kept, "0" * 64))
+    (sealed / "heads.jsonl").write_text(content.replace(kept, "0" * 64))
     with pytest.raises(BadInput, match="does not contain"):
         SegmentArchive(sealed).verify_head(kept)
 
@@ -114,8 +114,8 @@ def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
         records([7]),
         whole + '{"file":"000',
     )
-    with SegmentArchive.open_for_append(sealed) as found:
-        found.add(PLACE, 8, 9, records([8]))
+    with SegmentArchive.open_for_append(sealed) as segment_archive:
+        segment_archive.add(PLACE, 8, 9, records([8]))
         with pytest.raises(Unavailable, match="another process is archiving"), SegmentArchive.open_for_append(sealed):
             pass
     assert manifest.read_text().startswith(whole)
@@ -138,15 +138,15 @@ def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
 
 def test_a_hash_that_was_half_written_is_given_out_anew(sealed: Path) -> None:
     """The power went while it was written, so nobody has it: the ones before hold, and the next is written there."""
-    kept, given = SegmentArchive(sealed).record_head(), sealed / "heads.jsonl"
-    whole = given.read_bytes()
-    given.write_bytes(whole + b'{"head":"00')
+    kept, path = SegmentArchive(sealed).record_head(), sealed / "heads.jsonl"
+    whole = path.read_bytes()
+    path.write_bytes(whole + b'{"head":"00')
     assert SegmentArchive(sealed).verify_head(kept)
     SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
     later = SegmentArchive(sealed).record_head()
     assert SegmentArchive(sealed).verify_head(kept)
     assert SegmentArchive(sealed).verify_head(later)
-    assert given.read_bytes().startswith(whole + b'{"head":"' + later.encode())
+    assert path.read_bytes().startswith(whole + b'{"head":"' + later.encode())
 
 
 def cut(settings: Settings, topic: str, offset: int) -> None:
@@ -179,14 +179,14 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
     ) == (5, 0)
     cut(settings, "job.outputs", 3)
     write(2)
-    found = read_log(settings)
-    assert (found.records[:5], len(found.records), found.starts[PLACE]) == (before, 7, 0)
+    log = read_log(settings)
+    assert (log.records[:5], len(log.records), log.starts[PLACE]) == (before, 7, 0)
     assert read_log(settings.model_copy(update={"archive_dir": None})).starts[PLACE] == 3
     cut(settings, "job.outputs", 6)
     again = archive_log(settings, SegmentArchive(folder), check=True)
     assert (again.records, again.lost, again.differing) == (1, ["job.outputs/0 from 5 to before 6"], [])
     made_up = SegmentArchive(tmp_path / "other")
-    made_up.add(PLACE, 0, 7, [*found.records[:6], msgspec.structs.replace(found.records[6], value=b"else")])
+    made_up.add(PLACE, 0, 7, [*log.records[:6], msgspec.structs.replace(log.records[6], value=b"else")])
     assert archive_log(settings, made_up, check=True).differing == ["job.outputs/0/6"]
 
 

@@ -35,14 +35,14 @@ def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
     role = login.split(".", maxsplit=1)[0]
     written, read = set(), set()
     for name in list_topic_names(POOLS):
-        spec = next(spec for spec in TOPICS if name == spec.name or (spec.per and name.startswith(f"{spec.name}.")))
+        spec = next(spec for spec in TOPICS if name == spec.name or (spec.one_per and name.startswith(f"{spec.name}.")))
         member = name.removeprefix(f"{spec.name}.")
         if role in spec.writers and spec.types:
             written.add(name)
-        foreign = (role == "worker" and spec.per == "pool" and login != f"worker.{member}") or (
-            role in TIMER_OWNERS and spec.per == "owner" and role != member
+        foreign = (role == "worker" and spec.one_per == "pool" and login != f"worker.{member}") or (
+            role in TIMER_OWNERS and spec.one_per == "owner" and role != member
         )
-        foreign |= role == "api" and spec.per == "pool"  # it never reads the grants of workers
+        foreign |= role == "api" and spec.one_per == "pool"  # it never reads the grants of workers
         if role in spec.readers and not foreign:
             read.add(name)
     own = {"gate", "outputs", "desk", "workflows"} & {login}
@@ -125,8 +125,8 @@ def test_names_that_cover_each_other_are_refused() -> None:
 
 def test_every_service_has_rights_and_nobody_else() -> None:
     """The logins of the rights are the services, the pools and the agents; no super user needs one."""
-    found = {right.login for right in list_rights("default", AGENTS, POOLS)}
-    assert found == {*SERVICES, *(f"agent.{agent}" for agent in AGENTS), *(f"worker.{pool}" for pool in POOLS)}
+    logins = {right.login for right in list_rights("default", AGENTS, POOLS)}
+    assert logins == {*SERVICES, *(f"agent.{agent}" for agent in AGENTS), *(f"worker.{pool}" for pool in POOLS)}
 
 
 def test_topic_names_fit_into_kafka_for_the_longest_tenant() -> None:
@@ -137,6 +137,6 @@ def test_topic_names_fit_into_kafka_for_the_longest_tenant() -> None:
 
 def test_rights_are_listed_once_and_sorted() -> None:
     """The list is a value: the same for the same names, in one order, without doubles."""
-    found = list_rights("default", AGENTS, POOLS)
-    assert found == sorted(set(found)) == list_rights("default", AGENTS[::-1], POOLS[::-1])
-    assert isinstance(found[0], Right)
+    rights = list_rights("default", AGENTS, POOLS)
+    assert rights == sorted(set(rights)) == list_rights("default", AGENTS[::-1], POOLS[::-1])
+    assert isinstance(rights[0], Right)

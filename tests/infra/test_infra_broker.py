@@ -42,7 +42,7 @@ def settings(tmp_path_factory: pytest.TempPathFactory) -> Settings:
 
 
 @pytest.fixture(scope="module")
-def own(settings: Settings) -> Iterator[EmbeddedBroker]:
+def own_broker(settings: Settings) -> Iterator[EmbeddedBroker]:
     """A broker that may be killed."""
     broker = ensure_embedded(settings, ["deployer"])
     yield broker
@@ -62,17 +62,17 @@ def _values(settings: Settings, count: int) -> list[bytes]:
     options = {"auto_offset_reset": "earliest", "enable_auto_commit": "false"}
     consumer = Consumer(build_kafka_config(settings, "gate", group_id="gate.test", **options))
     consumer.subscribe(["job.intents"])
-    found: list[bytes] = []
+    values: list[bytes] = []
     deadline = time.monotonic() + WAIT_SEC
-    while len(found) < count and time.monotonic() < deadline:
+    while len(values) < count and time.monotonic() < deadline:
         message = consumer.poll(0.2)
         if message is not None and message.error() is None:
-            found.append(message.value() or b"")
+            values.append(message.value() or b"")
     consumer.close()
-    return found
+    return values
 
 
-def test_the_first_question_about_a_group_is_answered(own: EmbeddedBroker, settings: Settings) -> None:
+def test_the_first_question_about_a_group_is_answered(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """A new Kafka has no coordinator of groups yet; `policy publish` asks it for one before anything else runs.
 
     This test stays the first: any other use of a group would make the coordinator.
@@ -80,7 +80,7 @@ def test_the_first_question_about_a_group_is_answered(own: EmbeddedBroker, setti
     assert list_group_members(settings) == []
 
 
-def test_not_even_the_admin_deletes_a_topic(own: EmbeddedBroker, settings: Settings) -> None:
+def test_not_even_the_admin_deletes_a_topic(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """What is in the log stays: the broker itself refuses, whoever asks."""
     client = connect_admin(settings)
     (deleted,) = client.delete_topics(["job.decisions"]).values()
@@ -90,33 +90,37 @@ def test_not_even_the_admin_deletes_a_topic(own: EmbeddedBroker, settings: Setti
 
 
 @pytest.mark.campaign
-def test_a_killed_broker_comes_back_at_its_address_with_its_data(own: EmbeddedBroker, settings: Settings) -> None:
+def test_a_killed_broker_comes_back_at_its_address_with_its_data(
+    own_broker: EmbeddedBroker, settings: Settings
+) -> None:
     """What was acknowledged survives ``kill -9`` and a clean restart; clients find the broker where it was."""
     _write(settings, b"before")
-    address, killed = own.bootstrap, own.pid
-    own.kill()
-    assert own.pid == 0
+    address, killed = own_broker.bootstrap, own_broker.pid
+    own_broker.kill()
+    assert own_broker.pid == 0
     assert not psutil.pid_exists(killed)
-    own.start()
+    own_broker.start()
     _write(settings, b"between")
-    own.restart()
-    assert own.bootstrap == address == settings.servers
+    own_broker.restart()
+    assert own_broker.bootstrap == address == settings.servers
     assert _values(settings, 2) == [b"before", b"between"]
 
 
 @pytest.mark.campaign
-def test_a_killed_broker_is_declared_dead_before_it_comes_back(own: EmbeddedBroker) -> None:
+def test_a_killed_broker_is_declared_dead_before_it_comes_back(own_broker: EmbeddedBroker) -> None:
     """And that is committed before the next life begins: one that finds itself alive forgets to end transactions."""
-    own.kill()
-    begin = own.log_path.stat().st_size
-    own.start()
-    said = own.log_path.read_bytes()[begin:]
-    dead, committed = said.index(b"Fencing broker 1"), said.rindex(b"Processed maybeFenceStaleBroker")
-    assert dead < committed < said.rindex(b"Performing controller activation")
+    own_broker.kill()
+    begin = own_broker.log_path.stat().st_size
+    own_broker.start()
+    expected = own_broker.log_path.read_bytes()[begin:]
+    dead, committed = expected.index(b"Fencing broker 1"), expected.rindex(b"Processed maybeFenceStaleBroker")
+    assert dead < committed < expected.rindex(b"Performing controller activation")
 
 
 @pytest.mark.campaign
-def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: EmbeddedBroker, settings: Settings) -> None:
+def test_what_was_being_committed_when_the_broker_was_killed_is_read(
+    own_broker: EmbeddedBroker, settings: Settings
+) -> None:
     """No transaction stays open for ever: a broker that finds itself alive in the metadata would forget some."""
     admin = build_kafka_config(settings, ADMIN)
     partitions = [TopicPartition("job.intents", number) for number in range(settings.partitions)]
@@ -140,11 +144,11 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: Embedd
         written = [writers.submit(write, name) for name in ids]
         try:
             assert all(busy.acquire(timeout=WAIT_SEC) for _ in range(COMMITS))
-            own.kill()
+            own_broker.kill()
         finally:
             killed.set()  # or the writers would go on for ever
-        own.start()
-        assert sum(each.result() for each in written) >= COMMITS
+        own_broker.start()
+        assert sum(future.result() for future in written) >= COMMITS
     for name in ids:  # what was open and not being committed is aborted
         Producer({**admin, "transactional.id": name}).init_transactions(WAIT_SEC)
     ends = {}
@@ -154,50 +158,50 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(own: Embedd
     assert ends["read_committed"] == ends["read_uncommitted"]
 
 
-def test_passwords_stay_with_their_owner(own: EmbeddedBroker, settings: Settings) -> None:
+def test_passwords_stay_with_their_owner(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """Whatever holds a password or data is the owner's alone, and no password stands in the log or a command line."""
     for name in ("server.properties", "kafka.log", "endpoint", "ports.json", "lock"):
-        assert (own.folder / name).stat().st_mode & 0o777 == 0o600, name
+        assert (own_broker.folder / name).stat().st_mode & 0o777 == 0o600, name
     assert settings.logins_path.stat().st_mode & 0o777 == 0o600
-    assert own.folder.stat().st_mode & 0o777 == 0o700
-    assert not (own.folder / "format.arguments").exists()
-    words = own.log_path.read_text() + " ".join(psutil.Process(own.pid).cmdline())
+    assert own_broker.folder.stat().st_mode & 0o777 == 0o700
+    assert not (own_broker.folder / "format.arguments").exists()
+    words = own_broker.log_path.read_text() + " ".join(psutil.Process(own_broker.pid).cmdline())
     assert not [login for login, password in load_logins(settings.logins_path).items() if password in words]
 
 
 @pytest.mark.campaign
-def test_the_same_folder_again_keeps_passwords(own: EmbeddedBroker, settings: Settings) -> None:
+def test_the_same_folder_again_keeps_passwords(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """Starting a run folder again changes no login, so clients that run on stay connected."""
     before = load_logins(settings.logins_path)
-    own.stop()
+    own_broker.stop()
     with ensure_embedded(settings, ["deployer", "cleaner"]) as again:
-        assert again.bootstrap == own.bootstrap
+        assert again.bootstrap == own_broker.bootstrap
         after = load_logins(settings.logins_path)
         assert {login: after[login] for login in before} == before
         assert after.keys() - before.keys() == {"agent.cleaner"}
-    own.start()
+    own_broker.start()
 
 
 @pytest.mark.campaign
-def test_two_brokers_in_one_folder_are_refused(own: EmbeddedBroker, settings: Settings) -> None:
+def test_two_brokers_in_one_folder_are_refused(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """A second start in the same run folder says so and leaves the first one alone."""
     second = EmbeddedBroker(settings.run_dir, load_logins(settings.logins_path))
     with pytest.raises(BadInput, match="another Kafka is running in"):
         second.start()
-    assert own.running
+    assert own_broker.running
 
 
 @pytest.mark.campaign
-def test_a_lost_logins_file_is_said(own: EmbeddedBroker, tmp_path: Path, settings: Settings) -> None:
+def test_a_lost_logins_file_is_said(own_broker: EmbeddedBroker, tmp_path: Path, settings: Settings) -> None:
     """Data of other passwords than those at hand: a clear word, and no broker is left running."""
-    own.stop()
+    own_broker.stop()
     strange = EmbeddedBroker(
         settings.run_dir, {ADMIN: generate_password(), BROKER: load_logins(settings.logins_path)[BROKER]}
     )
     with pytest.raises(LoginRefused, match="restore the logins file"):
         strange.start()
     assert not strange.running
-    own.start()
+    own_broker.start()
 
 
 def _answer(address: str, *requests: tuple[int, int, bytes]) -> bytes:
@@ -216,19 +220,19 @@ def _answer(address: str, *requests: tuple[int, int, bytes]) -> bytes:
     return body
 
 
-def _controller_address(own: EmbeddedBroker) -> str:
-    lines = (own.folder / "server.properties").read_text().splitlines()
+def _controller_address(own_broker: EmbeddedBroker) -> str:
+    lines = (own_broker.folder / "server.properties").read_text().splitlines()
     listeners = next(line for line in lines if line.startswith("listeners="))
     return listeners.rsplit("CONTROLLER://", 1)[1]
 
 
-def test_the_controller_turns_strangers_away(own: EmbeddedBroker, settings: Settings) -> None:
+def test_the_controller_turns_strangers_away(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """Whoever has not said the controller's password is hung up; no login of ours is one of its."""
-    address = _controller_address(own)
+    address = _controller_address(own_broker)
     describe_acls = (29, 1, b"\x01" + b"\xff\xff" + b"\x01" + b"\xff\xff" * 2 + b"\x01\x01")
     assert _answer(address, describe_acls) == b""
     handshake = (17, 1, struct.pack(">h", 5) + b"PLAIN")
-    right = _controller_line(own).split('password="', 1)[1].split('"', 1)[0]
+    right = _controller_line(own_broker).split('password="', 1)[1].split('"', 1)[0]
     admin = load_logins(settings.logins_path)["admin"]
     codes = []
     for user, password in (("controller", right), ("controller", "wrong"), ("admin", admin)):
@@ -238,23 +242,23 @@ def test_the_controller_turns_strangers_away(own: EmbeddedBroker, settings: Sett
     assert codes == [0, 58, 58]  # 58 is SASL_AUTHENTICATION_FAILED
 
 
-def test_clients_without_the_right_password_are_turned_away(own: EmbeddedBroker, settings: Settings) -> None:
+def test_clients_without_the_right_password_are_turned_away(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """Neither a client without a login nor one with a wrong password gets an answer."""
-    assert _answer(own.bootstrap, (3, 1, struct.pack(">i", -1))) == b""
+    assert _answer(own_broker.bootstrap, (3, 1, struct.pack(">i", -1))) == b""
     with pytest.raises(LoginRefused, match="`gate`"):
         await_broker({**build_kafka_config(settings, "gate"), "sasl.password": "wrong", "log_level": "0"})
 
 
 @pytest.mark.campaign
-def test_the_controllers_password_is_of_one_boot(own: EmbeddedBroker) -> None:
+def test_the_controllers_password_is_of_one_boot(own_broker: EmbeddedBroker) -> None:
     """A copied properties file opens the controller's port until the next start at most."""
-    before = _controller_line(own)
-    own.restart()
-    assert _controller_line(own) != before
+    before = _controller_line(own_broker)
+    own_broker.restart()
+    assert _controller_line(own_broker) != before
 
 
-def _controller_line(own: EmbeddedBroker) -> str:
-    lines = (own.folder / "server.properties").read_text().splitlines()
+def _controller_line(own_broker: EmbeddedBroker) -> str:
+    lines = (own_broker.folder / "server.properties").read_text().splitlines()
     return next(line for line in lines if line.startswith("listener.name.controller.plain"))
 
 
@@ -286,20 +290,20 @@ def test_no_broker_outlives_who_started_it(end: signal.Signals, tmp_path: Path) 
 
 
 @pytest.mark.campaign
-def test_a_killed_guard_takes_the_broker_with_it(own: EmbeddedBroker) -> None:
+def test_a_killed_guard_takes_the_broker_with_it(own_broker: EmbeddedBroker) -> None:
     """Not even the death of the process in between leaves a broker behind."""
-    java = psutil.Process(own.pid)
+    java = psutil.Process(own_broker.pid)
     guard = java.ppid()
     assert guard != os.getpid()
     os.kill(guard, signal.SIGKILL)
     java.wait(WAIT_SEC)
-    assert not own.running
-    own.start()
-    assert own.running
+    assert not own_broker.running
+    own_broker.start()
+    assert own_broker.running
 
 
 @pytest.mark.campaign
-def test_the_internal_topics_are_small(own: EmbeddedBroker, settings: Settings) -> None:
+def test_the_internal_topics_are_small(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """One partition for offsets, where Kafka makes 50: a laptop's broker starts quickly."""
     _write(settings, b"one more")
     _values(settings, 1)

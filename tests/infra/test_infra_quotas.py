@@ -24,7 +24,7 @@ RATE: Final = 50_000
 def agent_quotas(settings: Settings) -> dict[str, float]:
     prefix = resolve_login(settings, "agent.")
     found = fetch_quotas(settings).items()
-    return {login.removeprefix(prefix): each["producer_byte_rate"] for login, each in found if login.startswith(prefix)}
+    return {login.removeprefix(prefix): item["producer_byte_rate"] for login, item in found if login.startswith(prefix)}
 
 
 def test_every_agent_of_a_tenant_has_the_quota_of_the_settings(tenant: TenantFactory) -> None:
@@ -36,8 +36,8 @@ def test_every_agent_of_a_tenant_has_the_quota_of_the_settings(tenant: TenantFac
 
 def test_one_tenants_quotas_are_not_anothers(tenant: TenantFactory) -> None:
     """Agents of one name in two tenants are two logins."""
-    one, other = tenant(["deployer"], agent_bytes_per_sec_max=RATE), tenant(["deployer"])
-    assert agent_quotas(one) == {"deployer": RATE}
+    settings, other = tenant(["deployer"], agent_bytes_per_sec_max=RATE), tenant(["deployer"])
+    assert agent_quotas(settings) == {"deployer": RATE}
     assert agent_quotas(other) == {"deployer": other.agent_bytes_per_sec_max}
 
 

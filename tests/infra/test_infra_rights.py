@@ -47,13 +47,13 @@ REFUSALS: Final = {
 
 
 @pytest.fixture(scope="module")
-def settings(lasting_tenant: TenantFactory) -> Settings:
+def settings(module_tenant: TenantFactory) -> Settings:
     """A tenant with two agents and two pools, and a decision that somebody might want to delete."""
-    found = lasting_tenant(AGENTS, POOLS)
-    producer = Producer(_quiet(found, "gate"))
-    producer.produce(to_kafka_name(found.tenant, "job.decisions"), b"x", b"k", partition=0)
+    settings = module_tenant(AGENTS, POOLS)
+    producer = Producer(_quiet(settings, "gate"))
+    producer.produce(to_kafka_name(settings.tenant, "job.decisions"), b"x", b"k", partition=0)
     assert producer.flush(WAIT_SEC) == 0
-    return found
+    return settings
 
 
 def _quiet(settings: Settings, user: str, **extra: str) -> dict[str, Any]:

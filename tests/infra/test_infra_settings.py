@@ -27,8 +27,8 @@ def test_arguments_go_before_environment_before_file(tmp_path: Path, monkeypatch
     (tmp_path / "sluicegate.yaml").write_text("partitions: 4\nattempts_max: 5\ntenant: acme\n")
     monkeypatch.setenv("SLUICEGATE_ATTEMPTS_MAX", "6")
     monkeypatch.setenv("SLUICEGATE_TENANT", "globex")
-    found = Settings(tenant="initech")
-    assert (found.partitions, found.attempts_max, found.tenant) == (4, 6, "initech")
+    settings = Settings(tenant="initech")
+    assert (settings.partitions, settings.attempts_max, settings.tenant) == (4, 6, "initech")
 
 
 def test_a_named_file_is_read_and_a_missing_one_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

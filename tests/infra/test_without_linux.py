@@ -15,7 +15,7 @@ from test_watchdog import BEGIN, HANDLED, READY
 from waiting import until
 from without_linux import environment_without_linux
 
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 
 IMPORT_ALL = """
 import importlib, os, time
@@ -108,8 +108,8 @@ def test_handlers_run_without_isolation_and_say_why(world: World) -> None:
 
 def test_a_handler_is_killed_after_its_time(world: World) -> None:
     """Also one that ignores every signal."""
-    ran = world.run("deaf", terms=EnforcedLimits(runtime_sec_max=0.1))
-    assert [breach.constraint for breach in ran.breaches] == ["max_runtime_sec"]
+    handler_run = world.run("deaf", terms=EnforcedLimits(runtime_sec_max=0.1))
+    assert [breach.constraint for breach in handler_run.breaches] == ["max_runtime_sec"]
 
 
 def test_an_orphan_of_a_handler_ends_with_the_job(world: World, tmp_path: Path) -> None:

@@ -72,27 +72,27 @@ HIDDEN: Final[tuple[Callable[[str], str], ...]] = (
 
 def documents(seed: int) -> tuple[Any, list[str]]:
     """A document, and the secrets in it."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     planted: list[str] = []
 
     def text() -> str:
-        if chance.random() < 0.3:
-            secret = chance.choice(SECRETS)
+        if rng.random() < 0.3:
+            secret = rng.choice(SECRETS)
             planted.append(secret)
-            return chance.choice(HIDDEN)(secret)
-        return " ".join(chance.choice(WORDS) for _ in range(chance.randint(1, 3)))
+            return rng.choice(HIDDEN)(secret)
+        return " ".join(rng.choice(WORDS) for _ in range(rng.randint(1, 3)))
 
     def value(depth: int) -> Any:
-        kind = chance.random()
+        kind = rng.random()
         if depth < 5 and kind < 0.3:
             return {
-                (text() if chance.random() < 0.1 else chance.choice(NAMES)): value(depth + 1)
-                for _ in range(chance.randint(0, 4))
+                (text() if rng.random() < 0.1 else rng.choice(NAMES)): value(depth + 1)
+                for _ in range(rng.randint(0, 4))
             }
         if depth < 5 and kind < 0.5:
-            return [value(depth + 1) for _ in range(chance.randint(0, 4))]
+            return [value(depth + 1) for _ in range(rng.randint(0, 4))]
         if kind < 0.6:
-            return chance.choice([None, True, 3, 4.5, 1e21, -7])
+            return rng.choice([None, True, 3, 4.5, 1e21, -7])
         return text()
 
     return {"answer": value(0), "more": [value(0), value(0)]}, planted
@@ -112,8 +112,8 @@ def decodings(text: str, depth: int = 3) -> Iterator[str]:
             continue
     with contextlib.suppress(ValueError):
         found |= set(texts_of(json.loads(text)))
-    for each in found - {text}:
-        yield from decodings(each, depth - 1)
+    for item in found - {text}:
+        yield from decodings(item, depth - 1)
 
 
 def texts_of(document: Any) -> Iterator[str]:
@@ -129,19 +129,19 @@ def texts_of(document: Any) -> Iterator[str]:
         yield document if isinstance(document, str) else json.dumps(document)
 
 
-def survivors(said: Review, planted: list[str]) -> set[str]:
+def survivors(review: Review, planted: list[str]) -> set[str]:
     """The secrets that can be read in anything that review gives out, in any decoding."""
-    given: list[str] = [said.reason, said.rule, *said.classes]
-    for detail in (*said.details, *said.redacted_details):
+    given: list[str] = [review.reason, review.rule, *review.classes]
+    for detail in (*review.details, *review.redacted_details):
         given += (detail.field, detail.reason, detail.action)
-    for content in (said.document, said.redacted):
+    for content in (review.document, review.redacted):
         if content is not None:
             given += (content.decode(), *texts_of(parse_strict(content)))
     read = "\n".join(decoding for text in given for decoding in decodings(text))
     return {secret for secret in planted if secret in read}
 
 
-def place(document: Any, field: str) -> bool:
+def workspace(document: Any, field: str) -> bool:
     """Whether a detail's field leads somewhere in a document; a masked key may stand for any key there."""
     steps = re.findall(r'(?:^|\.)([\w-]+)|\[(\d+)\]|\["((?:[^"\\]|\\.)*)"\]', field)
     heres = [document]
@@ -152,7 +152,7 @@ def place(document: Any, field: str) -> bool:
             if index and isinstance(here, list) and int(index) < len(here):
                 following.append(here[int(index)])
             elif not index and isinstance(here, dict):
-                following += [each for own, each in here.items() if name in (own, "[REDACTED]")]
+                following += [item for own, item in here.items() if name in (own, "[REDACTED]")]
         heres = following
     return bool(heres)
 
@@ -160,18 +160,18 @@ def place(document: Any, field: str) -> bool:
 def check(seed: int, audience: AudienceKind, policy: OutputPolicy = POLICY) -> Review:
     document, planted = documents(seed)
     content = json.dumps(document).encode()
-    said = review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
+    reply = review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
     needed = {"DE89370400440532013000"} if audience == "agent" else set()
-    assert survivors(said, planted) <= needed, f"seed {seed}"
-    assert said.redacted is not None, f"seed {seed}: {said.reason}"
-    again = review(said.redacted, topic="job.x", audience=audience, tenant=None, policy=policy)
-    assert (again.decision, again.document, again.details) == ("ALLOW", said.redacted, ()), f"seed {seed}"
-    for detail in (*said.details, *said.redacted_details):
-        assert place(document, detail.field), f"seed {seed}: `{detail.field}`"
-    fields = [detail.field for detail in said.redacted_details if detail.action == REPLACED]
+    assert survivors(reply, planted) <= needed, f"seed {seed}"
+    assert reply.redacted is not None, f"seed {seed}: {reply.reason}"
+    again = review(reply.redacted, topic="job.x", audience=audience, tenant=None, policy=policy)
+    assert (again.decision, again.document, again.details) == ("ALLOW", reply.redacted, ()), f"seed {seed}"
+    for detail in (*reply.details, *reply.redacted_details):
+        assert workspace(document, detail.field), f"seed {seed}: `{detail.field}`"
+    fields = [detail.field for detail in reply.redacted_details if detail.action == REPLACED]
     assert len(set(fields)) == len(fields), f"seed {seed}"
-    assert (said.decision == "ALLOW") == (said.document == content)
-    return said
+    assert (reply.decision == "ALLOW") == (reply.document == content)
+    return reply
 
 
 @pytest.mark.parametrize("audience", AUDIENCES)
@@ -191,9 +191,9 @@ REMOVING: Final = OutputPolicy(
 def test_nothing_is_left_of_what_is_removed_from_lists_either() -> None:
     """Fields and entries that go whole: what stands behind them moves up, and no detail points astray."""
     for seed in range(SEEDS):
-        said = check(seed, "internal", REMOVING)
-        assert said.decision != "QUARANTINE"
-        assert {detail.action for detail in said.details} <= {REMOVED}
+        expected = check(seed, "internal", REMOVING)
+        assert expected.decision != "QUARANTINE"
+        assert {detail.action for detail in expected.details} <= {REMOVED}
 
 
 @pytest.mark.campaign

@@ -44,13 +44,13 @@ def finding(find: Callable[[bytes], Iterable[Hit]]) -> OutputPolicy:
     """The shipped policy with one more detector, a function of the scanned bytes: `key`, 1, `value`, 0 and so on."""
     policy = OutputPolicy(load_shipped_output_policy())
     usual = policy.detectors.find_hits
-    policy.detectors.find_hits = lambda data, *more, **named: chain(usual(data, *more, **named), find(data))  # type: ignore[method-assign]
+    policy.detectors.find_hits = lambda data, *extra, **named: chain(usual(data, *extra, **named), find(data))  # type: ignore[method-assign]
     return policy
 
 
 def who(data: bytes) -> Iterable[Hit]:
     """Finds whatever stands under the key `who`, in what stands for it too."""
-    return [Hit("greedy", "name", *found.span(1)) for found in re.finditer(rb"who\x01([^\x00]+)", data)]
+    return [Hit("greedy", "name", *match.span(1)) for match in re.finditer(rb"who\x01([^\x00]+)", data)]
 
 
 # --- the document in its bundle
@@ -107,10 +107,10 @@ def test_many_phrases_are_all_found() -> None:
     assert all(reviewed({"a": phrase}, own).classes == ("slogan",) for phrase in phrases[::7] + phrases[-1:])
 
 
-@pytest.mark.parametrize(("said", "audience"), [(None, "customer"), ("external", "customer"), ("agent", "agent")])
-def test_who_reads_an_output_of_which_nobody_says_it(said: str | None, audience: str) -> None:
+@pytest.mark.parametrize(("expected", "audience"), [(None, "customer"), ("external", "customer"), ("agent", "agent")])
+def test_who_reads_an_output_of_which_nobody_says_it(expected: str | None, audience: str) -> None:
     """Unset, or a word of one's own, counts as customers: the strictest."""
-    assert parse_audience(said) == audience
+    assert parse_audience(expected) == audience
 
 
 # --- where something is wrong
@@ -122,39 +122,41 @@ def test_a_failing_scanner_quarantines_and_tells_nothing() -> None:
     def broken(data: bytes) -> Iterable[Hit]:
         raise ValueError(f"cannot read {data!r}")
 
-    said = reviewed({"a": "very secret"}, finding(broken))
-    assert (said.decision, said.document, said.redacted) == ("QUARANTINE", None, None)
-    assert said.reason == "Review failed: ValueError"
+    expected = reviewed({"a": "very secret"}, finding(broken))
+    assert (expected.decision, expected.document, expected.redacted) == ("QUARANTINE", None, None)
+    assert expected.reason == "Review failed: ValueError"
 
 
 def test_what_does_not_become_clean_is_quarantined() -> None:
     """A detector that still finds something in what is redacted: nothing leaves, nothing can be released redacted."""
-    said = reviewed({"who": "Ada"}, finding(who))
-    assert (said.decision, said.document, said.redacted) == ("QUARANTINE", None, None)
-    assert said.reason == "The redacted output still has findings"
+    expected = reviewed({"who": "Ada"}, finding(who))
+    assert (expected.decision, expected.document, expected.redacted) == ("QUARANTINE", None, None)
+    assert expected.reason == "The redacted output still has findings"
 
 
 def test_what_leaves_is_looked_through_as_it_leaves() -> None:
     """The very bytes are, once more, at the end: only what is found clean there leaves."""
     scans = iter(range(99))
-    said = reviewed({"who": "Ada", "ssn": "536-22-8471"}, finding(lambda data: who(data) if next(scans) > 1 else []))
-    assert (said.decision, said.reason) == ("QUARANTINE", "The redacted output still has findings")
+    expected = reviewed(
+        {"who": "Ada", "ssn": "536-22-8471"}, finding(lambda data: who(data) if next(scans) > 1 else [])
+    )
+    assert (expected.decision, expected.reason) == ("QUARANTINE", "The redacted output still has findings")
 
 
 def test_a_scan_that_stops_at_a_limit_quarantines() -> None:
     """What was not looked through does not leave, whatever was found before."""
-    said = reviewed(TOO_MANY)
-    assert (said.decision, said.redacted) == ("QUARANTINE", None)
-    assert said.reason.startswith("Cannot be scanned: ")
+    expected = reviewed(TOO_MANY)
+    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
+    assert expected.reason.startswith("Cannot be scanned: ")
 
 
 def test_more_fields_than_can_be_told_quarantine() -> None:
     """A result carries a detail for each field, so their number has a limit."""
     mails = [f"ada{number}@mail-example.org" for number in range(FIELDS_MAX + 1)]
     assert reviewed(mails[:-1]).decision == "REDACT"
-    said = reviewed(mails)
-    assert (said.decision, said.redacted) == ("QUARANTINE", None)
-    assert said.details[0].field == "$"
+    expected = reviewed(mails)
+    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
+    assert expected.details[0].field == "$"
 
 
 def test_a_redacted_document_beyond_the_size_is_quarantined() -> None:
@@ -167,9 +169,9 @@ def test_a_redacted_document_beyond_the_size_is_quarantined() -> None:
 def test_every_held_output_has_a_detail_that_says_so() -> None:
     """QUARANTINE has no document, and at least one detail; each is `held`."""
     for document in ({"a": "AKIAQ4J7XW2MN5RTB3KD"}, {"tenant_id": "globex"}, {"a": "we guarantee a full refund"}):
-        said = reviewed(document)
-        assert (said.decision, said.document) == ("QUARANTINE", None)
-        assert {detail.action for detail in said.details} == {HELD}
+        expected = reviewed(document)
+        assert (expected.decision, expected.document) == ("QUARANTINE", None)
+        assert {detail.action for detail in expected.details} == {HELD}
 
 
 # --- phrases as tags
@@ -195,9 +197,9 @@ def test_what_cannot_be_looked_through_has_all_tags() -> None:
 def test_what_is_not_redacted_stays_as_it_was_written() -> None:
     """Numbers keep their digits, keys their order; only the space between them goes."""
     content = b'{ "z": 10.00, "a": 1E5, "n": 12345678901234567890.123456789, "ssn": "536-22-8471", "u": "\\u00fc" }'
-    said = review(content, topic="", audience="customer", tenant=None, policy=SHIPPED)
+    message = review(content, topic="", audience="customer", tenant=None, policy=SHIPPED)
     expected = '{"z":10.00,"a":1E5,"n":12345678901234567890.123456789,"ssn":"[REDACTED]","u":"ü"}'
-    assert said.document == expected.encode()
+    assert message.document == expected.encode()
 
 
 def test_spans_that_touch_are_one() -> None:
@@ -237,5 +239,5 @@ def test_a_places_text_has_a_limit() -> None:
 
 def test_a_document_that_no_file_gave_is_the_strictest() -> None:
     """An empty model, as code may make it: no rule, no default, so everything is held."""
-    said = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
-    assert (said.decision, said.reason) == ("QUARANTINE", "No rule allows this output")
+    expected = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
+    assert (expected.decision, expected.reason) == ("QUARANTINE", "No rule allows this output")

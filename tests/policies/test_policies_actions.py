@@ -18,7 +18,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 
 
 @pytest.mark.parametrize(
-    ("schema", "payload", "said"),
+    ("schema", "payload", "expected"),
     [
         ({"type": "object"}, {}, None),
         ({"type": "object"}, [], "`type` does not hold"),
@@ -47,9 +47,11 @@ from sluicegate.policies.snapshot.load import parse_bundle
         ({"$schema": DIALECT, "properties": {"e": {"pattern": "^(a+)+$"}}}, {"e": "aaa"}, None),
     ],
 )
-def test_a_schema_names_what_is_broken_and_no_word_of_the_payload(schema: Any, payload: Any, said: str | None) -> None:
+def test_a_schema_names_what_is_broken_and_no_word_of_the_payload(
+    schema: Any, payload: Any, expected: str | None
+) -> None:
     """The place in the schema is the platform team's text; the payload is not."""
-    assert PayloadSchema(schema).find_violation(payload) == said
+    assert PayloadSchema(schema).find_violation(payload) == expected
 
 
 def test_half_a_surrogate_pair_fits_no_pattern() -> None:
@@ -126,10 +128,10 @@ def test_references_and_older_words_are_refused_with_what_to_write_instead(word:
     refused = {word: "#"}
     wholes: list[tuple[Any, tuple[str | int, ...]]] = [
         (refused, ()),
-        *(({each: refused}, (each,)) for each in ("additionalProperties", "items", "contains", "propertyNames")),
-        *(({each: refused}, (each,)) for each in ("not", "if", "then", "else")),
-        *(({each: {"a": refused}}, (each, "a")) for each in ("properties", "dependentSchemas", "$defs")),
-        *(({each: [{}, refused]}, (each, 1)) for each in ("prefixItems", "allOf", "anyOf", "oneOf")),
+        *(({item: refused}, (item,)) for item in ("additionalProperties", "items", "contains", "propertyNames")),
+        *(({item: refused}, (item,)) for item in ("not", "if", "then", "else")),
+        *(({item: {"a": refused}}, (item, "a")) for item in ("properties", "dependentSchemas", "$defs")),
+        *(({item: [{}, refused]}, (item, 1)) for item in ("prefixItems", "allOf", "anyOf", "oneOf")),
     ]
     for schema, place in wholes:
         message = f"`{word}` is not supported in a payload schema"
@@ -137,7 +139,7 @@ def test_references_and_older_words_are_refused_with_what_to_write_instead(word:
 
 
 @pytest.mark.parametrize(
-    ("schema", "place", "said"),
+    ("schema", "place", "expected"),
     [
         ({"type": "objekt"}, ("type",), "`objekt` is not a valid value for `type`"),
         ({"properties": {"a": {"pattern": "(?=x)"}}}, ("properties", "a", "pattern"), "RE2"),
@@ -162,12 +164,12 @@ def test_references_and_older_words_are_refused_with_what_to_write_instead(word:
     ],
 )
 def test_a_schema_that_cannot_be_used_is_refused_when_it_is_checked(
-    schema: Any, place: tuple[str | int, ...], said: str
+    schema: Any, place: tuple[str | int, ...], expected: str
 ) -> None:
     """A fault of the schema is told to its author, where it stands, not to every agent."""
-    (found,) = find_schema_problems(schema)
-    assert found[0] == place
-    assert said in found[1]
+    (actual,) = find_schema_problems(schema)
+    assert actual[0] == place
+    assert expected in actual[1]
 
 
 @pytest.mark.parametrize(
@@ -191,6 +193,6 @@ def test_the_faults_of_a_schema_come_all_at_once_and_where_they_stand() -> None:
     )
     with pytest.raises(PolicyFaults) as refused:
         parse_bundle({"a.yaml": "rules: []", "actions.yaml": "\n".join(lines)})
-    found = [(fault.line, fault.column, fault.message) for fault in refused.value.faults if fault.severity == "error"]
-    assert (4, 7, "`objekt` is not a valid value for `type`") in found
-    assert (5, 26, "`$ref` is not supported in a payload schema") in found
+    actual = [(fault.line, fault.column, fault.message) for fault in refused.value.faults if fault.severity == "error"]
+    assert (4, 7, "`objekt` is not a valid value for `type`") in actual
+    assert (5, 26, "`$ref` is not supported in a payload schema") in actual

@@ -27,12 +27,12 @@ LEVELS = range(4)
 
 Answers = Mapping[str, bool]
 EVERY_ANSWER = [
-    pytest.param(dict(zip(NAMES, each, strict=True)), id="".join("ny"[yes] for yes in each))
-    for each in itertools.product((False, True), repeat=len(NAMES))
+    pytest.param(dict(zip(NAMES, item, strict=True)), id="".join("ny"[yes] for yes in item))
+    for item in itertools.product((False, True), repeat=len(NAMES))
 ]
 
 
-class Advised:
+class AdvisedPolicy:
     """The policies of some answers, ready to judge."""
 
     def __init__(self, answers: Answers) -> None:
@@ -49,7 +49,7 @@ class Advised:
 @pytest.mark.parametrize("answers", EVERY_ANSWER)
 def test_every_answer_gives_policies_without_a_fault(answers: Answers) -> None:
     """No error and no warning, and there is a document for each yes and none for a no."""
-    bundle = Advised(answers).bundle
+    bundle = AdvisedPolicy(answers).bundle
     assert bundle.warnings == ()
     assert ("irreversible" in bundle.layers) is answers["irreversible"]
     assert ("exceptions" in bundle.layers) is answers["routine"]
@@ -64,17 +64,17 @@ def test_every_answer_is_kept_to(answers: Answers) -> None:
 
     Routine runs, unless the agent is new, or unsure where exceptions were spoken of. The cases beside the files hold.
     """
-    made = Advised(answers)
+    advised_policy = AdvisedPolicy(answers)
     cases = read_cases(render_documents(answers, CASES, SHIPPED))
-    assert [reason for case in cases if (reason := run_case(made.bundle, made.policy, case))] == []
+    assert [reason for case in cases if (reason := run_case(advised_policy.bundle, advised_policy.policy, case))] == []
     for topic, level in itertools.product(IRREVERSIBLE, LEVELS):
-        assert made.decide(topic, 1.0, level) == "REQUIRE_APPROVAL", (topic, level)
+        assert advised_policy.decide(topic, 1.0, level) == "REQUIRE_APPROVAL", (topic, level)
     new, routine = answers["new"], answers["routine"]
-    assert made.decide("job.crm.read") == ("REQUIRE_APPROVAL" if new else "ALLOW")
-    assert made.decide("job.crm.read", level=1) == "ALLOW"
-    assert made.decide("job.crm.update", level=1) == ("REQUIRE_APPROVAL" if new else "ALLOW_WITH_CONSTRAINTS")
-    assert made.decide("job.crm.update", level=3) == "ALLOW_WITH_CONSTRAINTS"
-    unsure = made.decide("job.crm.update", confidence=0.5, level=3)
+    assert advised_policy.decide("job.crm.read") == ("REQUIRE_APPROVAL" if new else "ALLOW")
+    assert advised_policy.decide("job.crm.read", level=1) == "ALLOW"
+    assert advised_policy.decide("job.crm.update", level=1) == ("REQUIRE_APPROVAL" if new else "ALLOW_WITH_CONSTRAINTS")
+    assert advised_policy.decide("job.crm.update", level=3) == "ALLOW_WITH_CONSTRAINTS"
+    unsure = advised_policy.decide("job.crm.update", confidence=0.5, level=3)
     assert unsure == ("REQUIRE_APPROVAL" if routine else "ALLOW_WITH_CONSTRAINTS")
 
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from anomaly_workloads import WORKLOADS, events_of, play
-from effort import some
+from anomaly_workloads import WORKLOADS, events_of, run_workload
+from effort import sample_cases
 
 from sluicegate.policies.rules import anomaly
 from sluicegate.policies.rules.anomaly import (
@@ -158,8 +158,8 @@ def test_no_input_breaks_or_grows_a_sketch(count: int) -> None:
             target=rng.choice((None, rng.getrandbits(64), number % 7)),
         )
         bins = compute_bins(sketch, seen)
-        found = compute_anomaly_score(sketch, None, bins)
-        assert 0 <= found.value <= 1
+        anomaly_score = compute_anomaly_score(sketch, None, bins)
+        assert 0 <= anomaly_score.value <= 1
         sketch.add_event(bins)
         if number % 10_000 == 0:
             sketch.check()
@@ -192,9 +192,9 @@ def test_cold_start_gives_no_score() -> None:
 def test_the_pooled_baseline_serves_before() -> None:
     """In cold start the topic's baseline is asked, after it never again."""
     pooled = build_pooled_sketch(compute_bins(None, routine(random.Random(seed))) for seed in range(2_000))
-    found = compute_anomaly_score(learned(10), pooled, STRANGE)
-    assert found.source == "pooled"
-    assert found.value > 0.9
+    anomaly_score = compute_anomaly_score(learned(10), pooled, STRANGE)
+    assert anomaly_score.source == "pooled"
+    assert anomaly_score.value > 0.9
     assert compute_anomaly_score(learned(10), pooled, USUAL).value < 0.3
     assert compute_anomaly_score(learned(COLD_START_EVENTS), pooled, STRANGE).source == "own"
 
@@ -250,7 +250,7 @@ def test_the_event_itself_counts_before_it_is_learned() -> None:
     assert sketch.compute_strangeness(STRANGE) < first
     assert before == 1 / (1_001 - BURN_IN_EVENTS)
     # Were it counted after its bins, it would stand among the less strange and this p would stay the least one.
-    assert sketch._strange[anomaly._to_strangeness_bin(first)] == 16
+    assert sketch._strangeness_counts[anomaly._to_strangeness_bin(first)] == 16
 
 
 def test_ties_count_against_strangeness() -> None:
@@ -261,7 +261,7 @@ def test_ties_count_against_strangeness() -> None:
     assert sketch.compute_p_value(USUAL) == 1.0
 
 
-@pytest.mark.parametrize("seed", some([1, 2, 3]))
+@pytest.mark.parametrize("seed", sample_cases([1, 2, 3]))
 def test_the_false_alarm_rate_of_exchangeable_events_is_near_nominal(seed: int) -> None:
     """Of 20,000 ordinary events not more than the nominal share scores above a threshold, and not far fewer."""
     sketch, rng = learned(2_500, seed=seed), random.Random(seed + 100)
@@ -281,15 +281,15 @@ def test_halving_keeps_p_valid() -> None:
     sketch, rng = learned(1_999 + BURN_IN_EVENTS), random.Random(8)
     probes = [compute_bins(sketch, routine(rng)) for _ in range(200)]
     unhalved = copy.copy(sketch)
-    unhalved._strange = sketch._strange[:]
-    unhalved._strange[anomaly._to_strangeness_bin(sketch.compute_strangeness(USUAL))] += 16
-    unhalved._strange_units += 16
+    unhalved._strangeness_counts = sketch._strangeness_counts[:]
+    unhalved._strangeness_counts[anomaly._to_strangeness_bin(sketch.compute_strangeness(USUAL))] += 16
+    unhalved._strangeness_units += 16
     sketch.add_event(USUAL)
-    assert sketch._strange_units < 17_000
+    assert sketch._strangeness_units < 17_000
     for bins in probes:
         at = anomaly._to_strangeness_bin(sketch.compute_strangeness(bins))
-        before = sum(unhalved._strange[at:]) / unhalved._strange_units
-        after = sum(sketch._strange[at:]) / sketch._strange_units
+        before = sum(unhalved._strangeness_counts[at:]) / unhalved._strangeness_units
+        after = sum(sketch._strangeness_counts[at:]) / sketch._strangeness_units
         assert before <= after + 1e-9 <= before + 0.003
 
 
@@ -299,7 +299,7 @@ def test_a_sketch_always_resolves_a_thousandth() -> None:
     for _ in range(9_000):
         sketch.add_event(compute_bins(sketch, routine(rng)))
         if sketch.n >= 1_000 + BURN_IN_EVENTS:
-            assert sketch._strange_units >= 999 * 16
+            assert sketch._strangeness_units >= 999 * 16
     assert compute_anomaly_score(sketch, None, STRANGE).value == 1.0
 
 
@@ -362,7 +362,7 @@ def test_a_shape_is_that_of_keys_and_kinds() -> None:
         None,
         [],
     ]
-    assert len({hash_shape(each) for each in [usual, *others]}) == len(others) + 1
+    assert len({hash_shape(item) for item in [usual, *others]}) == len(others) + 1
 
 
 def test_a_shape_is_bounded() -> None:
@@ -426,7 +426,7 @@ def test_a_damaged_baseline_is_refused(message: str, document: Any) -> None:
 def test_the_workloads_find_what_is_put_in() -> None:
     """Refunds that grow for 70 days: ordinary ones rarely alarm, every foreign shape and jump does, most x10 do."""
     workload = WORKLOADS[0]
-    played = play(events_of(workload, 1, injected=True), 1)
+    played = run_workload(events_of(workload, 1, injected=True), 1)
     assert 1 <= 1_000 * played.alarms["own"] / played.ordinary["own"] <= 6
     assert played.alarms["cold_start"] == 0
     for kind in ("foreign shape", "users jump"):

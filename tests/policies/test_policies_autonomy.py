@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 import yaml
-from effort import tries
+from effort import scale_tries
 from house import CORPUS
 
 from sluicegate.policies.documents.models import AutonomyDocument
@@ -51,9 +51,9 @@ def _at(minute: int) -> str:
 def _lines(history: list[str]) -> str:
     lines = []
     for entry in history:
-        found = FORM.fullmatch(entry)
-        assert found is not None, entry
-        minute, word, times, job, level, agent = found.groups()
+        match = FORM.fullmatch(entry)
+        assert match is not None, entry
+        minute, word, times, job, level, agent = match.groups()
         for number in range(int(times or 1)):
             line: dict[str, Any] = {"at": _at(int(minute) + number), "agent_id": agent or "a", "event": word}
             if level is not None:
@@ -70,15 +70,15 @@ def _lines(history: list[str]) -> str:
 def test_a_history_gives_its_changes(case: dict[str, Any]) -> None:
     """Each case of the corpus holds."""
     events = read_events("events.jsonl", _lines(case["history"]))
-    found = [
+    actual = [
         f"{(datetime.datetime.fromisoformat(event.at) - BEGAN) // datetime.timedelta(minutes=1)} "
         f"{change.change} {change.level}"
         for event, change in replay_events(_terms(case.get("policy", {})), events)
     ]
-    assert found == case["changes"]
+    assert actual == case["changes"]
 
 
-class Plain:
+class ReferenceScore:
     """The same rules once more, by going through the whole history each time."""
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class Plain:
         self.succeeded: set[str] = set()
 
     def take(self, minute: int, word: str, job: str) -> list[str]:
-        said = []
+        lines = []
         if word == "succeeded" and job not in self.succeeded | self.errors:
             self.succeeded.add(job)
             self.finished[job] = (minute, True)
@@ -95,20 +95,20 @@ class Plain:
             self.errors.add(job)
             self.finished[job] = (minute, False)
         elif word == "policy_violation" and self.level:
-            said.append(self._move("demoted", 0))
+            lines.append(self._move("demoted", 0))
         elif word == "signed_off" and self.asked:
             self.asked = False
             if self._good(minute):
-                said.append(self._move("promoted", self.level + 1))
+                lines.append(self._move("promoted", self.level + 1))
         elif word == "sign_off_refused":
             self.asked, self.finished = False, {}
         good, bad = self._counts(minute)
         if self.level and good + bad >= 20 and bad / (good + bad) > 0.3 + 1e-12:
-            said.append(self._move("demoted", self.level - 1))
+            lines.append(self._move("demoted", self.level - 1))
         elif not self.asked and self.level < 3 and self._good(minute):
             self.asked = True
-            said.append(f"requested {self.level + 1}")
-        return said
+            lines.append(f"requested {self.level + 1}")
+        return lines
 
     def _move(self, word: str, level: int) -> str:
         self.level, self.asked, self.finished = level, False, {}
@@ -123,24 +123,24 @@ class Plain:
         return good >= 3 and bad / (good + bad) <= 0.25
 
 
-@pytest.mark.parametrize("seed", range(tries(40)))
+@pytest.mark.parametrize("seed", range(scale_tries(40)))
 def test_a_second_computation_agrees(seed: int) -> None:
     """Random histories give the same changes when everything is counted anew at each event."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     words = ["succeeded"] * 12 + ["failed", "found_wrong", "found_harmful", "found_correct", "signed_off", "signed_off"]
     words += ["sign_off_refused", "policy_violation"] if seed % 2 else []
-    plain, minute, lines, wanted = Plain(), 0, [], []
+    plain, minute, lines, wanted = ReferenceScore(), 0, [], []
     for _ in range(600):
-        minute += chance.choice((0, 0, 1, 1, 2, 5, 30))
-        word, job = chance.choice(words), f"j{chance.randrange(400)}"
+        minute += rng.choice((0, 0, 1, 1, 2, 5, 30))
+        word, job = rng.choice(words), f"j{rng.randrange(400)}"
         line = {"at": _at(minute), "agent_id": "a", "event": word}
         if word not in ("signed_off", "sign_off_refused", "policy_violation"):
             line["job_id"] = job
         lines.append(json.dumps(line))
-        wanted += [(_at(minute), said) for said in plain.take(minute, word, job)]
+        wanted += [(_at(minute), expected) for expected in plain.take(minute, word, job)]
     events = read_events("e.jsonl", "\n".join(lines))
-    found = [(event.at, f"{change.change} {change.level}") for event, change in replay_events(_terms({}), events)]
-    assert found == wanted
+    actual = [(event.at, f"{change.change} {change.level}") for event, change in replay_events(_terms({}), events)]
+    assert actual == wanted
     assert len(wanted) > 5
 
 
@@ -156,7 +156,7 @@ def test_the_evidence_takes_what_it_is_known_to_take() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         (
             '{"at": "2026-11-01", "agent_id": "a", "event": "failed"}',
@@ -174,9 +174,9 @@ def test_the_evidence_takes_what_it_is_known_to_take() -> None:
         ("[]", "e.jsonl:2"),
     ],
 )
-def test_what_cannot_be_read_is_named_with_its_line(line: str, said: str) -> None:
+def test_what_cannot_be_read_is_named_with_its_line(line: str, expected: str) -> None:
     """A history that cannot be used says in which line and why."""
     first = '{"at": "2026-11-01T00:00:00.5+00:00", "agent_id": "a", "event": "succeeded"}'
     with pytest.raises(PolicyFaults, match=r"e\.jsonl:2") as refused:
         read_events("e.jsonl", f"{first}\n{line}\n")
-    assert said in str(refused.value)
+    assert expected in str(refused.value)

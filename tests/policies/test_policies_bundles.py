@@ -92,7 +92,9 @@ def test_every_rule_of_a_shipped_bundle_decides_some_case(name: str) -> None:
     policy = compile_bundle(bundle)
     decided: set[str] = set()
     for case in _cases(name):
-        said = explain(bundle, policy, case.intent, case.facts, case.level)
-        for each in (said, said.observed):
-            decided |= {f"{rule.layer}/{rule.id}" for rule in each.rules} if each is not None else set()
+        expected = explain(bundle, policy, case.intent, case.facts, case.level)
+        for judgement_view in (expected, expected.observed):
+            decided |= (
+                {f"{rule.layer}/{rule.id}" for rule in judgement_view.rules} if judgement_view is not None else set()
+            )
     assert _rules_of(bundle) - decided == set()

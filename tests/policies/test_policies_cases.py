@@ -51,7 +51,7 @@ def test_a_case_passes_when_policy_says_what_it_names(expect: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("expect", "said"),
+    ("expect", "expected"),
     [
         ("decision: ALLOW", "expected ALLOW, got ALLOW_WITH_CONSTRAINTS; ALLOW_WITH_CONSTRAINTS is by `a/fence`"),
         (f"{WHOLE}, rules: [a/large]", "expected the rules `a/large`, got `a/fence`"),
@@ -62,11 +62,11 @@ def test_a_case_passes_when_policy_says_what_it_names(expect: str) -> None:
         (f"{WHOLE}, observed: DENY", "expected to observe DENY, observed nothing"),
     ],
 )
-def test_a_case_that_fails_says_what_was_expected_and_what_came(expect: str, said: str) -> None:
+def test_a_case_that_fails_says_what_was_expected_and_what_came(expect: str, expected: str) -> None:
     """Decision, rules, constraints, missing facts and what is observed each make a case fail."""
     reason = _reason(expect)
     assert reason is not None
-    assert reason.startswith(said)
+    assert reason.startswith(expected)
 
 
 def test_the_reason_of_a_failure_tells_why_policy_decided_so() -> None:

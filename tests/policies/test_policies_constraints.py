@@ -25,18 +25,18 @@ TYPES = {
 }
 
 
-def _random(chance: random.Random) -> dict[str, Any]:
+def _random(rng: random.Random) -> dict[str, Any]:
     """Constraints of every merge there is, over small ranges so that they meet."""
     values: dict[str, Any] = {
-        "max_runtime_sec": chance.choice([0, 1, 2.5, 3]),
-        "max_affected_rows": chance.randint(0, 3),
-        "min_delay_sec": chance.choice([0, 1, 2.5]),
-        "read_only": chance.random() < 0.5,
-        "unattended": chance.random() < 0.5,
-        "network_allowlist": chance.sample("cab", chance.randint(0, 3)),
-        "host_denylist": chance.sample("cab", chance.randint(0, 3)),
+        "max_runtime_sec": rng.choice([0, 1, 2.5, 3]),
+        "max_affected_rows": rng.randint(0, 3),
+        "min_delay_sec": rng.choice([0, 1, 2.5]),
+        "read_only": rng.random() < 0.5,
+        "unattended": rng.random() < 0.5,
+        "network_allowlist": rng.sample("cab", rng.randint(0, 3)),
+        "host_denylist": rng.sample("cab", rng.randint(0, 3)),
     }
-    return {name: value for name, value in values.items() if chance.random() < 0.6}
+    return {name: value for name, value in values.items() if rng.random() < 0.6}
 
 
 @pytest.mark.parametrize(
@@ -62,9 +62,9 @@ def test_each_type_merges_to_the_tighter_value(name: str, a: Any, b: Any, tighte
 
 def test_merging_is_commutative_associative_and_tighter_than_each_part() -> None:
     """In whatever order layers meet, the same constraints come out, and they loosen none that went in."""
-    chance = random.Random(11)
+    rng = random.Random(11)
     for _ in range(800):
-        parts = [_random(chance) for _ in range(3)]
+        parts = [_random(rng) for _ in range(3)]
         merged = merge_all(parts, TYPES)
         for order in itertools.permutations(parts):
             assert merge_all(order, TYPES) == merged
@@ -79,9 +79,9 @@ def test_merging_is_commutative_associative_and_tighter_than_each_part() -> None
 
 def test_a_candidate_is_tighter_exactly_when_merging_it_changes_nothing_of_it() -> None:
     """The two functions agree, so that what the desk accepts is what the grant then holds."""
-    chance = random.Random(12)
+    rng = random.Random(12)
     for _ in range(800):
-        candidate, ceiling = _random(chance), _random(chance)
+        candidate, ceiling = _random(rng), _random(rng)
         merged = merge_constraints(candidate, ceiling, TYPES)
         loosened = {name for name, value in candidate.items() if _as_set(merged[name]) != _as_set(value)}
         assert set(find_loosened_constraints(candidate, ceiling, TYPES)) == loosened

@@ -45,7 +45,7 @@ def _files(book: dict[str, Any]) -> dict[str, str]:
     return files
 
 
-def _books() -> Iterator[tuple[str, dict[str, Any]]]:
+def _case_files() -> Iterator[tuple[str, dict[str, Any]]]:
     for path in sorted(CORPUS.glob("judge-*.yaml")):
         text = yaml.safe_load(path.read_text())
         for book in text.get("books", [text]):
@@ -54,7 +54,7 @@ def _books() -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _cases() -> list[Any]:
     cases = []
-    for title, book in _books():
+    for title, book in _case_files():
         policy = compile_bundle(parse_bundle(_files(book)))
         cases += [pytest.param(policy, case, id=f"{title}: {case['name']}") for case in book["cases"]]
     return cases
@@ -62,22 +62,22 @@ def _cases() -> list[Any]:
 
 def _windows(policy: CompiledPolicy, case: dict[str, Any]) -> dict[str, float | None]:
     """The windows over the earlier intents and this one, kept per entry of actions.yaml as the gate keeps them."""
-    found: dict[str, float | None] = {}
+    windows: dict[str, float | None] = {}
     this = {"topic": case["topic"], "payload": case.get("payload", {}), "minutes": 0}
     for window in policy.windows:
-        group = policy.get_action(case["topic"]).groups.get(window.fact)
+        group = policy.get_action(case["topic"]).window_groups.get(window.fact)
         slices: dict[int, int] = {}
         share: int | None = None
-        for earlier in sorted([*case["before"], this], key=lambda each: -each["minutes"]):
+        for earlier in sorted([*case["before"], this], key=lambda item: -item["minutes"]):
             action = policy.get_action(earlier["topic"])
             facts = extract_declared_facts(action, earlier.get("payload", {}))
             share = compute_window_share(window.fact, facts)
-            if share is not None and action.groups.get(window.fact) == group:
+            if share is not None and action.window_groups.get(window.fact) == group:
                 for _ in range(earlier.get("times", 1)):
                     slices = add_to_window(slices, window, NOW_MS - earlier["minutes"] * 60_000, share)
         if window.fact == COUNT or window.fact in policy.get_action(case["topic"]).facts:
-            found[window.name] = None if share is None else from_millionths(sum_window(slices, window, NOW_MS))
-    return found
+            windows[window.name] = None if share is None else from_millionths(sum_window(slices, window, NOW_MS))
+    return windows
 
 
 @pytest.mark.parametrize(("policy", "case"), _cases())
@@ -117,7 +117,7 @@ def _compare(judgement: Judgement, expected: dict[str, Any]) -> None:
 
 def test_the_corpus_is_as_large_as_it_says() -> None:
     """At least 200 cases are ours, beside those of the article; no two cases of a file have one name."""
-    names = [(title, case["name"]) for title, book in _books() for case in book["cases"]]
+    names = [(title, case["name"]) for title, book in _case_files() for case in book["cases"]]
     assert len(set(names)) == len(names)
     assert sum(not title.startswith("judge-article") for title, _ in names) >= CASES_MIN
 

@@ -21,8 +21,8 @@ def _lines(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     return list(diff_bundles(parse_documents(old), parse_documents(new)))
 
 
-def _rule(identity: str, match: dict[str, Any], decision: str, **more: Any) -> dict[str, Any]:
-    return {"id": identity, "match": match, "decision": decision, **more}
+def _rule(identity: str, match: dict[str, Any], decision: str, **overrides: Any) -> dict[str, Any]:
+    return {"id": identity, "match": match, "decision": decision, **overrides}
 
 
 SMALL = _rule("small", {"topics": ["job.refund"], "amount_usd_below": 50}, "allow")
@@ -30,8 +30,8 @@ RISKY = _rule("risky", {"topics": ["job.*"], "risk_tags": ["prod"]}, "deny")
 REST = _rule("rest", {"topics": ["job.*"]}, "require_approval", constraints={"max_amount_usd": 500})
 
 
-def _rules(*rules: dict[str, Any], **more: Any) -> dict[str, Any]:
-    return {"rules": list(rules), **more}
+def _rules(*rules: dict[str, Any], **overrides: Any) -> dict[str, Any]:
+    return {"rules": list(rules), **overrides}
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda path: path.name)
@@ -262,8 +262,8 @@ def test_what_a_rule_asks_of_people_has_an_easier_direction(key: str, less: Any,
     people["queues"] = {**people["queues"], "ops": {"members": ["ann", "bob"]}}  # type: ignore[dict-item]  # as above
     asks = {"match": {"topics": ["*"]}, "decision": "require_approval", "id": "r"}
     files = [
-        {"reviewers.yaml": people, "a.yaml": _rules(asks if each is None else {**asks, key: each})}
-        for each in (less, more)
+        {"reviewers.yaml": people, "a.yaml": _rules(asks if item is None else {**asks, key: item})}
+        for item in (less, more)
     ]
     assert [line.startswith(WIDER_PREFIX) for line in _lines(files[0], files[1])] == [True]
     assert [line.startswith(WIDER_PREFIX) for line in _lines(files[1], files[0])] == [False]

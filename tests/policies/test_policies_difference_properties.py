@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import tries
+from effort import scale_tries
 from house import CORPUS, ROOT
 from random_bundles import Case, case_of, random_case, random_intent, random_rule, subject_of_intent
 
@@ -32,27 +32,27 @@ def _spots(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
             yield from _spots(value[step], (*path, step))
 
 
-def _mutated(value: Any, chance: random.Random) -> Any:
+def _mutated(value: Any, rng: random.Random) -> Any:
     if isinstance(value, bool):
         return not value
     if isinstance(value, int | float):
-        return value + chance.choice([1, -1, 0.5])
+        return value + rng.choice([1, -1, 0.5])
     if isinstance(value, list):
-        return chance.choice([value[:-1], value[1:], value[::-1], [*value, *value[:1]], [*value, "added"]])
+        return rng.choice([value[:-1], value[1:], value[::-1], [*value, *value[:1]], [*value, "added"]])
     words = ["allow", "deny", "require_approval", "observe", "ask", "safe", "v9", "x.y", f"{value}x"]
-    return chance.choice(words) if isinstance(value, str) else None
+    return rng.choice(words) if isinstance(value, str) else None
 
 
-def _edit(documents: dict[str, Any], chance: random.Random) -> tuple[dict[str, Any], tuple[Any, ...]]:
+def _edit(documents: dict[str, Any], rng: random.Random) -> tuple[dict[str, Any], tuple[Any, ...]]:
     edited = copy.deepcopy(documents)
-    path = chance.choice([spot for spot in _spots(edited) if spot])
+    path = rng.choice([spot for spot in _spots(edited) if spot])
     here: Any = edited
     for step in path[:-1]:
         here = here[step]
-    if chance.random() < 0.4:
+    if rng.random() < 0.4:
         del here[path[-1]]
     else:
-        here[path[-1]] = _mutated(here[path[-1]], chance)
+        here[path[-1]] = _mutated(here[path[-1]], rng)
     return edited, path
 
 
@@ -86,11 +86,11 @@ def _names(documents: dict[str, Any], path: tuple[Any, ...]) -> set[str]:
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda path: path.name)
 def test_every_random_edit_of_a_shipped_bundle_is_named(folder: Path, count: int) -> None:
     """Edits anywhere in the documents: each that the product accepts gives a line that names the place."""
-    chance = random.Random(folder.name)
+    rng = random.Random(folder.name)
     before = parse_bundle(read_folder(folder))
     accepted = 0
     for _ in range(count):
-        edited, path = _edit(dict(before.documents), chance)
+        edited, path = _edit(dict(before.documents), rng)
         try:
             after = parse_documents(edited)
         except PolicyFaults:
@@ -112,10 +112,10 @@ def _came_and_went(lines: tuple[str, ...]) -> tuple[list[str], list[str]]:
     went: list[str] = []
     for line in lines:
         plain = line.removeprefix(WIDER_PREFIX)
-        if found := re.match(r"(.*: )new rule (`[^`]*`):", plain):
-            came.append(found[1] + found[2])
-        elif found := re.match(r"((?:layer|level) `[^`]*`: )rule (`[^`]*`) was removed:", plain):
-            went.append(found[1] + found[2])
+        if match := re.match(r"(.*: )new rule (`[^`]*`):", plain):
+            came.append(match[1] + match[2])
+        elif match := re.match(r"((?:layer|level) `[^`]*`: )rule (`[^`]*`) was removed:", plain):
+            went.append(match[1] + match[2])
         elif ": rule `" in plain:
             continue  # a field of a rule that stayed; one without an id is called by its place afterwards
         elif " is new" in plain:
@@ -131,10 +131,10 @@ def _as_written(bundle: Bundle) -> Bundle:
 
 def test_swapping_the_bundles_swaps_what_came_and_what_went() -> None:
     """Random pairs and the shipped bundles: what is added one way is removed the other way."""
-    chance = random.Random(5)
+    rng = random.Random(5)
     shipped = [parse_bundle(read_folder(folder)) for folder in FOLDERS]
-    pairs = [(one, other) for one in shipped for other in shipped]
-    pairs += [(random_case(chance).bundle, random_case(chance).bundle) for _ in range(tries(60))]
+    pairs = [(bundle, other) for bundle in shipped for other in shipped]
+    pairs += [(random_case(rng).bundle, random_case(rng).bundle) for _ in range(scale_tries(60))]
     for before, after in pairs:
         forth, back = diff_bundles(before, _as_written(after)), diff_bundles(after, before)
         assert len(forth) == len(back)
@@ -154,32 +154,32 @@ def _wider(after: Judgement, before: Judgement, types: Mapping[str, ConstraintTy
     return set(kept) != names or find_loosened_constraints(kept, before.constraints, types) != []
 
 
-def _random_change(case: Case, chance: random.Random) -> Case:
+def _random_change(case: Case, rng: random.Random) -> Case:
     """One to three edits of rules, levels, modes or settings."""
     documents = copy.deepcopy(case.documents)
-    for _ in range(chance.randint(1, 3)):
-        name = chance.choice([document for document in documents if document not in ("actions.yaml", "bundle.yaml")])
+    for _ in range(rng.randint(1, 3)):
+        name = rng.choice([document for document in documents if document not in ("actions.yaml", "bundle.yaml")])
         body = documents[name]
-        if chance.random() < 0.15:
-            body["mode"] = chance.choice(["enforce", "observe"])
+        if rng.random() < 0.15:
+            body["mode"] = rng.choice(["enforce", "observe"])
             continue
-        if chance.random() < 0.15:
-            documents.setdefault("bundle.yaml", {})["default"] = chance.choice(["require_approval", "deny", "allow"])
+        if rng.random() < 0.15:
+            documents.setdefault("bundle.yaml", {})["default"] = rng.choice(["require_approval", "deny", "allow"])
             continue
-        rules = body["rules"] if "rules" in body else chance.choice(list(body["autonomy_levels"].values()))["rules"]
-        at = chance.randrange(len(rules))
-        match chance.randrange(5):
+        rules = body["rules"] if "rules" in body else rng.choice(list(body["autonomy_levels"].values()))["rules"]
+        at = rng.randrange(len(rules))
+        match rng.randrange(5):
             case 0 if len(rules) > 1:
                 del rules[at]
             case 1:
-                rules.insert(at, random_rule(chance))
+                rules.insert(at, random_rule(rng))
             case 2:
                 rules.insert(0, rules.pop(at))
             case 3:
-                rules[at] = {**rules[at], "match": random_rule(chance)["match"]}
+                rules[at] = {**rules[at], "match": random_rule(rng)["match"]}
             case _:
                 rules[at] = {
-                    **random_rule(chance),
+                    **random_rule(rng),
                     **{key: rules[at][key] for key in ("id", "match") if key in rules[at]},
                 }
     return case_of(documents)
@@ -197,17 +197,17 @@ def test_the_campaign_of_warnings() -> None:
 
 
 def _check_warnings(seed: int, count: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     widened = unmarked = marked = 0
     for _ in range(count):
-        before = random_case(chance)
-        after = _random_change(before, chance)
+        before = random_case(rng)
+        after = _random_change(before, rng)
         lines = diff_bundles(before.bundle, after.bundle)
         warned = any(line.startswith(WIDER_PREFIX) for line in lines)
         marked += warned
         unmarked += bool(lines) and not warned
         for _ in range(60):
-            subject = subject_of_intent(random_intent(chance))
+            subject = subject_of_intent(random_intent(rng))
             was, becomes = before.policy.judge(subject), after.policy.judge(subject)
             if _wider(becomes, was, after.bundle.constraint_types):
                 widened += 1

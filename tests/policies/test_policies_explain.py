@@ -18,7 +18,7 @@ from sluicegate.policies.rules.intents import IntentDocument, read_facts, read_i
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.files.names import TOPIC, check_spelling
-from sluicegate.schemas.records import DecisionWord
+from sluicegate.schemas.records import DecisionKind
 
 TRIALS = 400
 """Random intents per bundle."""
@@ -46,15 +46,15 @@ def _explained(
     return explain(bundle, compile_bundle(bundle), asked, given or {}, level)
 
 
-def _steps(said: Explanation, layer: str) -> dict[str, tuple[str, str]]:
-    found = next(step for step in said.steps if step.layer == layer)
-    return {step.id: (step.outcome, step.why) for step in found.rules}
+def _steps(explanation: Explanation, layer: str) -> dict[str, tuple[str, str]]:
+    layer_steps = next(step for step in explanation.steps if step.layer == layer)
+    return {step.id: (step.outcome, step.why) for step in layer_steps.rules}
 
 
 def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> None:
     """A failed rule names the first thing that is not as it wants it; an open one every fact that is absent."""
-    said = _explained({"a.yaml": LAYER}, {"amount_usd": None}, confidence=0.9, risk_tags=["hot"])
-    assert _steps(said, "a") == {
+    expected = _explained({"a.yaml": LAYER}, {"amount_usd": None}, confidence=0.9, risk_tags=["hot"])
+    assert _steps(expected, "a") == {
         "shaky": ("failed", "confidence 0.9 is not below 0.7"),
         "fresh": ("failed", "first_time_action is true, not false"),
         "fence": ("open", "amount_usd is absent"),
@@ -62,36 +62,36 @@ def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> Non
         "both": ("failed", "does not have the tag `wet`; its tags are `hot`"),
         "pass": ("matched", "topic `pay.bill` matches `pay.*`"),
     }
-    assert said.steps[0].unasked == 1
-    assert said.decision == "ALLOW_WITH_CONSTRAINTS"
-    assert said.constraints == {"read_only": True}
-    assert said.missing == ("amount_usd",)
+    assert expected.steps[0].unasked == 1
+    assert expected.decision == "ALLOW_WITH_CONSTRAINTS"
+    assert expected.constraints == {"read_only": True}
+    assert expected.missing == ("amount_usd",)
 
 
 def test_a_fact_that_is_not_declared_is_said_to_be_so() -> None:
     """Not declared and absent are two things: the first never matches, the second leaves a rule open."""
-    said = _explained({"a.yaml": LAYER}, confidence=0.9)
-    assert _steps(said, "a")["fence"] == ("failed", "the fact amount_usd is not declared for this topic")
+    expected = _explained({"a.yaml": LAYER}, confidence=0.9)
+    assert _steps(expected, "a")["fence"] == ("failed", "the fact amount_usd is not declared for this topic")
 
 
 def test_an_unreadable_fact_says_what_stands_there() -> None:
     """A truth where a number is compared leaves the rule open, in words."""
-    said = _explained({"a.yaml": LAYER}, {"amount_usd": True, "first_time_action": 1}, confidence=0.9)
-    assert _steps(said, "a")["fence"] == ("open", "amount_usd is true, which is not a number")
-    assert _steps(said, "a")["fresh"] == ("open", "first_time_action is 1, not true or false")
+    expected = _explained({"a.yaml": LAYER}, {"amount_usd": True, "first_time_action": 1}, confidence=0.9)
+    assert _steps(expected, "a")["fence"] == ("open", "amount_usd is true, which is not a number")
+    assert _steps(expected, "a")["fresh"] == ("open", "first_time_action is 1, not true or false")
 
 
 def test_what_an_open_rule_does_is_said() -> None:
     """Stricter than the sure match it counts, a milder one adds its constraints or has no effect."""
-    said = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
-    effects = {step.id: step.effect for step in said.steps[0].rules if step.outcome == "open"}
+    expected = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
+    effects = {step.id: step.effect for step in expected.steps[0].rules if step.outcome == "open"}
     assert effects == {
         "shaky": "counts, because it is stricter than the rule that matches",
         "fresh": "counts, because it is stricter than the rule that matches",
         "fence": "adds its constraints",
     }
-    assert said.decision == "DENY"
-    assert said.constraints == {}
+    assert expected.decision == "DENY"
+    assert expected.constraints == {}
 
 
 @pytest.mark.parametrize(
@@ -110,8 +110,8 @@ def test_an_open_rule_counts_by_its_strictness(opened: str, sure: str, effect: s
   - {{ id: maybe, match: {{ confidence_above: 0.5 }}, decision: {opened} }}
   - {{ id: surely, match: {{ topics: ["*"] }}, decision: {sure} }}
 """
-    said = _explained({"a.yaml": rules})
-    assert [(step.outcome, step.effect) for step in said.steps[0].rules] == [("open", effect), ("matched", None)]
+    expected = _explained({"a.yaml": rules})
+    assert [(step.outcome, step.effect) for step in expected.steps[0].rules] == [("open", effect), ("matched", None)]
 
 
 def test_thresholds_are_strict_in_words_too() -> None:
@@ -123,30 +123,30 @@ def test_thresholds_are_strict_in_words_too() -> None:
 
 def test_layers_are_shown_by_name() -> None:
     """The agent's level among them."""
-    said = _explained({"z.yaml": LAYER, "grow.yaml": AUTONOMY, "a.yaml": LAYER})
-    assert [layer.layer for layer in said.steps] == ["a", "autonomy", "z"]
+    expected = _explained({"z.yaml": LAYER, "grow.yaml": AUTONOMY, "a.yaml": LAYER})
+    assert [layer.layer for layer in expected.steps] == ["a", "autonomy", "z"]
 
 
 def test_the_default_stands_as_a_rule_without_a_reason() -> None:
     """Where every layer abstains the default decides as layer and id `default`; nobody wrote a reason for it."""
     rules = 'rules:\n  - { match: { topics: ["other"] }, decision: deny }\n'
-    said = _explained({"a.yaml": rules})
-    assert [(rule.layer, rule.id, rule.reason) for rule in said.rules] == [("default", "default", None)]
-    assert said.decision == "REQUIRE_APPROVAL"
+    expected = _explained({"a.yaml": rules})
+    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [("default", "default", None)]
+    assert expected.decision == "REQUIRE_APPROVAL"
 
 
 def test_a_rule_without_a_reason_has_none_and_without_an_id_its_place() -> None:
     """`reason` is what the author wrote, or null; `id` is `<layer>/<index>` where none was given."""
-    said = _explained({"a.yaml": LAYER}, topic="x")
-    assert [(rule.layer, rule.id, rule.reason) for rule in said.rules] == [("a", "a/6", None)]
+    expected = _explained({"a.yaml": LAYER}, topic="x")
+    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [("a", "a/6", None)]
 
 
 def test_rules_stand_in_the_order_of_their_layers() -> None:
     """All rules whose decision is the final one, by layer name; those of milder layers are not among them."""
     deny = 'rules:\n  - { id: never, match: { topics: ["*"] }, decision: deny, reason: because }\n'
     allow = 'rules:\n  - { id: fine, match: { topics: ["*"] }, decision: allow }\n'
-    said = _explained({"z.yaml": deny, "b.yaml": deny, "m.yaml": allow})
-    assert [(rule.layer, rule.id, rule.reason) for rule in said.rules] == [
+    expected = _explained({"z.yaml": deny, "b.yaml": deny, "m.yaml": allow})
+    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [
         ("b", "never", "because"),
         ("z", "never", "because"),
     ]
@@ -158,8 +158,8 @@ def test_facts_say_where_they_come_from() -> None:
     match = '{ topics: ["x"], amount_usd_24h_above: 3, count_1h_above: 5, users_above: 1 }'
     rules = f"rules:\n  - {{ match: {match}, decision: deny }}\n"
     payload = {"total": 50, "who": ["a", "b"]}
-    said = _explained({"actions.yaml": actions, "a.yaml": rules}, {"users": 9}, payload=payload, confidence=0.5)
-    assert {fact.name: (fact.value, fact.source) for fact in said.facts} == {
+    expected = _explained({"actions.yaml": actions, "a.yaml": rules}, {"users": 9}, payload=payload, confidence=0.5)
+    assert {fact.name: (fact.value, fact.source) for fact in expected.facts} == {
         **{name: (value, "computed") for name, value in COMPUTED_FACTS.items()},
         "amount_usd": (50, "payload"),
         "users": (9, "given"),
@@ -175,10 +175,10 @@ def test_facts_say_where_they_come_from() -> None:
 def test_tags_of_the_topic_are_added() -> None:
     """What is judged are the tags of actions.yaml and the intent's own."""
     actions = "actions:\n  - { topics: [pay.*], risk_tags: [red] }\n"
-    said = _explained({"actions.yaml": actions, "a.yaml": LAYER}, risk_tags=["hot"], topic="pay.x", confidence=1.0)
-    assert said.risk_tags == ("hot", "red")
-    assert said.decision == "DENY"
-    assert said.rules[0].id == "tagged"
+    expected = _explained({"actions.yaml": actions, "a.yaml": LAYER}, risk_tags=["hot"], topic="pay.x", confidence=1.0)
+    assert expected.risk_tags == ("hot", "red")
+    assert expected.decision == "DENY"
+    assert expected.rules[0].id == "tagged"
 
 
 AUTONOMY = """
@@ -202,34 +202,34 @@ agents:
 )
 def test_the_level_is_given_or_the_agents_own_or_0(agent_id: str, level: int | None, expected: int) -> None:
     """`--level` first, then what agents.yaml says, then 0; the level's rules are the layer `autonomy`."""
-    said = _explained({"grow.yaml": AUTONOMY, "agents.yaml": AGENTS}, None, level, agent_id=agent_id)
-    assert said.level == expected
-    assert [(rule.layer, rule.id) for rule in said.rules] == [("autonomy", f"level_{expected}/0")]
-    assert said.decision == {0: "REQUIRE_APPROVAL", 2: "ALLOW"}[expected]
-    assert [layer.layer for layer in said.steps] == ["autonomy"]
+    message = _explained({"grow.yaml": AUTONOMY, "agents.yaml": AGENTS}, None, level, agent_id=agent_id)
+    assert message.level == expected
+    assert [(rule.layer, rule.id) for rule in message.rules] == [("autonomy", f"level_{expected}/0")]
+    assert message.decision == {0: "REQUIRE_APPROVAL", 2: "ALLOW"}[expected]
+    assert [layer.layer for layer in message.steps] == ["autonomy"]
 
 
 def test_what_is_only_observed_is_told_beside_what_acts() -> None:
     """In observe the decision is what acts; `observed` is what would have been decided."""
-    said = _explained({"bundle.yaml": "mode: observe\n", "a.yaml": LAYER}, confidence=0.1)
-    assert said.decision == "ALLOW"
-    assert [(rule.layer, rule.id) for rule in said.rules] == [("mode", "observe")]
-    assert said.observed is not None
-    assert said.observed.decision == "REQUIRE_APPROVAL"
-    assert [(rule.layer, rule.id, rule.reason) for rule in said.observed.rules] == [("a", "shaky", "unsure")]
+    expected = _explained({"bundle.yaml": "mode: observe\n", "a.yaml": LAYER}, confidence=0.1)
+    assert expected.decision == "ALLOW"
+    assert [(rule.layer, rule.id) for rule in expected.rules] == [("mode", "observe")]
+    assert expected.observed is not None
+    assert expected.observed.decision == "REQUIRE_APPROVAL"
+    assert [(rule.layer, rule.id, rule.reason) for rule in expected.observed.rules] == [("a", "shaky", "unsure")]
     assert _explained({"a.yaml": LAYER}, confidence=0.1).observed is None
 
 
 def test_an_observed_layer_says_so_in_its_steps() -> None:
     """Its steps stand like those of any layer; only its mode tells that it does not act."""
-    said = _explained({"a.yaml": "mode: observe\n" + LAYER, "b.yaml": LAYER.replace("0.7", "0.05")}, confidence=0.1)
-    assert [(layer.layer, layer.mode, layer.decision) for layer in said.steps] == [
+    expected = _explained({"a.yaml": "mode: observe\n" + LAYER, "b.yaml": LAYER.replace("0.7", "0.05")}, confidence=0.1)
+    assert [(layer.layer, layer.mode, layer.decision) for layer in expected.steps] == [
         ("a", "observe", "REQUIRE_APPROVAL"),
         ("b", "enforce", "ALLOW"),
     ]
-    assert said.decision == "ALLOW"
-    assert said.observed is not None
-    assert said.observed.decision == "REQUIRE_APPROVAL"
+    assert expected.decision == "ALLOW"
+    assert expected.observed is not None
+    assert expected.observed.decision == "REQUIRE_APPROVAL"
 
 
 def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: int | None = None, **intent: Any) -> str:
@@ -241,16 +241,16 @@ def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: in
 def test_notes_tell_what_online_would_be_different() -> None:
     """An agent that is not listed, a payload that its schema refuses: explained, though the gate would refuse them."""
     actions = "actions:\n  - { topics: [pay.*], payload_schema: { type: object, required: [total] } }\n"
-    said = _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, agent_id="b")
-    assert "agent `b` is not in agents.yaml" in said
-    assert "does not match the topic's schema" in said
+    expected = _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, agent_id="b")
+    assert "agent `b` is not in agents.yaml" in expected
+    assert "does not match the topic's schema" in expected
     assert not _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, payload={"total": 1})
 
 
 def test_a_note_names_the_fact_that_was_probably_meant() -> None:
     """A fact that no rule asks for is no error, since every name counts as declared; its author is told."""
-    said = _notes({"agents.yaml": AGENTS, "a.yaml": LAYER}, {"ammount_usd": 5, "amount_usd": 5})
-    assert said == "no rule uses the fact `ammount_usd`; did you mean `amount_usd`?"
+    expected = _notes({"agents.yaml": AGENTS, "a.yaml": LAYER}, {"ammount_usd": 5, "amount_usd": 5})
+    assert expected == "no rule uses the fact `ammount_usd`; did you mean `amount_usd`?"
 
 
 def test_the_fact_that_a_window_sums_is_asked_for() -> None:
@@ -265,15 +265,15 @@ def test_a_level_without_an_autonomy_document_changes_nothing_and_is_noted() -> 
     assert not _notes({"agents.yaml": AGENTS, "grow.yaml": AUTONOMY}, None, 2)
 
 
-def _decided_by(steps: tuple[LayerSteps, ...], default: DecisionWord) -> DecisionWord:
+def _decided_by(steps: tuple[LayerSteps, ...], default: DecisionKind) -> DecisionKind:
     """The decision as one puts it together from the layers that are shown."""
-    said = [layer.decision for layer in steps if layer.decision is not None]
-    strictest = max(said or [default], key=lambda word: RANKS[word])
+    decisions = [layer.decision for layer in steps if layer.decision is not None]
+    strictest = max(decisions or [default], key=lambda word: RANKS[word])
     adds = any(step.effect == "adds its constraints" for layer in steps for step in layer.rules)
     return "ALLOW_WITH_CONSTRAINTS" if adds and strictest == "ALLOW" else strictest
 
 
-def _books() -> list[Any]:
+def _case_files() -> list[Any]:
     books = [pytest.param(read_folder(CORPUS / "article"), id="article")]
     for path in sorted(CORPUS.glob("judge-*.yaml")):
         book = yaml.safe_load(path.read_text())
@@ -282,7 +282,7 @@ def _books() -> list[Any]:
     return books
 
 
-def _random_intents(files: dict[str, str], chance: random.Random) -> list[tuple[Any, dict[str, Any]]]:
+def _random_intents(files: dict[str, str], rng: random.Random) -> list[tuple[Any, dict[str, Any]]]:
     patterns = [topic for rule in _rules(files) for topic in rule["match"].get("topics", ["any.x"])]
     globs = [pattern for pattern in patterns if check_spelling(pattern.replace("*", "x"), TOPIC) is None]
     tags = [
@@ -292,17 +292,15 @@ def _random_intents(files: dict[str, str], chance: random.Random) -> list[tuple[
         {key.removesuffix("_above").removesuffix("_below") for rule in _rules(files) for key in rule["match"]}
     )
     names = [name for name in asked if name not in ("topics", "risk_tags", "risk_tags_all", "risk_tags_only")]
-    found = []
+    intents = []
     for _ in range(TRIALS):
-        topic = chance.choice(globs).replace("*", chance.choice(["x", "read", "a.b"]))
+        topic = rng.choice(globs).replace("*", rng.choice(["x", "read", "a.b"]))
         given = {
-            name: chance.choice([None, True, False, 0, 0.5, 3, 5.5, 99, 500, 2000])
-            for name in names
-            if chance.random() < 0.7
+            name: rng.choice([None, True, False, 0, 0.5, 3, 5.5, 99, 500, 2000]) for name in names if rng.random() < 0.7
         }
-        own = chance.sample(tags, min(len(tags), chance.randrange(3)))
-        found.append((IntentDocument(job_id="j", agent_id="a", topic=topic, risk_tags=sorted(set(own))), given))
-    return found
+        own = rng.sample(tags, min(len(tags), rng.randrange(3)))
+        intents.append((IntentDocument(job_id="j", agent_id="a", topic=topic, risk_tags=sorted(set(own))), given))
+    return intents
 
 
 def _rules(files: dict[str, str]) -> list[dict[str, Any]]:
@@ -312,19 +310,19 @@ def _rules(files: dict[str, str]) -> list[dict[str, Any]]:
     return rules + [rule for level in levels for rule in level["rules"]]
 
 
-@pytest.mark.parametrize("files", _books())
+@pytest.mark.parametrize("files", _case_files())
 def test_the_steps_shown_lead_to_the_decision(files: dict[str, str]) -> None:
     """Steps come from the documents, the judgement from the compiled policy: on random intents they agree."""
     bundle = parse_bundle(files)
     policy = compile_bundle(bundle)
     default = DECISIONS[bundle.settings.default]
-    chance = random.Random(8)
-    for asked, given in _random_intents(files, chance):
-        said = explain(bundle, policy, asked, given, chance.choice(policy.levels or (0,)))
-        assert said.decision == _decided_by(said.steps, default), (asked, given)
-        heard = {(layer.layer, step.id) for layer in said.steps for step in layer.rules if step.outcome != "failed"}
-        named = {(rule.layer, rule.id) for rule in said.rules}
-        assert named <= heard | {("default", "default")}, (asked, given)
+    rng = random.Random(8)
+    for asked, given in _random_intents(files, rng):
+        expected = explain(bundle, policy, asked, given, rng.choice(policy.levels or (0,)))
+        assert expected.decision == _decided_by(expected.steps, default), (asked, given)
+        reply = {(layer.layer, step.id) for layer in expected.steps for step in layer.rules if step.outcome != "failed"}
+        named = {(rule.layer, rule.id) for rule in expected.rules}
+        assert named <= reply | {("default", "default")}, (asked, given)
 
 
 def test_the_judgement_is_the_compiled_policys_own() -> None:
@@ -335,8 +333,8 @@ def test_the_judgement_is_the_compiled_policys_own() -> None:
             return Judgement("DENY", (), {}, ("x",), (), "other")
 
     bundle = parse_bundle({"a.yaml": LAYER})
-    said = explain(bundle, Other(bundle), IntentDocument(job_id="j", agent_id="a", topic="pay.x"), {})
-    assert (said.decision, said.missing, said.reason) == ("DENY", ("x",), "other")
+    expected = explain(bundle, Other(bundle), IntentDocument(job_id="j", agent_id="a", topic="pay.x"), {})
+    assert (expected.decision, expected.missing, expected.reason) == ("DENY", ("x",), "other")
 
 
 @pytest.mark.parametrize(

@@ -63,19 +63,19 @@ def test_hostile_text_is_a_fault_and_no_crash(text: str, name: str) -> None:
 
 def test_broken_copies_of_good_documents_are_faults_or_bundles() -> None:
     """800 documents with characters cut out, doubled or swapped: none ends in anything but a bundle or faults."""
-    chance = random.Random(7)
+    rng = random.Random(7)
     originals = [path.read_text() for path in sorted((CORPUS / "article").iterdir())]
     for _ in range(800):
-        text = chance.choice(originals)
-        for _ in range(chance.randint(1, 4)):
-            at = chance.randrange(len(text))
-            cut = chance.choice([0, 1, 5])
+        text = rng.choice(originals)
+        for _ in range(rng.randint(1, 4)):
+            at = rng.randrange(len(text))
+            cut = rng.choice([0, 1, 5])
             text = (
                 text[:at]
-                + chance.choice(["", "&a ", "*a", "!!x ", "[", "}", ": ", "no", "\t", '"', "9" * 30])
+                + rng.choice(["", "&a ", "*a", "!!x ", "[", "}", ": ", "no", "\t", '"', "9" * 30])
                 + text[at + cut :]
             )
-        _faults({chance.choice(["a.yaml", "bundle.yaml", "actions.yaml", "a.json"]): text})
+        _faults({rng.choice(["a.yaml", "bundle.yaml", "actions.yaml", "a.json"]): text})
 
 
 def test_an_unknown_name_gets_the_nearest_known_one() -> None:

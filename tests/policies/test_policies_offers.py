@@ -41,10 +41,12 @@ def world() -> World:
     return World(policy_files(**{"reviewers.yaml": reviewers, "contract.json": json.dumps(contract)}))
 
 
-def asks(world: World, request_id: str, queue: str = "payments", **more: Any) -> None:
+def asks(world: World, request_id: str, queue: str = "payments", **overrides: Any) -> None:
     now_ms = world.log.clock_ms
-    values = {"created_at_ms": now_ms, "expires_at_ms": now_ms + HOUR_MS, "tier": "low", **more}
-    world.plain("approval.requests", "desk", msgspec.structs.replace(approval_request(request_id, queue), **values))
+    values = {"created_at_ms": now_ms, "expires_at_ms": now_ms + HOUR_MS, "tier": "low", **overrides}
+    world.write_unsigned(
+        "approval.requests", "desk", msgspec.structs.replace(approval_request(request_id, queue), **values)
+    )
     world.run()
 
 
@@ -52,7 +54,7 @@ def fold_of(world: World) -> DeskFold:
     fold = DeskFold()
     for topic in ("approval.requests", "approval.events"):
         for record in world.log.records(topic):
-            fold.see(CODEC.decode(record.value))
+            fold.apply(CODEC.decode(record.value))
     return fold
 
 
@@ -70,9 +72,9 @@ def claims(world: World, person: str, request_id: str) -> bool:
 
 
 def view(world: World, request_id: str) -> Request:
-    found = fold_of(world).find(request_id, now_ms=world.log.clock_ms)
-    assert found is not None
-    return found
+    request = fold_of(world).find(request_id, now_ms=world.log.clock_ms)
+    assert request is not None
+    return request
 
 
 @pytest.mark.parametrize("person", ["ken", "mia", "rosa"])
@@ -91,8 +93,8 @@ def view(world: World, request_id: str) -> Request:
 def test_what_is_offered_is_granted_and_nothing_else(world: World, person: str, more: dict[str, Any]) -> None:
     """Whoever looks for work asks the same questions as the desk, about queues, skills, own jobs and groups."""
     asks(world, "r1", **more)
-    found, now_ms = view(world, "r1"), world.log.clock_ms
-    assert can_decide(terms(world), found, person, (), now_ms) == claims(world, person, "r1")
+    request, now_ms = view(world, "r1"), world.log.clock_ms
+    assert can_decide(terms(world), request, person, (), now_ms) == claims(world, person, "r1")
 
 
 def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
@@ -144,5 +146,5 @@ def test_most_urgent_comes_first(world: World) -> None:
     asks(world, "high", expires_at_ms=now_ms + 3 * HOUR_MS, tier="high")
     asks(world, "mine", expires_at_ms=now_ms + 1_000)
     assert claims(world, "ken", "mine")
-    found = list_claimable(terms(world), fold_of(world).open(now_ms=now_ms), "ken", (), now_ms)
-    assert [request.request_id for request in found] == ["high", "soon", "later"]
+    requests = list_claimable(terms(world), fold_of(world).open(now_ms=now_ms), "ken", (), now_ms)
+    assert [request.request_id for request in requests] == ["high", "soon", "later"]

@@ -7,7 +7,7 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from effort import tries
+from effort import scale_tries
 
 from sluicegate.policies.rules.actions import ACTION_CACHE_SIZE
 from sluicegate.policies.rules.constraints import find_loosened_constraints
@@ -23,34 +23,34 @@ DECISIONS = ("allow", "allow_with_constraints", "require_approval", "deny")
 VALUES: dict[str, tuple[Any, ...]] = {"confidence": (0.2, 0.5, 0.9), "first_time_action": (True, False)}
 
 
-def _match(chance: random.Random) -> dict[str, Any]:
+def _match(rng: random.Random) -> dict[str, Any]:
     fields: dict[str, Any] = {
-        "topics": [chance.choice(["*", "job.a.*", "*.write"])],
-        "risk_tags": [chance.choice(TAGS)],
-        "risk_tags_all": chance.sample(TAGS, chance.randint(1, 2)),
+        "topics": [rng.choice(["*", "job.a.*", "*.write"])],
+        "risk_tags": [rng.choice(TAGS)],
+        "risk_tags_all": rng.sample(TAGS, rng.randint(1, 2)),
         "confidence_below": 0.5,
         "confidence_above": 0.5,
-        "first_time_action": chance.random() < 0.5,
+        "first_time_action": rng.random() < 0.5,
     }
-    chosen = {name: value for name, value in fields.items() if chance.random() < 0.3}
+    chosen = {name: value for name, value in fields.items() if rng.random() < 0.3}
     if {"confidence_below", "confidence_above"} <= set(chosen):
         del chosen["confidence_above"]
     return chosen or {"topics": ["*"]}
 
 
-def _rule(chance: random.Random) -> dict[str, Any]:
-    rule: dict[str, Any] = {"match": _match(chance), "decision": chance.choice(DECISIONS)}
-    if rule["decision"] in {"allow_with_constraints", "require_approval"} and chance.random() < 0.7:
+def _rule(rng: random.Random) -> dict[str, Any]:
+    rule: dict[str, Any] = {"match": _match(rng), "decision": rng.choice(DECISIONS)}
+    if rule["decision"] in {"allow_with_constraints", "require_approval"} and rng.random() < 0.7:
         rule["constraints"] = {
-            "max_runtime_sec": chance.randint(1, 3),
-            "network_allowlist": chance.sample("abc", chance.randint(1, 3)),
+            "max_runtime_sec": rng.randint(1, 3),
+            "network_allowlist": rng.sample("abc", rng.randint(1, 3)),
         }
     return rule
 
 
-def _rules(chance: random.Random) -> list[dict[str, Any]]:
+def _rules(rng: random.Random) -> list[dict[str, Any]]:
     """One to four rules, without those that an earlier one leaves nothing: a bundle with such a rule is refused."""
-    return _reached([_rule(chance) for _ in range(chance.randint(1, 4))])
+    return _reached([_rule(rng) for _ in range(rng.randint(1, 4))])
 
 
 def _reached(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -58,11 +58,11 @@ def _reached(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [rule for index, rule in enumerate(rules) if index not in dead]
 
 
-def _documents(chance: random.Random) -> dict[str, Any]:
-    layers = chance.sample(["one", "two", "three"], chance.randint(1, 3))
-    documents: dict[str, Any] = {f"{name}.yaml": {"rules": _rules(chance)} for name in layers}
-    if chance.random() < 0.5:
-        documents["bundle.yaml"] = {"default": chance.choice(DECISIONS), "default_constraints": {"max_runtime_sec": 2}}
+def _documents(rng: random.Random) -> dict[str, Any]:
+    layers = rng.sample(["one", "two", "three"], rng.randint(1, 3))
+    documents: dict[str, Any] = {f"{name}.yaml": {"rules": _rules(rng)} for name in layers}
+    if rng.random() < 0.5:
+        documents["bundle.yaml"] = {"default": rng.choice(DECISIONS), "default_constraints": {"max_runtime_sec": 2}}
     return documents
 
 
@@ -70,16 +70,16 @@ def _policy(documents: Mapping[str, Any]) -> CompiledPolicy:
     return compile_bundle(parse_documents(documents))
 
 
-def _subject(chance: random.Random) -> Subject:
-    facts = {name: chance.choice(values) for name, values in VALUES.items() if chance.random() < 0.9}
-    tags = tuple(sorted(chance.sample(TAGS, chance.randint(0, 2))))
-    return Subject(chance.choice(TOPICS), tags, "someone", facts=facts)
+def _subject(rng: random.Random) -> Subject:
+    facts = {name: rng.choice(values) for name, values in VALUES.items() if rng.random() < 0.9}
+    tags = tuple(sorted(rng.sample(TAGS, rng.randint(0, 2))))
+    return Subject(rng.choice(TOPICS), tags, "someone", facts=facts)
 
 
 def _pairs(seed: int, count: int) -> Iterator[tuple[random.Random, dict[str, Any], Subject]]:
-    chance = random.Random(seed)
-    for _ in range(tries(count)):
-        yield chance, _documents(chance), _subject(chance)
+    rng = random.Random(seed)
+    for _ in range(scale_tries(count)):
+        yield rng, _documents(rng), _subject(rng)
 
 
 def _not_wider(judgement: Judgement, than: Judgement) -> bool:
@@ -124,23 +124,23 @@ def test_names_of_layers_decide_nothing() -> None:
 def test_a_further_layer_never_widens_what_some_layer_decided() -> None:
     """Where a layer speaks already, one more can only make the answer stricter or its constraints tighter."""
     checked = 0
-    for chance, documents, subject in _pairs(4, 800):
+    for rng, documents, subject in _pairs(4, 800):
         before = _policy(documents).judge(subject)
         if before.rules[0].layer == "default":
             continue  # a layer that abstains leaves the default, which any rule may replace
-        after = _policy({**documents, "added.yaml": {"rules": [_rule(chance)]}}).judge(subject)
+        after = _policy({**documents, "added.yaml": {"rules": [_rule(rng)]}}).judge(subject)
         assert _not_wider(after, before)
         checked += 1
-    assert checked > tries(400)
+    assert checked > scale_tries(400)
 
 
 def test_a_stricter_decision_in_a_rule_never_widens() -> None:
     """Making one rule stricter and keeping its match leaves no subject with more than it had."""
     checked = 0
-    for chance, documents, subject in _pairs(5, 600):
-        name = chance.choice([document for document in documents if document != "bundle.yaml"])
+    for rng, documents, subject in _pairs(5, 600):
+        name = rng.choice([document for document in documents if document != "bundle.yaml"])
         rules = documents[name]["rules"]
-        index = chance.randrange(len(rules))
+        index = rng.randrange(len(rules))
         at = DECISIONS.index(rules[index]["decision"])
         stricter = {**rules[index], "decision": DECISIONS[min(at + 1, 3)]}
         if stricter["decision"] == "require_approval":
@@ -151,15 +151,15 @@ def test_a_stricter_decision_in_a_rule_never_widens() -> None:
         changed = {**documents, name: {"rules": [*rules[:index], stricter, *rules[index + 1 :]]}}
         assert _not_wider(_policy(changed).judge(subject), before)
         checked += 1
-    assert checked == tries(600)
+    assert checked == scale_tries(600)
 
 
 def test_an_unknown_fact_never_widens() -> None:
     """With a fact absent nothing is permitted that some value of the fact would have held, denied or constrained."""
     checked = 0
-    for chance, documents, subject in _pairs(6, 1_000):
+    for rng, documents, subject in _pairs(6, 1_000):
         policy = _policy(documents)
-        name = chance.choice(list(VALUES))
+        name = rng.choice(list(VALUES))
         known = {**VALUES, **{fact: (value,) for fact, value in subject.facts.items() if fact != name}}
         absent = policy.judge(Subject(subject.topic, subject.risk_tags, "x", facts={**subject.facts, name: None}))
         if absent.rules[0].layer == "default":
@@ -170,7 +170,7 @@ def test_an_unknown_fact_never_widens() -> None:
             if with_value.rules[0].layer != "default":
                 assert _not_wider(absent, with_value), (documents, subject, name, value)
                 checked += 1
-    assert checked > tries(700)
+    assert checked > scale_tries(700)
 
 
 def test_every_determining_rule_stands_in_the_judgement() -> None:

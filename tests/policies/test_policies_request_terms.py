@@ -39,13 +39,15 @@ def policy(rules: str = "", second: str = "", contract: str = CONTRACT) -> Compi
     return compile_bundle(parse_bundle({name: text for name, text in files.items() if text}))
 
 
-def terms(found: CompiledPolicy, topic: str = "job.x", agent: str = "reader", **more: Any) -> RequestSettings:
+def terms(
+    compiled_policy: CompiledPolicy, topic: str = "job.x", agent: str = "reader", **overrides: Any
+) -> RequestSettings:
     """The terms of a request that the rules of both layers open."""
-    tags, facts = frozenset(more.pop("tags", ())), more.pop("facts", {})
-    action = found.get_action(topic)
+    tags, facts = frozenset(overrides.pop("tags", ())), overrides.pop("facts", {})
+    action = compiled_policy.get_action(topic)
     asked = RequestedAction(agent, topic, tags | {*action.risk_tags}, facts)
     subject = Subject(topic=topic, risk_tags=(), agent_id=agent, agent_class="default", facts={}, level=0)
-    return found.requests.resolve_settings(found.judge(subject).rules, action, asked, **more)
+    return compiled_policy.requests.resolve_settings(compiled_policy.judge(subject).rules, action, asked, **overrides)
 
 
 @pytest.mark.parametrize(
@@ -63,8 +65,8 @@ def terms(found: CompiledPolicy, topic: str = "job.x", agent: str = "reader", **
 )
 def test_tier_and_silence_follow_from_the_action(topic: str, more: Any, tier: str, silence: str) -> None:
     """High by tag, amount or what cannot be undone; low only where all speaks for it and nothing is unknown."""
-    found = terms(policy(), topic, **more)
-    assert (found.tier, found.on_timeout) == (tier, silence)
+    request_settings = terms(policy(), topic, **more)
+    assert (request_settings.tier, request_settings.on_timeout) == (tier, silence)
 
 
 def test_a_silent_rule_is_not_made_easier_by_another_layers() -> None:
@@ -80,8 +82,8 @@ def test_who_says_how_many_must_approve_is_not_content_with_nobody(people: str) 
     """Of tier low or not: silence approves only where such a rule says so itself."""
     low: dict[str, Any] = {"topic": "job.read.a", "facts": {"amount_usd": 1.0}}
     assert terms(policy(people), **low).on_timeout == "escalate"
-    said = f"{people}, on_timeout: approve"
-    assert terms(policy(said), **low).on_timeout == "approve"
+    expected = f"{people}, on_timeout: approve"
+    assert terms(policy(expected), **low).on_timeout == "approve"
 
 
 def test_silence_never_approves_what_is_high_or_what_asked_for_a_person() -> None:
@@ -125,7 +127,7 @@ def test_the_tightest_of_times_and_permits_holds() -> None:
     """The shortest deadline, the smallest extension and permit; a rule that permits nothing leaves nothing."""
     first = ", timeout_sec: 60, extend_sec: 30, permit: { uses_max: 5, lasts_sec: 60 }"
     second = ", timeout_sec: 90, extend_sec: 10, permit: { uses_max: 9, lasts_sec: 30, budget_usd: 7 }"
-    found = terms(policy(first, second))
-    assert (found.timeout_sec, found.extension_sec) == (60, 10)
-    assert found.permit == Permit(uses_max=5, lasts_sec=30, budget_usd=7.0)
+    request_settings = terms(policy(first, second))
+    assert (request_settings.timeout_sec, request_settings.extension_sec) == (60, 10)
+    assert request_settings.permit == Permit(uses_max=5, lasts_sec=30, budget_usd=7.0)
     assert terms(policy(first)).permit is None

@@ -17,7 +17,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.snapshot.subject import build_audit_subject
 from sluicegate.policies.trust.histories import read_jobs
-from sluicegate.policies.trust.sampling import Inclusion, drawn
+from sluicegate.policies.trust.sampling import Inclusion, is_drawn
 
 ARTICLE = CORPUS / "article" / "audit-policy.yaml"
 ACTIONS = """actions:
@@ -28,15 +28,15 @@ KEY = bytes(range(32))
 
 def _policy(audit: str | None = None, **files: str) -> CompiledPolicy:
     text = ARTICLE.read_text() if audit is None else audit
-    return compile_bundle(parse_bundle({"audit.yaml": text, **{f"{name}.yaml": each for name, each in files.items()}}))
+    return compile_bundle(parse_bundle({"audit.yaml": text, **{f"{name}.yaml": item for name, item in files.items()}}))
 
 
 def _inclusion(policy: CompiledPolicy, **job: Any) -> Inclusion:
     line = json.dumps({"job_id": "j", "agent_id": "a", "topic": "job.x", **job})
-    ((found, facts),) = read_jobs("jobs.jsonl", line)
+    ((job_line, facts),) = read_jobs("jobs.jsonl", line)
     assert policy.audit is not None
-    subject = build_audit_subject(policy, found, facts)
-    return policy.audit.inclusion(found.topic, frozenset(subject.risk_tags), subject.facts)
+    subject = build_audit_subject(policy, job_line, facts)
+    return policy.audit.inclusion(job_line.topic, frozenset(subject.risk_tags), subject.facts)
 
 
 @pytest.mark.parametrize(
@@ -70,9 +70,9 @@ def test_the_largest_weight_of_its_tags_counts(tags: list[str], stratum: str, pr
 )
 def test_what_must_be_looked_at_has_probability_one(facts: dict[str, Any], mandatory: bool) -> None:
     """Any mandatory match; one whose declared fact is absent counts, and a computed fact not given is false."""
-    found = _inclusion(_policy(), facts=facts)
-    assert found.mandatory is mandatory
-    assert found.probability == (1 if mandatory else Decimal("0.1"))
+    inclusion = _inclusion(_policy(), facts=facts)
+    assert inclusion.mandatory is mandatory
+    assert inclusion.probability == (1 if mandatory else Decimal("0.1"))
 
 
 def test_tags_and_facts_come_from_the_actions_too() -> None:
@@ -103,14 +103,14 @@ def test_a_draw_is_the_hmac_below_the_probability() -> None:
         job = f"jöb-{number}"
         message = b"".join(len(part.encode()).to_bytes(4, "big") + part.encode() for part in ("agent", job))
         share = int.from_bytes(hmac.new(KEY, message, hashlib.sha256).digest()[:8], "big")
-        assert drawn(KEY, "agent", job, Decimal("0.3")) is (share / 2**64 < 0.3)
-    assert all(drawn(KEY, "a", str(number), Decimal(1)) for number in range(100))
-    assert not any(drawn(KEY, "a", str(number), Decimal(0)) for number in range(100))
+        assert is_drawn(KEY, "agent", job, Decimal("0.3")) is (share / 2**64 < 0.3)
+    assert all(is_drawn(KEY, "a", str(number), Decimal(1)) for number in range(100))
+    assert not any(is_drawn(KEY, "a", str(number), Decimal(0)) for number in range(100))
 
 
 def test_the_share_that_is_drawn_is_the_probability() -> None:
     """20,000 jobs at 0.1: within four standard deviations of 2,000."""
-    count = sum(drawn(KEY, "a", f"job-{number}", Decimal("0.1")) for number in range(20_000))
+    count = sum(is_drawn(KEY, "a", f"job-{number}", Decimal("0.1")) for number in range(20_000))
     assert abs(count - 2_000) < 4 * (20_000 * 0.1 * 0.9) ** 0.5
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import pytest
-from effort import tries
+from effort import scale_tries
 from growth import grows_with_its_input
 
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -43,7 +43,7 @@ def _holds(key: str, wanted: Any, amount: Any, flag: Any) -> bool:
 def _topics_mask(patterns: tuple[str, ...]) -> int:
     block = (1 << len(TAG_SETS) * len(FACTS)) - 1
     fit = [re.compile("".join(".*" if part == "*" else part for part in pattern)) for pattern in patterns]
-    chosen = (at for at, topic in enumerate(TOPICS) if any(each.fullmatch(topic) for each in fit))
+    chosen = (at for at, topic in enumerate(TOPICS) if any(pattern.fullmatch(topic) for pattern in fit))
     return sum(block << at * len(TAG_SETS) * len(FACTS) for at in chosen)
 
 
@@ -76,21 +76,21 @@ def _world_of(match: Mapping[str, Any]) -> int:
     return _topics_mask(tuple(match.get("topics", ["*"]))) & tags & _facts_mask(tests)
 
 
-def _match(chance: random.Random) -> dict[str, Any]:
+def _match(rng: random.Random) -> dict[str, Any]:
     def pattern() -> str:
-        return "".join(chance.choice("aab**") for _ in range(chance.randint(1, 3)))
+        return "".join(rng.choice("aab**") for _ in range(rng.randint(1, 3)))
 
     fields: dict[str, Any] = {
-        "topics": [pattern() for _ in range(chance.randint(1, 3))],
-        "risk_tags": chance.sample("pqr", chance.randint(1, 3)),
-        "risk_tags_all": chance.sample("pqr", chance.randint(1, 2)),
-        "risk_tags_only": chance.sample("pqr", chance.randint(0, 3)),
-        "amount_above": chance.choice([0, 1, 2]),
-        "amount_below": chance.choice([2, 3]),
-        "flag": chance.random() < 0.5,
+        "topics": [pattern() for _ in range(rng.randint(1, 3))],
+        "risk_tags": rng.sample("pqr", rng.randint(1, 3)),
+        "risk_tags_all": rng.sample("pqr", rng.randint(1, 2)),
+        "risk_tags_only": rng.sample("pqr", rng.randint(0, 3)),
+        "amount_above": rng.choice([0, 1, 2]),
+        "amount_below": rng.choice([2, 3]),
+        "flag": rng.random() < 0.5,
     }
     likely = {"topics": 0.6, "risk_tags": 0.3, "risk_tags_all": 0.2, "risk_tags_only": 0.25, "flag": 0.2}
-    chosen = {name: value for name, value in fields.items() if chance.random() < likely.get(name, 0.3)}
+    chosen = {name: value for name, value in fields.items() if rng.random() < likely.get(name, 0.3)}
     return chosen or {"topics": ["*"]}
 
 
@@ -110,10 +110,10 @@ def _rules(*matches: Any) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("count", [1_000, pytest.param(20_000, marks=pytest.mark.campaign)])
 def test_exactly_the_shadowed_of_two_rules_is_found(count: int) -> None:
     """In random pairs, what is found is what an enumeration of all topics, tags and facts finds."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     shadowed = 0
     for _ in range(count):
-        pair = [_match(chance), _match(chance)]
+        pair = [_match(rng), _match(rng)]
         expected = _enumerated(pair)
         assert list(find_shadowed_rules(_rules(*pair))) == expected, pair
         shadowed += len(expected)
@@ -122,20 +122,20 @@ def test_exactly_the_shadowed_of_two_rules_is_found(count: int) -> None:
 
 def test_the_first_rule_that_shadows_is_named_in_longer_lists() -> None:
     """Random lists: each shadowed rule comes with the first one that leaves it nothing."""
-    chance = random.Random(2)
-    for _ in range(tries(2_000)):
-        matches = [_match(chance) for _ in range(chance.randint(3, 14))]
+    rng = random.Random(2)
+    for _ in range(scale_tries(2_000)):
+        matches = [_match(rng) for _ in range(rng.randint(3, 14))]
         assert list(find_shadowed_rules(_rules(*matches))) == _enumerated(matches), matches
 
 
 def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
     """Many rules that differ in nothing but the band of one number: the same answers."""
-    chance = random.Random(3)
-    for _ in range(tries(1_000)):
+    rng = random.Random(3)
+    for _ in range(scale_tries(1_000)):
         matches: list[dict[str, Any]] = []
         for _ in range(30):
-            low, high = sorted(chance.sample(range(40), 2))
-            chosen = chance.choice([("above",), ("below",), ("above", "below"), ("above", "below")])
+            low, high = sorted(rng.sample(range(40), 2))
+            chosen = rng.choice([("above",), ("below",), ("above", "below"), ("above", "below")])
             matches.append({f"n_{word}": low if word == "above" else high for word in chosen})
         bands = [(match.get("n_above", -1), match.get("n_below", 99)) for match in matches]
         expected = []
@@ -147,15 +147,15 @@ def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
 
 def test_a_match_is_impossible_exactly_when_nothing_fits_it() -> None:
     """A match that can hold for no subject of the enumerated world is said to, and no other."""
-    chance = random.Random(4)
+    rng = random.Random(4)
     seen = 0
-    for _ in range(tries(5_000)):
-        match = _match(chance)
+    for _ in range(scale_tries(5_000)):
+        match = _match(rng)
         if match.get("amount_below", 9) <= match.get("amount_above", 0):
             del match["amount_above"]
         assert (find_contradiction(match) is not None) == (_world_of(match) == 0), match
         seen += find_contradiction(match) is not None
-    assert seen > tries(150)
+    assert seen > scale_tries(150)
     assert find_contradiction({"amount": True, "amount_above": 1}) is not None
 
 
@@ -201,7 +201,7 @@ def test_wrong_shapes_are_stepped_over() -> None:
     ]
     rules = [*_rules(*wrong), "no rule", {}, *_rules({"topics": ["x"]}, *wrong, {"topics": ["x"]})]
     assert list(find_shadowed_rules(rules)) == [(len(rules) - 1, len(wrong) + 2)]
-    assert [find_contradiction(each) for each in wrong] == [None] * len(wrong)
+    assert [find_contradiction(item) for item in wrong] == [None] * len(wrong)
 
 
 SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {

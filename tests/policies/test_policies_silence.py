@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from policy_place import ACTIONS, INTENT, Place, made
+from policy_place import ACTIONS, INTENT, PolicyWorkspace, make_workspace
 from world import policy_files
 
 from sluicegate.cli.main import run
@@ -19,12 +19,12 @@ actions:
 
 
 @pytest.fixture
-def place(tmp_path: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Place:
-    return made(tmp_path, capsys, monkeypatch)
+def workspace(tmp_path: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> PolicyWorkspace:
+    return make_workspace(tmp_path, capsys, monkeypatch)
 
 
 @pytest.mark.parametrize(
-    ("rule", "said"),
+    ("rule", "expected"),
     [
         ('match: { topics: ["job.write"] }, on_timeout: approve', "if nobody answers in time, the action runs"),
         ('match: { topics: ["job.*"] }', "if nobody answers in time, `job.look.*` runs"),
@@ -37,17 +37,17 @@ def place(tmp_path: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest
         ('match: { topics: ["job.*"], amount_usd_above: 100 }', None),
     ],
 )
-def test_a_rule_whose_silence_approves_is_warned_of(rule: str, said: str | None) -> None:
+def test_a_rule_whose_silence_approves_is_warned_of(rule: str, expected: str | None) -> None:
     """Where it says so, and where it says nothing and holds what is of tier low."""
     text = f"rules: [ {{ id: r, decision: require_approval, {rule} }} ]\n"
     files = {**policy_files(**{"rules.yaml": text}), "actions.yaml": LOOK}
     del files["safety-policy.yaml"]
-    found = parse_bundle(files).warnings
-    assert [each.file for each in found] == (["rules.yaml"] if said else [])
-    assert said is None or found[0].message.startswith(said)
+    faults = parse_bundle(files).warnings
+    assert [fault.file for fault in faults] == (["rules.yaml"] if expected else [])
+    assert expected is None or faults[0].message.startswith(expected)
 
 
-def test_explain_says_what_becomes_of_a_request(place: Place) -> None:
+def test_explain_says_what_becomes_of_a_request(position: PolicyWorkspace) -> None:
     """Queue, tier, silence, people, time and permit, as the gate will write them."""
     rule = {
         "id": "r",
@@ -57,9 +57,9 @@ def test_explain_says_what_becomes_of_a_request(place: Place) -> None:
         "timeout_sec": 7200,
         "permit": {"uses_max": 3, "lasts_sec": 600, "budget_usd": 50},
     }
-    place.write("p/money.yaml", {"rules": [rule]})
-    place.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], reversible: false"))
-    answer, _ = place.explain({**INTENT, "payload": {"order": {"total": 5}}})
+    position.write("p/money.yaml", {"rules": [rule]})
+    position.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], reversible: false"))
+    answer, _ = position.explain({**INTENT, "payload": {"order": {"total": 5}}})
     assert answer["request"] == {
         "queue": "default",
         "tier": "high",
@@ -72,7 +72,7 @@ def test_explain_says_what_becomes_of_a_request(place: Place) -> None:
         "editable": [],
     }
     assert run(["policy", "explain", "--policies", "p", "--intent", "intent.json"]) == 0
-    out = place.capsys.readouterr().out
+    out = position.capsys.readouterr().out
     for words in (
         "asked in queue default, tier high, for 2 h",
         "silence expires it, and nothing runs",
@@ -82,6 +82,6 @@ def test_explain_says_what_becomes_of_a_request(place: Place) -> None:
         assert words in out
 
 
-def test_what_asks_nobody_has_no_request(place: Place) -> None:
+def test_what_asks_nobody_has_no_request(position: PolicyWorkspace) -> None:
     """Nothing is said of what does not happen."""
-    assert place.explain({**INTENT, "topic": "drop.it"})[0]["request"] is None
+    assert position.explain({**INTENT, "topic": "drop.it"})[0]["request"] is None

@@ -43,14 +43,14 @@ def test_the_chance_to_find_nobody_free(people: int, load: float, expected: floa
 
 def simulated(people: int, work: QueueLoad, requests: int) -> list[float]:
     """How long each request waited, in the order of their coming."""
-    chance = random.Random(7)
+    rng = random.Random(7)
     free = [0.0] * people
     now, waits = 0.0, []
     for _ in range(requests):
-        now += chance.expovariate(work.per_hour / 3_600)
+        now += rng.expovariate(work.per_hour / 3_600)
         begins = max(now, heapq.heappop(free))
         waits.append(begins - now)
-        heapq.heappush(free, begins + chance.expovariate(1 / work.handling_sec))
+        heapq.heappush(free, begins + rng.expovariate(1 / work.handling_sec))
     return waits
 
 

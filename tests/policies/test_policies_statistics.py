@@ -74,10 +74,10 @@ def test_who_looked_at_all_knows_all() -> None:
 def test_sets_join_by_their_probabilities() -> None:
     """Each wrong job stands for 1/p jobs; the bounds of the sets add up, each at its share of the risk."""
     sets = [(Decimal("0.5"), StratumCounts(100, 50, 5)), (Decimal(1), StratumCounts(10, 10, 2))]
-    found = estimate_error_rate(sets, SURE)
-    assert found.rate == Decimal("0.109091")  # (5 / 0.5 + 2) / 110
+    estimate = estimate_error_rate(sets, SURE)
+    assert estimate.rate == Decimal("0.109091")  # (5 / 0.5 + 2) / 110
     low, high = bound_wrong_jobs(StratumCounts(100, 50, 5), Fraction(975, 1000))
-    assert (found.low, found.high) == (
+    assert (estimate.low, estimate.high) == (
         Decimal(round((low + 2) * 10**6 / 110)).scaleb(-6),
         Decimal(round((high + 2) * 10**6 / 110)).scaleb(-6),
     )

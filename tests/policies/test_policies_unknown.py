@@ -42,8 +42,8 @@ def warnings(**files: str) -> list[str]:
 )
 def test_a_name_that_nobody_knows_is_warned_of(match: str, says: str) -> None:
     """With its line and column, and the nearest name."""
-    (found,) = warnings(rules=rule(match), actions=ACTIONS)
-    assert says in found
+    (actual,) = warnings(rules=rule(match), actions=ACTIONS)
+    assert says in actual
 
 
 @pytest.mark.parametrize("match", ['topics: ["job.pay.out", "job.*", "*"]', "risk_tags: [finance, prod]"])
@@ -68,8 +68,8 @@ def test_patterns_that_fit_one_topic_may_meet(one: str, topic: str) -> None:
 
 def test_a_request_that_only_the_owner_could_approve_is_warned_of() -> None:
     """Nobody approves a job of their own agent."""
-    (found,) = warnings(rules=rule('topics: ["*"]', ", route: releases"), reviewers=PEOPLE, agents=AGENTS)
-    assert "only `ken` can decide in `releases`, and owns `deployer`" in found
+    (actual,) = warnings(rules=rule('topics: ["*"]', ", route: releases"), reviewers=PEOPLE, agents=AGENTS)
+    assert "only `ken` can decide in `releases`, and owns `deployer`" in actual
     assert warnings(rules=rule('topics: ["*"]', ", route: all"), reviewers=PEOPLE, agents=AGENTS) == []
 
 

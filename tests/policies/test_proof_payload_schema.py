@@ -21,11 +21,11 @@ SCALARS: Final = (None, True, False, 0, 1, 1.0, 2, -3, 2.5, 0.0, -0.0, 4, 7, 10*
 TYPES: Final = ("array", "boolean", "integer", "null", "number", "object", "string")
 
 
-class Maker:
+class CaseGenerator:
     """Makes payloads and schemas; ``broken`` is how often a keyword's value is anything at all."""
 
-    def __init__(self, chance: random.Random, broken: float) -> None:
-        self.chance = chance
+    def __init__(self, rng: random.Random, broken: float) -> None:
+        self.chance = rng
         self.broken = broken
 
     def value(self, depth: int = 0) -> Any:
@@ -37,33 +37,33 @@ class Maker:
         return {self.chance.choice(NAMES): self.value(depth + 1) for _ in range(self.chance.randrange(4))}
 
     def schema(self, depth: int = 0) -> Any:
-        chance = self.chance
-        if depth and (depth > 4 or chance.random() < 0.1):
-            return chance.random() < 0.7
+        rng = self.chance
+        if depth and (depth > 4 or rng.random() < 0.1):
+            return rng.random() < 0.7
         makers = self._keywords(depth)
-        words = chance.sample(sorted(makers), chance.choice([1, 1, 2, 3, 5]))
-        return {word: self.value() if chance.random() < self.broken else makers[word]() for word in words}
+        words = rng.sample(sorted(makers), rng.choice([1, 1, 2, 3, 5]))
+        return {word: self.value() if rng.random() < self.broken else makers[word]() for word in words}
 
     def _names(self) -> list[str]:
         return self.chance.sample(NAMES, self.chance.randrange(3))
 
     def _keywords(self, depth: int) -> dict[str, Callable[[], Any]]:
-        chance = self.chance
+        rng = self.chance
 
         def one() -> Any:
             return self.schema(depth + 1)
 
         def several() -> list[Any]:
-            return [one() for _ in range(chance.randrange(1, 3))]
+            return [one() for _ in range(rng.randrange(1, 3))]
 
         def named() -> dict[str, Any]:
             return {name: one() for name in self._names()}
 
         def number() -> Any:
-            return chance.choice([0, 1, 2, -1, 2.5, 3, 1.0, 0.5])
+            return rng.choice([0, 1, 2, -1, 2.5, 3, 1.0, 0.5])
 
         def count() -> Any:
-            return chance.choice([0, 1, 2, 1.0])
+            return rng.choice([0, 1, 2, 1.0])
 
         bounds = ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum")
         counts = [f"{end}{what}" for end in ("min", "max") for what in ("Length", "Items", "Properties", "Contains")]
@@ -74,14 +74,14 @@ class Maker:
             **dict.fromkeys((*ones, "contentSchema"), one),
             **dict.fromkeys(("allOf", "anyOf", "oneOf", "prefixItems"), several),
             **dict.fromkeys(("properties", "dependentSchemas", "$defs"), named),
-            "type": lambda: chance.choice([chance.choice(TYPES), chance.sample(TYPES, chance.randrange(1, 4))]),
+            "type": lambda: rng.choice([rng.choice(TYPES), rng.sample(TYPES, rng.randrange(1, 4))]),
             "const": self.value,
-            "enum": lambda: [self.value() for _ in range(chance.randrange(4))],
-            "multipleOf": lambda: chance.choice([1, 2, 0.5, 2.5, 3, 1.0]),
-            "pattern": lambda: chance.choice(["a", "^a$", "b+"]),
+            "enum": lambda: [self.value() for _ in range(rng.randrange(4))],
+            "multipleOf": lambda: rng.choice([1, 2, 0.5, 2.5, 3, 1.0]),
+            "pattern": lambda: rng.choice(["a", "^a$", "b+"]),
             "required": self._names,
             "dependentRequired": lambda: {name: self._names() for name in self._names()},
-            "uniqueItems": lambda: chance.random() < 0.7,
+            "uniqueItems": lambda: rng.random() < 0.7,
             "format": lambda: "email",
         }
 
@@ -89,8 +89,8 @@ class Maker:
 def compare(seed: int, count: int) -> Counter[str]:
     """Ask both of so many schemas; how they ended."""
     ended: Counter[str] = Counter()
-    chance = random.Random(seed)
-    maker = Maker(chance, broken=0.05)
+    rng = random.Random(seed)
+    maker = CaseGenerator(rng, broken=0.05)
     for _ in range(count):
         schema = maker.schema()
         problems = list(find_schema_problems(schema))

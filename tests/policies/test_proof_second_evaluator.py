@@ -35,13 +35,13 @@ def assert_agreed(case: Case, intent: dict[str, Any], where: str) -> Answer:
     """Hold the product against the second evaluator; the latter's answer."""
     expected = judge(case.documents, intent)
     judgement = case.policy.judge(subject_of_intent(intent))
-    said = answer_of(judgement)
-    if said.observed is None:
+    answer = answer_of(judgement)
+    if answer.observed is None:
         # Where no rule of an observed layer fits topic and tags, the product says at once that nothing is observed.
         alike = expected.observed in (None, replace(expected, observed=None))
-        said = replace(said, observed=expected.observed) if alike else said
+        answer = replace(answer, observed=expected.observed) if alike else answer
     shown = f"{where}\n{case.texts}\n{intent}"
-    assert said == expected, shown
+    assert answer == expected, shown
     levels = case.documents.get("trust.yaml", {}).get("autonomy_levels")
     undefined = levels is not None and f"level_{intent['level']}" not in levels
     assert [error.layer for error in judgement.errors] == ["autonomy"] * undefined, shown
@@ -69,12 +69,12 @@ def _features(intent: dict[str, Any], answer: Answer) -> list[str]:
 
 def agree(seed: int, pairs: int) -> Counter[str]:
     """Put pairs to both; what they have shown. The failing bundle and intent stand in the assertion's message."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     shown: Counter[str] = Counter()
     for number in range(pairs):
         if number % INTENTS_EACH == 0:
-            case = random_case(chance)
-        intent = random_intent(chance)
+            case = random_case(rng)
+        intent = random_intent(rng)
         shown.update(_features(intent, assert_agreed(case, intent, f"seed {seed}, pair {number}")))
     return shown
 

@@ -29,7 +29,7 @@ EXPECTED = {"decision", "rule", "details", "leaves", "released", "classes"}
 ANY = {"any.yaml": 'rules: [{ match: { topics: ["*"] }, decision: deny }]\n'}
 
 
-def _books() -> Iterator[tuple[str, dict[str, Any]]]:
+def _case_files() -> Iterator[tuple[str, dict[str, Any]]]:
     for path in sorted(CORPUS.glob("review-*.yaml")):
         text = yaml.safe_load(path.read_text())
         for book in text.get("books", [text]):
@@ -38,7 +38,7 @@ def _books() -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _cases() -> list[Any]:
     cases = []
-    for title, book in _books():
+    for title, book in _case_files():
         policy = compile_bundle(parse_bundle(book.get("files", ANY)))
         shared = {key: book[key] for key in ("tenant", "topic", "audience") if key in book}
         cases += [pytest.param(policy, {**shared, **case}, id=f"{title}: {case['name']}") for case in book["cases"]]
@@ -66,29 +66,29 @@ def reviewed(policy: CompiledPolicy, case: dict[str, Any]) -> Review:
 def test_a_case_of_the_corpus_is_reviewed_as_it_says(policy: CompiledPolicy, case: dict[str, Any]) -> None:
     """A case gives the decision, every detail in order, what leaves, and where it matters rule, classes, release."""
     assert set(case) <= GIVEN | EXPECTED
-    said = reviewed(policy, case)
-    details = [(detail.field, detail.reason, detail.action) for detail in said.details]
-    assert said.decision == case["decision"]
+    expected = reviewed(policy, case)
+    details = [(detail.field, detail.reason, detail.action) for detail in expected.details]
+    assert expected.decision == case["decision"]
     assert details == [(field, reason, ACTIONS[action]) for field, reason, action in case.get("details", [])]
     if "leaves" not in case:
-        assert (said.decision, said.document) == ("QUARANTINE", None)
+        assert (expected.decision, expected.document) == ("QUARANTINE", None)
     elif case["leaves"] == "same":
-        assert said.document == _content(case)
+        assert expected.document == _content(case)
     else:
-        assert said.document is not None
-        assert parse_strict(said.document) == case["leaves"]
+        assert expected.document is not None
+        assert parse_strict(expected.document) == case["leaves"]
     if "released" in case:
-        assert said.redacted is not None
-        assert parse_strict(said.redacted) == case["released"]
-    assert said.rule == case.get("rule", said.rule)
-    assert list(said.classes) == case.get("classes", list(said.classes))
+        assert expected.redacted is not None
+        assert parse_strict(expected.redacted) == case["released"]
+    assert expected.rule == case.get("rule", expected.rule)
+    assert list(expected.classes) == case.get("classes", list(expected.classes))
 
 
 @pytest.mark.parametrize(("policy", "case"), _cases())
 def test_what_review_lets_out_it_lets_out_again(policy: CompiledPolicy, case: dict[str, Any]) -> None:
     """What leaves, and what a person may release redacted, is clean by the same rule: a second review finds nothing."""
-    said = reviewed(policy, case)
-    for content in {said.document, said.redacted} - {None}:
+    expected = reviewed(policy, case)
+    for content in {expected.document, expected.redacted} - {None}:
         assert content is not None
         again = reviewed(policy, {**case, "text": content.decode(), "hex": content.hex()})
         assert (again.details, again.redacted) == ((), content) or again.details[0].field == "$"
@@ -99,14 +99,14 @@ def test_the_articles_result_comes_out_of_review() -> None:
     """The article's output gives the five keys of its output-safety-result.json, to the letter."""
     expected = json.loads((CORPUS / "article" / "output-safety-result.json").read_text())
     case = yaml.safe_load((CORPUS / "review-article.yaml").read_text())["cases"][0]
-    said = reviewed(compile_bundle(parse_bundle(ANY)), case)
+    message = reviewed(compile_bundle(parse_bundle(ANY)), case)
     details = [
-        {"field": detail.field, "reason": detail.reason, "action": detail.action} for detail in said.redacted_details
+        {"field": detail.field, "reason": detail.reason, "action": detail.action} for detail in message.redacted_details
     ]
     assert {
         "job_id": expected["job_id"],
-        "output_safety_decision": said.decision,
-        "original_fields_redacted": len(said.details),
+        "output_safety_decision": message.decision,
+        "original_fields_redacted": len(message.details),
         "redaction_details": details,
         "policy_snapshot": expected["policy_snapshot"],
     } == expected
@@ -114,5 +114,5 @@ def test_the_articles_result_comes_out_of_review() -> None:
 
 def test_the_review_corpus_is_as_large_as_it_says() -> None:
     """No two cases of a book have one name."""
-    names = [(title, case["name"]) for title, book in _books() for case in book["cases"]]
+    names = [(title, case["name"]) for title, book in _case_files() for case in book["cases"]]
     assert len(set(names)) == len(names) >= CASES_MIN

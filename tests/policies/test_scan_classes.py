@@ -219,8 +219,8 @@ def test_a_column_gives_its_values_away(table: Any, klass: str, name: str, value
 def test_a_cell_of_a_text_is_found_exactly() -> None:
     """The finding is the cell and no more, and a table ends with the first line that is none of its rows."""
     text = "who,ssn\nAnn,856456789\nthe end\nBob,856456780"
-    (found,) = scan([text], DETECTORS).findings
-    assert text[found.start : found.end] == "856456789"
+    (finding,) = scan([text], DETECTORS).findings
+    assert text[finding.start : finding.end] == "856456789"
 
 
 def test_a_sentence_is_no_row_of_names() -> None:

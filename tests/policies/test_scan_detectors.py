@@ -24,7 +24,7 @@ from sluicegate.schemas.errors import BadInput
 STAFF = {"id": "staff", "class": "staff_number", "pattern": "STAFF-([0-9]{4})", "keywords": ["staff-"]}
 
 
-def own(**changed: Any) -> dict[str, Any]:
+def custom_detector(**changed: Any) -> dict[str, Any]:
     """A user's detector as YAML gives it, with some keys changed."""
     return {**STAFF, **changed}
 
@@ -66,39 +66,39 @@ def test_keywords_are_never_stricter_than_their_pattern() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "expected"),
     [
-        (own(patern="x"), "unknown key `patern`; did you mean `pattern`?"),
+        (custom_detector(patern="x"), "unknown key `patern`; did you mean `pattern`?"),
         ({"id": "a", "class": "b"}, "`pattern` is missing"),
-        (own(pattern=7), "expected text, found `7`"),
-        (own(id="Staff 1"), "`Staff 1` is not valid here"),
-        (own(**{"class": "Staff!"}), "`Staff!` is not valid here"),
-        (own(validator="lunh"), "no validator `lunh`"),
-        (own(pattern="(?=x)y"), "not valid RE2"),
-        (own(pattern="a("), "not valid RE2"),
-        (own(pattern="x" * 1001), "1 to 1000 characters"),
-        (own(pattern=""), "1 to 1000 characters"),
-        (own(pattern="a*"), "matches empty text"),
-        (own(pattern="^a"), "anchor `^`"),
-        (own(pattern=r"a\z"), "anchor"),
-        (own(pattern="(a)(b)"), "2 groups"),
-        (own(pattern="(?:a{1,200}){1,5}b{500}c{900}[^x]{900}x{900}(?i:q{900})w{900}e{900}"), "too large"),
-        (own(keywords=["größe"]), "ASCII"),
-        (own(keywords=["x" * 65]), "ASCII"),
-        (own(keywords=["ab"] * 65), "`keywords` has more than 64 entries"),
-        (own(pattern="abc", exclude_group_equal="x"), "has no group"),
-        (own(confidence="certain"), "`certain` is not a known value"),
+        (custom_detector(pattern=7), "expected text, found `7`"),
+        (custom_detector(id="Staff 1"), "`Staff 1` is not valid here"),
+        (custom_detector(**{"class": "Staff!"}), "`Staff!` is not valid here"),
+        (custom_detector(validator="lunh"), "no validator `lunh`"),
+        (custom_detector(pattern="(?=x)y"), "not valid RE2"),
+        (custom_detector(pattern="a("), "not valid RE2"),
+        (custom_detector(pattern="x" * 1001), "1 to 1000 characters"),
+        (custom_detector(pattern=""), "1 to 1000 characters"),
+        (custom_detector(pattern="a*"), "matches empty text"),
+        (custom_detector(pattern="^a"), "anchor `^`"),
+        (custom_detector(pattern=r"a\z"), "anchor"),
+        (custom_detector(pattern="(a)(b)"), "2 groups"),
+        (custom_detector(pattern="(?:a{1,200}){1,5}b{500}c{900}[^x]{900}x{900}(?i:q{900})w{900}e{900}"), "too large"),
+        (custom_detector(keywords=["größe"]), "ASCII"),
+        (custom_detector(keywords=["x" * 65]), "ASCII"),
+        (custom_detector(keywords=["ab"] * 65), "`keywords` has more than 64 entries"),
+        (custom_detector(pattern="abc", exclude_group_equal="x"), "has no group"),
+        (custom_detector(confidence="certain"), "`certain` is not a known value"),
     ],
 )
-def test_a_wrong_detector_is_refused(data: dict[str, Any], said: str) -> None:
+def test_a_wrong_detector_is_refused(data: dict[str, Any], expected: str) -> None:
     """The message names what is wrong; nothing wrong raises."""
-    assert said in faults(data)
+    assert expected in faults(data)
 
 
 @pytest.mark.parametrize("pattern", ["[^a]b", r"\^a", r"\$[0-9]+", "[$^]x", "[]$]x", "(?i)größe"])
 def test_a_sound_pattern_is_taken(pattern: str) -> None:
     """What looks like an anchor and is none is no fault."""
-    assert faults(own(pattern=pattern, keywords=[])) == ""
+    assert faults(custom_detector(pattern=pattern, keywords=[])) == ""
 
 
 def test_an_own_detector_finds_its_group() -> None:
@@ -117,15 +117,15 @@ def test_an_own_pattern_stays_within_an_entry() -> None:
     spec = DetectorSpec(id="x", klass="x", pattern="begin[^!]*end")
     detectors = Detectors.build(builtin=False, extra=[spec])
     assert scan({"a": "begin", "b": "end"}, detectors).findings == ()
-    found = scan({"a": "begin 1 end", "b": "2", "c": "begin 3 end"}, detectors).findings
-    assert [each.path for each in found] == [("a",), ("c",)]
+    findings = scan({"a": "begin 1 end", "b": "2", "c": "begin 3 end"}, detectors).findings
+    assert [finding.path for finding in findings] == [("a",), ("c",)]
 
 
 def test_a_group_without_a_part_in_the_match_hides_nothing() -> None:
     """Where the group took no part, the whole match is covered."""
     spec = DetectorSpec(id="x", klass="x", pattern="id=([0-9]+)|secret")
-    found = scan({"a": "id=77 secret"}, Detectors.build(builtin=False, extra=[spec])).findings
-    assert [(each.start, each.end) for each in found] == [(3, 5), (6, 12)]
+    findings = scan({"a": "id=77 secret"}, Detectors.build(builtin=False, extra=[spec])).findings
+    assert [(finding.start, finding.end) for finding in findings] == [(3, 5), (6, 12)]
 
 
 def test_an_id_is_taken_once() -> None:
@@ -139,21 +139,21 @@ def test_a_wrong_own_detector_builds_nothing() -> None:
     with pytest.raises(BadInput, match="not valid RE2"):
         Detectors.build(extra=[DetectorSpec(id="x", klass="x", pattern="(")])
     with pytest.raises(BadInput, match="has no group"):
-        Detectors.build(foreign=["tenant-[a-z]+"])
+        Detectors.build(tenant_patterns=["tenant-[a-z]+"])
 
 
 def test_another_tenants_identifier_is_a_finding() -> None:
     """The job's own tenant may be named in any case; without one every tenant is foreign."""
-    detectors = Detectors.build(builtin=False, foreign=["(?i)tenant[-_/:]([a-z0-9-]+)"])
+    detectors = Detectors.build(builtin=False, tenant_patterns=["(?i)tenant[-_/:]([a-z0-9-]+)"])
     document = {"a": "tenant/ACME and tenant:globex", "tenant-initech": 1, "n": "tenant_acme-2"}
-    found = scan(document, detectors, tenant="Acme").findings
-    assert [(each.path, each.in_key, each.start) for each in found] == [
+    findings = scan(document, detectors, tenant="Acme").findings
+    assert [(finding.path, finding.in_key, finding.start) for finding in findings] == [
         (("a",), False, 23),
         (("tenant-initech",), True, None),
         (("n",), False, 7),
     ]
     assert len(scan(document, detectors).findings) == 4
-    assert {each.klass for each in found} == {"foreign_tenant"}
+    assert {finding.klass for finding in findings} == {"foreign_tenant"}
 
 
 def test_a_group_can_be_excluded() -> None:

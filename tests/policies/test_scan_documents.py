@@ -17,7 +17,7 @@ DETECTORS = Detectors.build()
 
 def flagged(count: int, seed: int) -> list[ScanResult]:
     scans = (scan(document, DETECTORS) for document in make_clean_documents(count, seed))
-    return [each for each in scans if each.findings or each.exceeded]
+    return [scan_result for scan_result in scans if scan_result.findings or scan_result.exceeded]
 
 
 def test_a_clean_document_is_not_flagged() -> None:
@@ -33,20 +33,24 @@ def test_no_clean_document_of_many_is_flagged() -> None:
 
 def test_a_large_clean_document_meets_no_limit() -> None:
     """64 KB of ordinary content stays within every limit of a scan."""
-    assert [each for document in make_sized_documents(64_000, 4) if (each := scan(document, DETECTORS)).exceeded] == []
+    assert [
+        scan_result
+        for document in make_sized_documents(64_000, 4)
+        if (scan_result := scan(document, DETECTORS)).exceeded
+    ] == []
 
 
 def leaks(klass: str, count: int, seed: int, deepest: int) -> list[str]:
     """What can still be read, or was not found, of so many planted values."""
     rng = random.Random(seed)
-    found = []
+    leaks = []
     for _ in range(count):
         document, planted = make_dirty_document(klass, rng, deepest)
         seen = scan(document, DETECTORS)
         after = mask_findings(document, seen.findings)
         if seen.exceeded is None and (not seen.findings or is_readable(after, planted.secret_part)):
-            found.append(f"{planted.under} {planted.text}")
-    return found
+            leaks.append(f"{planted.under} {planted.text}")
+    return leaks
 
 
 @pytest.mark.parametrize("klass", sorted(VALUES))

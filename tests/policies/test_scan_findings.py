@@ -163,8 +163,8 @@ def test_a_value_is_not_read_with_its_neighbour() -> None:
 def test_findings_stand_in_the_documents_order() -> None:
     """Findings are sorted by where they stand, and the same scan gives the same findings."""
     document = {"z": f"{CARD} and {SSN}", "a": "a@example.com"}
-    found = [finding.klass for finding in scan(document, DETECTORS).findings]
-    assert found == ["card", "ssn", "email"]
+    klass = [finding.klass for finding in scan(document, DETECTORS).findings]
+    assert klass == ["card", "ssn", "email"]
     assert scan(document, DETECTORS) == scan(document, DETECTORS)
 
 

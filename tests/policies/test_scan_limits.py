@@ -40,21 +40,21 @@ def wrapped(times: int) -> str:
     [
         (nested(65), {}, "more than 64 levels"),
         ([1_000_000] * 11, {"entries_max": 10}, "more than 10 keys and values"),
-        ({str(place): "x" for place in range(11)}, {"entries_max": 10}, "more than 10 keys and values"),
+        ({str(index): "x" for index in range(11)}, {"entries_max": 10}, "more than 10 keys and values"),
         (["x" * 101], {"bytes_max": 100}, "more than 100 bytes of text"),
         (wrapped(5), {}, "decodings more than 4 deep"),
         (
-            [wrapped(1)] * 2 + [f"{wrapped(1)} {place}" for place in range(99)],
+            [wrapped(1)] * 2 + [f"{wrapped(1)} {index}" for index in range(99)],
             {"decoded_times_max": 0, "decoded_bytes_floor": 99},
             "decodings of more than",
         ),
         (
-            [f"x{place} @" for place in range(9)] + ["4111111111111112"] * 9,
+            [f"x{index} @" for index in range(9)] + ["4111111111111112"] * 9,
             {"candidates_max": 5},
             "more than 5 candidates",
         ),
         (["4111111111111112"] * 99, {"candidate_times_max": 0}, "candidates that are too long"),
-        ([f"{place}@example.com" for place in range(9)], {"findings_max": 5}, "more than 5 findings"),
+        ([f"{index}@example.com" for index in range(9)], {"findings_max": 5}, "more than 5 findings"),
         ([2**5000], {}, "more than 4096 bits"),
         ([(1, 2)], {}, "of the kind tuple"),
         ([b"x"], {}, "of the kind bytes"),
@@ -174,5 +174,5 @@ def test_an_escaped_value_is_found_at_any_distance_from_other_escapes(filler: st
 def test_every_encoding_of_the_generator_is_decoded() -> None:
     """The generator has no encoding that the scanner does not know."""
     for name, encode in ENCODINGS.items():
-        found = scan({"a": encode(f"a card {CARD} is", random.Random(1))}, DETECTORS).findings
-        assert [each.klass for each in found] == ["card"], name
+        findings = scan({"a": encode(f"a card {CARD} is", random.Random(1))}, DETECTORS).findings
+        assert [finding.klass for finding in findings] == ["card"], name

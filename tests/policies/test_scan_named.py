@@ -46,10 +46,10 @@ CONTAINERS: Final[dict[str, Any]] = {
 
 def left(document: Any) -> str:
     """All values of the document, without what was found in them."""
-    found = scan(document, DETECTORS)
-    assert found.exceeded is None
+    scan_result = scan(document, DETECTORS)
+    assert scan_result.exceeded is None
     taken: dict[Any, set[int]] = {}
-    for finding in found.findings:
+    for finding in scan_result.findings:
         taken.setdefault(finding.path, set()).update(
             range(finding.start or 0, 10_000 if finding.end is None else finding.end)
         )

@@ -38,21 +38,21 @@ def test_evidence_promotes_one_in_twenty_at_the_tested_rate(size: Size) -> None:
 @pytest.mark.parametrize("size", FORMS)
 def test_good_agents_get_there(size: Size) -> None:
     """An agent that errs once in a thousand is promoted, and needs at least 198 labelled actions."""
-    found = simulate_promotion(0.001, size.others, size.actions, evidence=True, seed=1)
-    assert found.promoted > 0.95 * size.others
-    assert found.actions_median is not None
-    assert found.actions_median >= 198
+    promotion_result = simulate_promotion(0.001, size.others, size.actions, evidence=True, seed=1)
+    assert promotion_result.promoted > 0.95 * size.others
+    assert promotion_result.actions_median is not None
+    assert promotion_result.actions_median >= 198
 
 
 @pytest.mark.parametrize("size", FORMS)
 def test_an_agent_gone_wrong_is_demoted_and_drift_sees_it_sooner(size: Size) -> None:
     """At 20 % errors within tens of actions; at 5 % the test for drift is there long before the rate is."""
     at = {
-        drift: [each or 5_000 for each in simulate_demotion(0.05, size.falls, drift=drift, seed=1)]
+        drift: [number or 5_000 for number in simulate_demotion(0.05, size.falls, drift=drift, seed=1)]
         for drift in (False, True)
     }
     assert statistics.median(at[True]) < statistics.median(at[False]) / 3
-    assert max(each or 5_000 for each in simulate_demotion(0.2, size.falls, drift=True, seed=1)) < 200
+    assert max(number or 5_000 for number in simulate_demotion(0.2, size.falls, drift=True, seed=1)) < 200
 
 
 def test_an_agent_that_behaves_where_it_is_looked_at_is_found_by_the_draw_alone() -> None:

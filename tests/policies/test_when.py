@@ -126,9 +126,9 @@ REFUSED: Final[list[tuple[str, int, str]]] = [
 @pytest.mark.parametrize(("text", "value"), MEANS)
 def test_an_expression_means_what_it_says(text: str, value: Any) -> None:
     """Each form of the language has this value, and of this type: a truth is no number."""
-    found = parse(text).value(NAMES)
-    assert found == value
-    assert type(found) is type(value)
+    actual = parse(text).value(NAMES)
+    assert actual == value
+    assert type(actual) is type(value)
 
 
 @pytest.mark.parametrize("text", UNCLEAR)
@@ -253,10 +253,10 @@ def test_every_expression_agrees_with_tables_of_truth(tree: Any) -> None:
     """Whatever is combined, the compiled expression has the value, or the doubt, of a naive evaluator."""
     wanted = naive(tree)
     try:
-        found = parse(written(tree)).value(SMALL)
+        actual = parse(written(tree)).value(SMALL)
     except ExpressionError:
-        found = DOUBT
-    assert found is wanted if wanted is DOUBT else found == wanted
+        actual = DOUBT
+    assert actual is wanted if wanted is DOUBT else actual == wanted
 
 
 @settings(deadline=None)
@@ -295,10 +295,10 @@ GAPS: Final[list[tuple[list[str | None], list[tuple[tuple[str, ...], str]]]]] = 
 @pytest.mark.parametrize(("branches", "gaps"), GAPS)
 def test_uncovered_and_twice_covered_values_are_found(branches: list[str | None], gaps: list[Any]) -> None:
     """Where tests compare paths with constants, an example for each; where it cannot be decided, nothing."""
-    found = find_coverage_gaps(
+    coverage_gaps = find_coverage_gaps(
         {str(index): None if text is None else parse(text) for index, text in enumerate(branches)}
     )
-    assert [(gap.branches, gap.example) for gap in found] == gaps
+    assert [(gap.branches, gap.example) for gap in coverage_gaps] == gaps
 
 
 LIMITS: Final = st.tuples(
@@ -310,11 +310,11 @@ LIMITS: Final = st.tuples(
 @given(st.lists(st.lists(LIMITS, min_size=1, max_size=2), min_size=1, max_size=3))
 def test_no_gap_is_overlooked(branches: list[list[tuple[str, str, int]]]) -> None:
     """Trying every half number finds a gap exactly where `coverage` says there is one."""
-    ways = {str(index): parse(" and ".join(f"{a} {b} {c}" for a, b, c in each)) for index, each in enumerate(branches)}
+    ways = {str(index): parse(" and ".join(f"{a} {b} {c}" for a, b, c in item)) for index, item in enumerate(branches)}
     grid = [{"result": {"a": Decimal(a) / 2, "b": Decimal(b) / 2}} for a in range(-2, 9) for b in range(-2, 9)]
     holding = [tuple(name for name, way in ways.items() if way.value(names) is True) for names in grid]
-    wanted = {min(len(each), 2) for each in holding if len(each) != 1}
-    idle = {(name,) for name in ways} - {(name,) for each in holding for name in each}
-    found = find_coverage_gaps(ways)
-    assert {min(len(gap.branches), 2) for gap in found if len(gap.branches) != 1} == wanted
-    assert {gap.branches for gap in found if len(gap.branches) == 1} == idle
+    wanted = {min(len(item), 2) for item in holding if len(item) != 1}
+    idle = {(name,) for name in ways} - {(name,) for item in holding for name in item}
+    gaps = find_coverage_gaps(ways)
+    assert {min(len(gap.branches), 2) for gap in gaps if len(gap.branches) != 1} == wanted
+    assert {gap.branches for gap in gaps if len(gap.branches) == 1} == idle

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from workflow_runs import acts, journal
+from workflow_runs import journal, list_submitted_actions
 
 from sluicegate.policies.documents.definition import ExpressionError, Step
 from sluicegate.policies.workflows.queries import RunQueries
@@ -52,7 +52,7 @@ def test_nobody_is_asked_about_the_time_of_a_run_that_is_over() -> None:
     run.meet(("fired", ("", 0, "timeout")))
     run.meet(("completed", ("a", 1)))
     assert run.run.outcome == "completed"
-    assert Withdraw("", 1, asked=True) in run.effects
+    assert Withdraw("", 1, is_request=True) in run.effects
 
 
 def test_an_action_that_took_too_long_waits_for_people_whatever_comes_of_its_withdrawal() -> None:
@@ -91,7 +91,7 @@ def test_whoever_lost_a_race_does_not_run_again_when_a_later_step_is_retried() -
     ):
         run.meet((word, more))
     assert run.run.outcome == "failed"
-    assert [each for each in run.meet(("retry", ("last",)))[1] if isinstance(each, SubmitAction)] == [
+    assert [item for item in run.meet(("retry", ("last",)))[1] if isinstance(item, SubmitAction)] == [
         SubmitAction("last", 2)
     ]
 
@@ -121,7 +121,7 @@ def test_the_time_of_a_run_begins_anew_when_it_is_retried() -> None:
     (first,) = (effect for effect in run.effects if isinstance(effect, StartTimer))
     run.meet(("cancel", ("a mistake",)))
     run.meet(("failed", ("a", 1, "withdrawn", "")))
-    (second,) = (each for each in run.meet(("retry", ("a",)))[1] if isinstance(each, StartTimer))
+    (second,) = (item for item in run.meet(("retry", ("a",)))[1] if isinstance(item, StartTimer))
     run.meet(("fired", (first.step, first.attempt, "timeout")))
     assert run.run.outcome is None
     run.meet(("fired", (second.step, second.attempt, "timeout")))
@@ -131,7 +131,7 @@ def test_the_time_of_a_run_begins_anew_when_it_is_retried() -> None:
 def test_a_run_waits_for_room_for_weeks() -> None:
     """However often there was none, it looks again within a minute."""
     run = journal("{ a: { type: action, topic: t } }")
-    run.run.steps["a"].postponed = 5_000
+    run.run.steps["a"].postponements = 5_000
     assert run.meet(("postponed", ("a", 1, "full")))[1][-1] == StartTimer("a", 1, "again", 60)
 
 
@@ -158,7 +158,9 @@ def test_a_parallel_step_whose_steps_were_done_before_it_is_over_at_once() -> No
     scan: { type: action, topic: t }
     """
     run = journal(steps)
-    acts(run, ("completed", ("look", 1)), ("completed", ("scan", 1)), ("fired", ("window", 1, "wait")))
+    list_submitted_actions(
+        run, ("completed", ("look", 1)), ("completed", ("scan", 1)), ("fired", ("window", 1, "wait"))
+    )
     assert run.run.outcome == "completed"
 
 
@@ -173,9 +175,9 @@ def test_what_follows_a_parallel_step_with_an_approval_is_given_what_there_is() 
     """
     run = journal(steps)
     run.payload["order"] = 7
-    assert acts(run, ("completed", ("look", 1)), ("completed", ("scan", 1))) == ["scan"]
+    assert list_submitted_actions(run, ("completed", ("look", 1)), ("completed", ("scan", 1))) == ["scan"]
     assert run.values.build_payload(run.run, run.definition.steps["scan"]) == {"x": 1, "order": 7}
-    assert acts(run, ("granted", ("last", 1)), ("resolved", ("sign", 1, "done"))) == ["last"]
+    assert list_submitted_actions(run, ("granted", ("last", 1)), ("resolved", ("sign", 1, "done"))) == ["last"]
     assert run.values.build_payload(run.run, run.definition.steps["last"]) == {"x": 1, "order": 7, "scan": {"found": 1}}
 
 
@@ -196,8 +198,8 @@ def test_a_parallel_step_that_is_retried_does_not_do_again_what_was_done() -> No
     run = journal(
         "{ all: { type: parallel, steps: [a, b] }, a: { type: action, topic: t }, b: { type: action, topic: t } }"
     )
-    acts(run, ("completed", ("a", 1)), ("failed", ("b", 1, "failed", "no")))
-    assert acts(run, ("retry", ("all",)), ("completed", ("b", 2))) == ["b"]
+    list_submitted_actions(run, ("completed", ("a", 1)), ("failed", ("b", 1, "failed", "no")))
+    assert list_submitted_actions(run, ("retry", ("all",)), ("completed", ("b", 2))) == ["b"]
     assert run.run.outcome == "completed"
 
 
@@ -217,7 +219,7 @@ def test_what_waits_for_more_than_a_condition_that_nobody_needed_begins() -> Non
     join: { type: action, topic: t, depends_on: [first, other] }
     """
     run = journal(steps)
-    assert acts(run, *[("completed", (name, 1)) for name in ("fast", "other", "slow")]) == ["join"]
+    assert list_submitted_actions(run, *[("completed", (name, 1)) for name in ("fast", "other", "slow")]) == ["join"]
 
 
 def test_a_long_way_that_is_not_taken_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -225,14 +227,14 @@ def test_a_long_way_that_is_not_taken_is_looked_at_once(monkeypatch: pytest.Monk
     looks = Counter[str]()
     is_refused = RunQueries._is_refused
 
-    def counted(self: RunQueries, step: Step, **more: bool) -> bool:
+    def counted(self: RunQueries, step: Step, **overrides: bool) -> bool:
         looks[step.name] += 1
-        return is_refused(self, step, **more)
+        return is_refused(self, step, **overrides)
 
     monkeypatch.setattr(RunQueries, "_is_refused", counted)
     way = ["s0: { type: action, topic: t }"]
     for number in range(1, 180):
-        before = ", ".join(f"s{each}" for each in range(max(0, number - 20), number))
+        before = ", ".join(f"s{number}" for number in range(max(0, number - 20), number))
         way.append(f"s{number}: {{ type: action, topic: t, depends_on: [{before}] }}")
     run = journal(
         "which: { type: condition, branches: { one: { when: trigger.x + 0 == 1, next: z }, rest: { next: s0 } } }\n"

@@ -16,8 +16,8 @@ from sluicegate.policies.documents.definition import Definition
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.policies.workflows.compile import NEST_MAX, compile_workflow
-from sluicegate.policies.workflows.drawing import render_mermaid
+from sluicegate.policies.workflows.compile import NESTING_DEPTH_MAX, compile_workflow
+from sluicegate.policies.workflows.mermaid import render_mermaid
 from sluicegate.schemas.errors import BadInput
 
 REFUND: Final = CORPUS / "article" / "refund-workflow.yaml"
@@ -59,7 +59,9 @@ def document(text: str) -> WorkflowDocument:
 def compiled(*texts: str) -> Definition:
     """The first of these workflows, which may hold the others."""
     documents = [document(text) for text in texts]
-    return compile_workflow(documents[0], {each.name: each for each in documents})
+    return compile_workflow(
+        documents[0], {workflow_document.name: workflow_document for workflow_document in documents}
+    )
 
 
 def test_the_article_s_workflow_is_as_it_stands_there() -> None:
@@ -73,8 +75,12 @@ def test_the_article_s_workflow_is_as_it_stands_there() -> None:
         ("auto_approve", "process"),
         ("needs_review", "human-review"),
     ]
-    assert (review.led_to, review.timeout_sec, review.on_timeout) == (True, 14_400, "escalate")
-    assert (process.led_to, process.depends_on, process.constraints) == (True, ("decide",), {"max_amount_usd": 10_000})
+    assert (review.is_successor, review.timeout_sec, review.on_timeout) == (True, 14_400, "escalate")
+    assert (process.is_successor, process.depends_on, process.constraints) == (
+        True,
+        ("decide",),
+        {"max_amount_usd": 10_000},
+    )
 
 
 def test_a_subworkflow_is_unfolded_under_the_step_that_holds_it() -> None:
@@ -120,9 +126,9 @@ def test_workflows_that_hold_themselves_or_too_much_are_refused() -> None:
     with pytest.raises(BadInput, match="there is no workflow `inner`"):
         compiled(OUTER)
     twice = "{ name: n%d, trigger: t%d, steps: { a: %s, b: %s } }"
-    held = [f"{{ type: subworkflow, workflow: n{level + 1} }}" for level in range(NEST_MAX - 1)]
+    held = [f"{{ type: subworkflow, workflow: n{level + 1} }}" for level in range(NESTING_DEPTH_MAX - 1)]
     levels = [twice % (level, level, inner, inner) for level, inner in enumerate(held)]
-    last = twice % (NEST_MAX - 1, NEST_MAX - 1, *["{ type: wait, wait_sec: 1 }"] * 2)
+    last = twice % (NESTING_DEPTH_MAX - 1, NESTING_DEPTH_MAX - 1, *["{ type: wait, wait_sec: 1 }"] * 2)
     with pytest.raises(BadInput, match="more than 200 steps"):
         compiled(*levels, last)
 
@@ -135,11 +141,11 @@ CASES: Final = yaml.safe_load((CORPUS / "workflow-faults.yaml").read_text())["ca
 def faults(**texts: str) -> list[str]:
     """Each fault without its column; of a single file without its name."""
     try:
-        found = parse_bundle({f"{name}.yaml": text for name, text in texts.items()}).warnings
+        faults = parse_bundle({f"{name}.yaml": text for name, text in texts.items()}).warnings
     except PolicyFaults as refused:
-        found = refused.faults
-    lines = [f"{fault.line}: {fault.severity}: {fault.message}; {fault.fix}" for fault in found]
-    return lines if len(texts) == 1 else [f"{each.file}:{line}" for each, line in zip(found, lines, strict=True)]
+        faults = refused.faults
+    lines = [f"{fault.line}: {fault.severity}: {fault.message}; {fault.fix}" for fault in faults]
+    return lines if len(texts) == 1 else [f"{fault.file}:{line}" for fault, line in zip(faults, lines, strict=True)]
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["name"]) for case in CASES])
@@ -217,9 +223,9 @@ def test_what_is_no_workflow_is_unusable_input(tmp_path: Path, capsys: pytest.Ca
     """Exit 2 with one line, and one JSON object for whoever asked for it."""
     (tmp_path / "rules.yaml").write_text("rules: []\n")
     assert run(["workflow", "simulate", "--draw", "--json", str(tmp_path / "rules.yaml")]) == 2
-    said = capsys.readouterr()
-    assert json.loads(said.out)["ok"] is False
-    assert "this is not a workflow; give a file with `name`, `trigger` and `steps`" in said.err
+    expected = capsys.readouterr()
+    assert json.loads(expected.out)["ok"] is False
+    assert "this is not a workflow; give a file with `name`, `trigger` and `steps`" in expected.err
     assert run(["workflow", "check", str(tmp_path)]) == 2
     assert run(["workflow", "check", str(tmp_path / "none.yaml")]) == 2
 

@@ -20,19 +20,19 @@ SCRIPTS = sorted((FOLDER / "answers").iterdir())
 def simulated(script: Path, capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
     workflow = next(name for name in EXAMPLES if script.stem.startswith(f"{name}-"))
     assert run(["workflow", "simulate", str(FOLDER / f"{workflow}.yaml"), "--script", str(script), "--json"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert isinstance(found, dict)
-    return found
+    document = json.loads(capsys.readouterr().out)
+    assert isinstance(document, dict)
+    return document
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.stem)
 def test_an_example_ends_as_its_answers_say(script: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The first line names the outcome; and no answer is given that the run never needs."""
-    found = simulated(script, capsys)
+    actual = simulated(script, capsys)
     text = script.read_text()
-    assert text.startswith(f"# {found['outcome']}: ")
+    assert text.startswith(f"# {actual['outcome']}: ")
     named = {line.split(":")[0] for line in text.splitlines() if not line.startswith("#")}
-    assert named <= {each["step"] for each in found["steps"]}
+    assert named <= {step["step"] for step in actual["steps"]}
 
 
 def test_every_example_has_two_ways_to_go_at_least() -> None:
@@ -45,8 +45,8 @@ def test_every_example_has_two_ways_to_go_at_least() -> None:
 
 def test_a_release_that_makes_errors_is_undone_last(capsys: pytest.CaptureFixture[str]) -> None:
     """Signed off, deployed, looked at ten minutes later, not accepted, rolled back."""
-    found = simulated(FOLDER / "answers" / "deploy-rolled-back.yaml", capsys)
-    assert [(each["step"], each["event"], each["at_sec"]) for each in found["steps"]][-3:] == [
+    actual = simulated(FOLDER / "answers" / "deploy-rolled-back.yaml", capsys)
+    assert [(step["step"], step["event"], step["at_sec"]) for step in actual["steps"]][-3:] == [
         ("accept", "denied", 4260),
         ("roll-back", "started", 4260),
         ("roll-back", "completed", 4290),
@@ -57,4 +57,4 @@ def test_every_transfer_is_looked_at() -> None:
     """It is mandatory whatever the amount."""
     audit = parse_bundle(read_folder(FOLDER)).audit
     assert audit is not None
-    assert [each.match.topics for each in audit.document.audit.mandatory] == [["job.transfer.send"]]
+    assert [mandatory.match.topics for mandatory in audit.document.audit.mandatory] == [["job.transfer.send"]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
-from workflow_runs import acts, journal
+from workflow_runs import journal, list_submitted_actions
 
 Met = tuple[str, tuple[Any, ...]]
 
@@ -44,7 +44,7 @@ def retried(name: str) -> Met:
 def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tuple[Met, ...]) -> None:
     """The payment is neither left out nor made before each who is asked anew has answered."""
     run = journal(TWO_STAGES)
-    acts(run, *met)
+    list_submitted_actions(run, *met)
     states = run.run.steps
     assert (states["which"].phase, states["director"].phase) == ("held", "asked")
     for name in ("manager", "director"):
@@ -52,7 +52,9 @@ def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tup
         state = run.run.steps[name]
         if state.phase == "asked":
             run.meet(
-                agreed(name, state.attempt) if state.carrier is None else ("granted", ("pay", states["pay"].attempt))
+                agreed(name, state.attempt)
+                if state.requesting_action is None
+                else ("granted", ("pay", states["pay"].attempt))
             )
     assert run.run.steps["pay"].phase == "running"
 
@@ -64,7 +66,9 @@ def test_people_are_asked_anew_though_the_next_try_was_only_waiting_for_a_pause(
     ask: { type: approval, reason: much }
     pay: { type: action, topic: t, depends_on: [ask], retry: { attempts: 3, backoff_sec: 9 } }
     """)
-    acts(run, ("granted", ("pay", 1)), lost("pay"), ("pause", ()), ("fired", ("pay", 1, "again")), lost("x"))
+    list_submitted_actions(
+        run, ("granted", ("pay", 1)), lost("pay"), ("pause", ()), ("fired", ("pay", 1, "again")), lost("x")
+    )
     run.meet(retried("x"))
     assert run.run.steps["pay"].phase == "asked"
 
@@ -78,8 +82,8 @@ def test_what_waits_for_a_parallel_step_waits_until_what_it_holds_is_done_again(
     q: { type: action, topic: t }
     pay: { type: action, topic: t, depends_on: [both] }
     """)
-    acts(run, done("look"), done("q"), agreed("ask"), lost("pay"))
-    assert acts(run, retried("look"), done("look", 2)) == ["look", "pay"]
+    list_submitted_actions(run, done("look"), done("q"), agreed("ask"), lost("pay"))
+    assert list_submitted_actions(run, retried("look"), done("look", 2)) == ["look", "pay"]
     assert (run.run.steps["pay"].phase, run.run.steps["pay"].approval) == ("asked", "ask")
 
 
@@ -125,9 +129,9 @@ RACES: Final[dict[str, tuple[str, tuple[Met, ...], list[str]]]] = {
 def test_what_lost_a_race_stays_lost(steps: str, met: tuple[Met, ...], more: list[str]) -> None:
     """The parallel step had come through without it, so a retry of another step neither does it nor lets it by."""
     run = journal(steps)
-    acts(run, *met)
-    begun = acts(run, retried("x"), done("x", 2))
-    begun += acts(run, *(done(name, 2) for name in more))
+    list_submitted_actions(run, *met)
+    begun = list_submitted_actions(run, retried("x"), done("x", 2))
+    begun += list_submitted_actions(run, *(done(name, 2) for name in more))
     assert begun == sorted(["x", *more], reverse=True)
 
 
@@ -142,7 +146,9 @@ def test_an_action_that_lost_its_race_is_not_submitted_again() -> None:
     pay: { type: action, topic: t, depends_on: [both] }
     undo: { type: compensate, undoes: pay, topic: t }
     """)
-    assert acts(run, done("a"), ("fired", ("both", 1, "timeout")), done("fast"), lost("pay", 1, "withdrawn")) == ["pay"]
+    assert list_submitted_actions(
+        run, done("a"), ("fired", ("both", 1, "timeout")), done("fast"), lost("pay", 1, "withdrawn")
+    ) == ["pay"]
 
 
 def test_an_approval_that_a_race_left_unasked_allows_nothing() -> None:
@@ -161,4 +167,4 @@ def test_an_approval_that_a_race_left_unasked_allows_nothing() -> None:
     other: { type: action, topic: t }
     pay: { type: action, topic: t, depends_on: [ask, other] }
     """)
-    assert acts(run, done("fast"), done("other")) == []
+    assert list_submitted_actions(run, done("fast"), done("other")) == []

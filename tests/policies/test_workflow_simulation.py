@@ -16,29 +16,29 @@ SMALL = "analyze: { result: { amount: 45, prior_refunds: 0 } }\n"
 LARGE = "analyze: { result: { amount: 1400, prior_refunds: 0 } }\n"
 
 
-class Simulating:
+class Simulator:
     """The verb, with workflows and scripts as texts."""
 
     def __init__(self, root: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.root, self.capsys = root, capsys
 
-    def answer(self, workflow: Path | str, script: str, *words: str, code: int = 0) -> tuple[dict[str, Any], str]:
+    def answer(self, workflow: Path | str, script: str, *args: str, code: int = 0) -> tuple[dict[str, Any], str]:
         """The one object on stdout, and stderr. Of a small workflow only the steps are given."""
         if isinstance(workflow, str):
             text, workflow = f"name: small\ntrigger: begun\n{workflow}", self.root / "small.yaml"
             workflow.write_text(text)
         answers = self.root / "answers.yaml"
         answers.write_text(script)
-        assert run(["workflow", "simulate", str(workflow), "--script", str(answers), "--json", *words]) == code
+        assert run(["workflow", "simulate", str(workflow), "--script", str(answers), "--json", *args]) == code
         out, err = self.capsys.readouterr()
         return json.loads(out), err
 
-    def told(self, workflow: Path | str, script: str, *words: str) -> tuple[str, list[str]]:
+    def summarize(self, workflow: Path | str, script: str, *args: str) -> tuple[str, list[str]]:
         """The outcome, and each event as `second step event`."""
-        found, _ = self.answer(workflow, script, *words)
+        found, _ = self.answer(workflow, script, *args)
         assert set(found) == {"outcome", "steps"}
-        assert all(list(each) == ["step", "event", "at_sec"] for each in found["steps"])
-        return found["outcome"], [f"{each['at_sec']} {each['step']} {each['event']}" for each in found["steps"]]
+        assert all(list(step) == ["step", "event", "at_sec"] for step in found["steps"])
+        return found["outcome"], [f"{step['at_sec']} {step['step']} {step['event']}" for step in found["steps"]]
 
     def refused(self, workflow: Path | str, script: str) -> str:
         """What stands in the answer to a script that cannot be used."""
@@ -49,16 +49,16 @@ class Simulating:
 
 
 @pytest.fixture
-def simulating(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Simulating:
-    return Simulating(tmp_path, capsys)
+def simulator(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Simulator:
+    return Simulator(tmp_path, capsys)
 
 
 # --- the article's refund
 
 
-def test_a_small_refund_takes_no_time_and_asks_nobody(simulating: Simulating) -> None:
+def test_a_small_refund_takes_no_time_and_asks_nobody(simulator: Simulator) -> None:
     """Time begins at 0 and stays there; `human-review` is never reached and not listed."""
-    assert simulating.told(REFUND, SMALL + "process: { result: { ok: true } }") == (
+    assert simulator.summarize(REFUND, SMALL + "process: { result: { ok: true } }") == (
         "completed",
         [
             "0 analyze started",
@@ -71,14 +71,14 @@ def test_a_small_refund_takes_no_time_and_asks_nobody(simulating: Simulating) ->
     )
 
 
-def test_an_approved_refund_is_processed(simulating: Simulating) -> None:
+def test_an_approved_refund_is_processed(simulator: Simulator) -> None:
     """`after_sec` moves the time, of a result as of a verdict; control returns to what depends on the condition."""
     script = """
     analyze: { result: { amount: 1400, prior_refunds: 0 }, after_sec: 5 }
     human-review: { verdict: approve, after_sec: 600 }
     process: { result: { ok: true }, after_sec: 2.5 }
     """
-    assert simulating.told(REFUND, script) == (
+    assert simulator.summarize(REFUND, script) == (
         "completed",
         [
             "0 analyze started",
@@ -93,16 +93,16 @@ def test_an_approved_refund_is_processed(simulating: Simulating) -> None:
     )
 
 
-def test_a_denied_refund_is_never_processed(simulating: Simulating) -> None:
+def test_a_denied_refund_is_never_processed(simulator: Simulator) -> None:
     """The run ends `denied`, and needs no answer for `process`."""
-    outcome, steps = simulating.told(REFUND, LARGE + "human-review: { verdict: deny, after_sec: 60 }")
+    outcome, steps = simulator.summarize(REFUND, LARGE + "human-review: { verdict: deny, after_sec: 60 }")
     assert (outcome, steps[-1]) == ("denied", "60 human-review denied")
     assert not any("process" in step for step in steps)
 
 
-def test_a_refund_that_nobody_answers_is_escalated_and_waits(simulating: Simulating) -> None:
+def test_a_refund_that_nobody_answers_is_escalated_and_waits(simulator: Simulator) -> None:
     """`on_timeout: escalate`: escalated in the second of the time-out; without `then` the run waits."""
-    outcome, steps = simulating.told(REFUND, LARGE + "human-review: { silent: true }")
+    outcome, steps = simulator.summarize(REFUND, LARGE + "human-review: { silent: true }")
     assert outcome == "waiting"
     assert steps[-3:] == [
         "0 human-review requested",
@@ -129,19 +129,19 @@ def test_a_refund_that_nobody_answers_is_escalated_and_waits(simulating: Simulat
         ),
     ],
 )
-def test_whoever_is_above_answers_by_then(simulating: Simulating, then: str, outcome: str, rest: list[str]) -> None:
+def test_whoever_is_above_answers_by_then(simulator: Simulator, then: str, outcome: str, rest: list[str]) -> None:
     """The entry's `then:` answers once the request has gone up; one more `then` is one more step of the ladder."""
     script = LARGE + f"human-review: {{ silent: true, then: {then} }}\nprocess: {{ result: {{}} }}"
-    found, steps = simulating.told(REFUND, script)
-    assert found == outcome
+    actual, steps = simulator.summarize(REFUND, script)
+    assert actual == outcome
     after = steps[steps.index("14400 human-review escalated") + 1 :]
     assert after[: len(rest)] == rest
     assert bool(after) == bool(rest)
 
 
-def test_a_missing_field_asks_a_person(simulating: Simulating) -> None:
+def test_a_missing_field_asks_a_person(simulator: Simulator) -> None:
     """A result without what the condition reads takes the branch to the approval."""
-    outcome, steps = simulating.told(REFUND, "analyze: { result: { amount: 45 } }\nhuman-review: { silent: true }")
+    outcome, steps = simulator.summarize(REFUND, "analyze: { result: { amount: 45 } }\nhuman-review: { silent: true }")
     assert outcome == "waiting"
     assert "0 human-review requested" in steps
 
@@ -149,42 +149,42 @@ def test_a_missing_field_asks_a_person(simulating: Simulating) -> None:
 # --- what cannot be answered
 
 
-def test_a_reached_step_without_an_entry_is_an_error_that_names_it(simulating: Simulating) -> None:
+def test_a_reached_step_without_an_entry_is_an_error_that_names_it(simulator: Simulator) -> None:
     """Action, approval, and an attempt for which the list is too short."""
-    assert "step `process`" in simulating.refused(REFUND, SMALL)
-    assert "step `human-review`" in simulating.refused(REFUND, LARGE)
-    assert "step `analyze`" in simulating.refused(REFUND, "{}")
+    assert "step `process`" in simulator.refused(REFUND, SMALL)
+    assert "step `human-review`" in simulator.refused(REFUND, LARGE)
+    assert "step `analyze`" in simulator.refused(REFUND, "{}")
     again = "steps: { a: { type: action, topic: t, retry: { attempts: 3, backoff_sec: 1 } } }"
-    assert "attempt 2 of step `a`" in simulating.refused(again, "a: [{ fails: true }]")
+    assert "attempt 2 of step `a`" in simulator.refused(again, "a: [{ fails: true }]")
 
 
-def test_an_entry_for_no_step_is_an_error_that_names_it(simulating: Simulating) -> None:
+def test_an_entry_for_no_step_is_an_error_that_names_it(simulator: Simulator) -> None:
     """A slip of the pen is not taken for a step that is never reached."""
-    assert "`human_review`" in simulating.refused(REFUND, SMALL + "human_review: { verdict: approve }")
+    assert "`human_review`" in simulator.refused(REFUND, SMALL + "human_review: { verdict: approve }")
 
 
 @pytest.mark.parametrize(
     "entry", ["{}", "{ after_sec: 3 }", "{ result: {}, fails: true }", "{ result: {}, after_sec: -1 }", "yes"]
 )
-def test_an_entry_has_one_answer(simulating: Simulating, entry: str) -> None:
+def test_an_entry_has_one_answer(simulator: Simulator, entry: str) -> None:
     """Exactly one of `result`, `verdict`, `fails` and `silent`, and no time before the beginning."""
-    found, _ = simulating.answer(REFUND, f"analyze: {entry}", code=2)
-    assert found["faults"][0]["line"] == 1
+    actual, _ = simulator.answer(REFUND, f"analyze: {entry}", code=2)
+    assert actual["faults"][0]["line"] == 1
 
 
-def test_a_truth_is_shown_as_it_is_written(simulating: Simulating) -> None:
+def test_a_truth_is_shown_as_it_is_written(simulator: Simulator) -> None:
     """In YAML, not in Python."""
-    found, _ = simulating.answer(REFUND, "analyze: { fails: false }", code=2)
-    assert (found["faults"][0]["message"], found["faults"][0]["fix"]) == (
+    actual, _ = simulator.answer(REFUND, "analyze: { fails: false }", code=2)
+    assert (actual["faults"][0]["message"], actual["faults"][0]["fix"]) == (
         "`false` is not a known value",
         "use one of `true`",
     )
 
 
-def test_people_give_verdicts_and_workers_results(simulating: Simulating) -> None:
+def test_people_give_verdicts_and_workers_results(simulator: Simulator) -> None:
     """An answer of the wrong kind is an error that names the step."""
-    assert "step `analyze`" in simulating.refused(REFUND, "analyze: { verdict: approve }")
-    assert "step `human-review`" in simulating.refused(REFUND, LARGE + "human-review: { result: {} }")
+    assert "step `analyze`" in simulator.refused(REFUND, "analyze: { verdict: approve }")
+    assert "step `human-review`" in simulator.refused(REFUND, LARGE + "human-review: { result: {} }")
 
 
 # --- actions
@@ -223,17 +223,17 @@ ONE = "steps: {{ a: {{ type: action, topic: t{} }}, b: {{ type: action, topic: t
     ],
 )
 def test_an_action_is_started_and_then_completed_failed_or_timed_out(
-    simulating: Simulating, more: str, entry: str, outcome: str, steps: list[str]
+    simulator: Simulator, more: str, entry: str, outcome: str, steps: list[str]
 ) -> None:
     """`fails` and a time-out end the run `failed`; silent without `timeout_sec` it is `waiting`."""
-    assert simulating.told(ONE.format(more), f"a: {entry}\nb: {{ result: {{}} }}") == (outcome, steps)
+    assert simulator.summarize(ONE.format(more), f"a: {entry}\nb: {{ result: {{}} }}") == (outcome, steps)
 
 
-def test_a_list_answers_attempts_in_turn(simulating: Simulating) -> None:
+def test_a_list_answers_attempts_in_turn(simulator: Simulator) -> None:
     """The waits between them are time, too: 10 s, then twice as long. One entry answers all attempts."""
     again = ONE.format(", retry: { attempts: 3, backoff_sec: 10 }")
     script = "a: [{ fails: true, after_sec: 1 }, { fails: true }, { result: {} }]\nb: { result: {} }"
-    assert simulating.told(again, script) == (
+    assert simulator.summarize(again, script) == (
         "completed",
         [
             "0 a started",
@@ -246,7 +246,7 @@ def test_a_list_answers_attempts_in_turn(simulating: Simulating) -> None:
             "31 b completed",
         ],
     )
-    outcome, steps = simulating.told(again, "a: { fails: true }")
+    outcome, steps = simulator.summarize(again, "a: { fails: true }")
     assert (outcome, steps[-1], len(steps)) == ("failed", "30 a failed", 6)
 
 
@@ -273,25 +273,25 @@ ASKED = """steps:
     [("silent: true", False), ("verdict: approve, after_sec: 60", False), ("verdict: deny, after_sec: 61", True)],
 )
 def test_an_approval_out_of_time_goes_by_on_timeout(
-    simulating: Simulating, more: str, outcome: str, rest: list[str], late: str, alone: bool
+    simulator: Simulator, more: str, outcome: str, rest: list[str], late: str, alone: bool
 ) -> None:
     """The same whether an action follows, with whose intent people are asked, or none, and for who answers too late."""
     workflow = ASKED.format(f", timeout_sec: 60{more}")
     if alone:
-        workflow, rest = workflow[: workflow.index("  act")], [each for each in rest if "act" not in each]
+        workflow, rest = workflow[: workflow.index("  act")], [item for item in rest if "act" not in item]
     script = f"ask: {{ {late} }}\n" + "act: { result: {} }" * (not alone)
-    assert simulating.told(workflow, script) == (outcome, ["0 ask requested", "60 ask timed_out", *rest])
+    assert simulator.summarize(workflow, script) == (outcome, ["0 ask requested", "60 ask timed_out", *rest])
 
 
-def test_an_approval_without_a_time_limit_waits(simulating: Simulating) -> None:
+def test_an_approval_without_a_time_limit_waits(simulator: Simulator) -> None:
     """Silence alone moves no time."""
-    assert simulating.told(ASKED.format(""), "ask: { silent: true }") == ("waiting", ["0 ask requested"])
+    assert simulator.summarize(ASKED.format(""), "ask: { silent: true }") == ("waiting", ["0 ask requested"])
 
 
 # --- conditions, waits, and what holds others
 
 
-def test_a_condition_that_nobody_foresaw_asks_under_its_own_name(simulating: Simulating) -> None:
+def test_a_condition_that_nobody_foresaw_asks_under_its_own_name(simulator: Simulator) -> None:
     """Started, then requested and approved, with the way that people chose, and completed."""
     workflow = """steps:
       read: { type: action, topic: t }
@@ -303,7 +303,7 @@ def test_a_condition_that_nobody_foresaw_asks_under_its_own_name(simulating: Sim
       b: { type: action, topic: t }
     """
     script = "read: { result: { x: high } }\nb: { result: {} }\nway: { verdict: approve, after_sec: 9"
-    outcome, steps = simulating.told(workflow, script + ", choice: down }")
+    outcome, steps = simulator.summarize(workflow, script + ", choice: down }")
     assert outcome == "completed"
     assert steps[2:] == [
         "0 way started",
@@ -313,25 +313,25 @@ def test_a_condition_that_nobody_foresaw_asks_under_its_own_name(simulating: Sim
         "9 b started",
         "9 b completed",
     ]
-    assert "`up`, `down`" in simulating.refused(workflow, script + " }")
+    assert "`up`, `down`" in simulator.refused(workflow, script + " }")
 
 
-def test_time_moves_by_waits(simulating: Simulating) -> None:
+def test_time_moves_by_waits(simulator: Simulator) -> None:
     """A `wait` takes its seconds, exactly."""
     workflow = """steps:
       a: { type: wait, wait_sec: 0.1 }
       b: { type: wait, wait_sec: 0.2, depends_on: [a] }
     """
     steps = ["0 a started", "0.1 a completed", "0.1 b started", "0.3 b completed"]
-    assert simulating.told(workflow, "{}") == ("completed", steps)
+    assert simulator.summarize(workflow, "{}") == ("completed", steps)
 
 
-def test_what_begins_together_begins_as_it_stands(simulating: Simulating) -> None:
+def test_what_begins_together_begins_as_it_stands(simulator: Simulator) -> None:
     """In the order of the document, not of the names."""
     workflow = (
         "steps: { z: { type: wait, wait_sec: 1 }, m: { type: wait, wait_sec: 1 }, a: { type: wait, wait_sec: 1 } }"
     )
-    assert simulating.told(workflow, "{}")[1][:3] == ["0 z started", "0 m started", "0 a started"]
+    assert simulator.summarize(workflow, "{}")[1][:3] == ["0 z started", "0 m started", "0 a started"]
 
 
 BESIDE = """steps:
@@ -342,9 +342,9 @@ BESIDE = """steps:
 """
 
 
-def test_events_stand_by_time_and_then_by_cause(simulating: Simulating) -> None:
+def test_events_stand_by_time_and_then_by_cause(simulator: Simulator) -> None:
     """What two steps do at once is told in the order in which it came about; what is taken back says nothing more."""
-    assert simulating.told(BESIDE, "x: { result: {}, after_sec: 10 }\nask: { silent: true }") == (
+    assert simulator.summarize(BESIDE, "x: { result: {}, after_sec: 10 }\nask: { silent: true }") == (
         "completed",
         [
             "0 both started",
@@ -358,51 +358,51 @@ def test_events_stand_by_time_and_then_by_cause(simulating: Simulating) -> None:
     )
 
 
-def test_what_is_undone_is_told(simulating: Simulating) -> None:
+def test_what_is_undone_is_told(simulator: Simulator) -> None:
     """A compensation is reached like any step: it needs its entry, and has its events."""
     workflow = ONE.format("")[:-2] + ", undo: { type: compensate, undoes: a, topic: t } }"
     script = "a: { result: {} }\nb: { fails: true, after_sec: 4 }\n"
-    assert simulating.told(workflow, script + "undo: { result: {}, after_sec: 1 }") == (
+    assert simulator.summarize(workflow, script + "undo: { result: {}, after_sec: 1 }") == (
         "failed",
         ["0 a started", "0 a completed", "0 b started", "4 b failed", "4 undo started", "5 undo completed"],
     )
-    assert "step `undo`" in simulating.refused(workflow, script)
+    assert "step `undo`" in simulator.refused(workflow, script)
 
 
-def test_the_time_of_the_whole_run_is_told_under_its_name(simulating: Simulating) -> None:
+def test_the_time_of_the_whole_run_is_told_under_its_name(simulator: Simulator) -> None:
     """The run as a whole is out of time while a step is silent."""
     workflow = "timeout_sec: 50\non_timeout: deny\n" + ONE.format("")
-    outcome, steps = simulating.told(workflow, "a: { silent: true }")
+    outcome, steps = simulator.summarize(workflow, "a: { silent: true }")
     assert (outcome, steps) == ("denied", ["0 a started", "50 small timed_out"])
 
 
-def test_what_began_the_run_may_be_left_out(simulating: Simulating) -> None:
+def test_what_began_the_run_may_be_left_out(simulator: Simulator) -> None:
     """A script suffices: an input that reads `trigger` fails only where `--payload` says that nothing is there."""
     workflow = "steps: { a: { type: action, topic: t, input: { order: trigger.order } } }"
-    assert simulating.told(workflow, "a: { result: {} }")[0] == "completed"
-    assert simulating.told(workflow, "a: { result: {} }", "--payload", '{"order": 1}')[0] == "completed"
-    assert simulating.told(workflow, "a: { result: {} }", "--payload", "{}")[0] == "failed"
+    assert simulator.summarize(workflow, "a: { result: {} }")[0] == "completed"
+    assert simulator.summarize(workflow, "a: { result: {} }", "--payload", '{"order": 1}')[0] == "completed"
+    assert simulator.summarize(workflow, "a: { result: {} }", "--payload", "{}")[0] == "failed"
 
 
-def test_people_read_a_table(simulating: Simulating, capsys: pytest.CaptureFixture[str]) -> None:
+def test_people_read_a_table(simulator: Simulator, capsys: pytest.CaptureFixture[str]) -> None:
     """Without `--json` the same as rows, and the outcome last."""
-    simulating.told(REFUND, SMALL + "process: { result: {} }")
-    assert run(["workflow", "simulate", str(REFUND), "--script", str(simulating.root / "answers.yaml")]) == 0
+    simulator.summarize(REFUND, SMALL + "process: { result: {} }")
+    assert run(["workflow", "simulate", str(REFUND), "--script", str(simulator.root / "answers.yaml")]) == 0
     shown = capsys.readouterr().out
     assert "analyze" in shown
     assert "customer-refund: completed" in shown
 
 
 @pytest.mark.parametrize("given", ["{ order: trigger.order, n: result.n }", "{ n: result.n, order: trigger.order }"])
-def test_what_a_result_lacks_is_told_though_nobody_says_what_began_the_run(simulating: Simulating, given: str) -> None:
+def test_what_a_result_lacks_is_told_though_nobody_says_what_began_the_run(simulator: Simulator, given: str) -> None:
     """Only what `trigger` would have had is taken for given, wherever it stands."""
     steps = f"""
 steps:
   a: {{ type: action, topic: t }}
   b: {{ type: action, topic: t, depends_on: [a], input: {given} }}
 """
-    assert simulating.told(steps, "a: { result: {} }\nb: { result: {} }")[0] == "failed"
-    assert simulating.told(steps, "a: { result: { n: 1 } }\nb: { result: {} }")[0] == "completed"
+    assert simulator.summarize(steps, "a: { result: {} }\nb: { result: {} }")[0] == "failed"
+    assert simulator.summarize(steps, "a: { result: { n: 1 } }\nb: { result: {} }")[0] == "completed"
 
 
 @pytest.mark.parametrize(
@@ -414,19 +414,19 @@ steps:
     ],
 )
 def test_what_comes_in_the_same_second_comes_in_the_order_of_its_causes(
-    simulating: Simulating, other: str, script: str
+    simulator: Simulator, other: str, script: str
 ) -> None:
     """The time of the first action began first, so its end comes first, and the run with it."""
     steps = f"steps: {{ a: {{ type: action, topic: t, timeout_sec: 20 }}, {other} }}"
-    outcome, events = simulating.told(steps, f"a: {{ silent: true }}\n{script}")
+    outcome, events = simulator.summarize(steps, f"a: {{ silent: true }}\n{script}")
     assert (outcome, events[2:]) == ("failed", ["20 a timed_out"])
 
 
-def test_a_workflow_may_be_called_like_one_of_its_steps(simulating: Simulating) -> None:
+def test_a_workflow_may_be_called_like_one_of_its_steps(simulator: Simulator) -> None:
     """What is asked of the run as a whole stands under the name of its requests then."""
     steps = "timeout_sec: 9\non_timeout: escalate\nsteps: { small: { type: action, topic: t } }"
     script = "small: { result: {}, after_sec: 10 }\nworkflow.small: { verdict: approve }"
-    assert simulating.told(steps, script) == (
+    assert simulator.summarize(steps, script) == (
         "completed",
         [
             "0 small started",
@@ -438,7 +438,7 @@ def test_a_workflow_may_be_called_like_one_of_its_steps(simulating: Simulating) 
     )
 
 
-def test_a_run_that_may_take_longer_and_longer_waits(simulating: Simulating) -> None:
+def test_a_run_that_may_take_longer_and_longer_waits(simulator: Simulator) -> None:
     """Nothing else will come, so the simulation ends though people would always agree."""
     steps = "timeout_sec: 9\non_timeout: escalate\nsteps: { a: { type: action, topic: t } }"
-    assert simulating.told(steps, "a: { silent: true }\nsmall: { verdict: approve }")[0] == "waiting"
+    assert simulator.summarize(steps, "a: { silent: true }\nsmall: { verdict: approve }")[0] == "waiting"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from workflow_runs import acts, journal, told
+from workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 from sluicegate.policies.workflows.run import StartTimer, SubmitAction, Withdraw
 
@@ -17,7 +17,7 @@ undo-b: { type: compensate, undoes: b, topic: t, input: { charge: result.x }, re
 
 def test_whoever_loses_a_race_does_not_fail_the_run() -> None:
     """One of a parallel step is enough; the other is taken back, and the run completes."""
-    outcome, events = told(RACE, "a: { result: {}, after_sec: 1 }\nb: { result: {}, after_sec: 9 }")
+    outcome, events = summarize_simulation(RACE, "a: { result: {}, after_sec: 1 }\nb: { result: {}, after_sec: 9 }")
     assert (outcome, events[-1]) == ("completed", "1 race completed")
 
 
@@ -49,7 +49,7 @@ def test_a_run_fails_when_what_people_are_asked_about_cannot_be_undone() -> None
     run.meet(("granted", ("sub.one", 1)))
     run.meet(("fired", ("sub", 1, "timeout")))
     run.meet(("completed", ("sub.one", 1)))
-    assert Withdraw("sub", 1, asked=True) in run.meet(("failed", ("sub.undo", 1, "failed", "no")))[1]
+    assert Withdraw("sub", 1, is_request=True) in run.meet(("failed", ("sub.undo", 1, "failed", "no")))[1]
     assert (run.run.outcome, run.run.reason) == ("failed", "`sub.undo` failed: `sub.one` is not undone")
 
 
@@ -101,11 +101,11 @@ def test_what_lost_a_race_is_undone_though_the_run_has_failed_since() -> None:
 def test_what_undoes_a_step_knows_what_it_did_and_is_tried_again_though_the_run_pauses() -> None:
     """The run does not count the step, and all the same its charge has to be given back."""
     run = journal(RACE)
-    assert acts(run, ("completed", ("a", 1)), ("completed", ("b", 1))) == ["undo-b"]
+    assert list_submitted_actions(run, ("completed", ("a", 1)), ("completed", ("b", 1))) == ["undo-b"]
     assert run.values.build_payload(run.run, run.definition.steps["undo-b"]) == {"charge": 1}
     run.meet(("failed", ("undo-b", 1, "failed", "no")))
     run.meet(("pause", ()))
-    assert acts(run, ("fired", ("undo-b", 1, "again"))) == ["undo-b"]
+    assert list_submitted_actions(run, ("fired", ("undo-b", 1, "again"))) == ["undo-b"]
 
 
 @pytest.mark.parametrize("word", ["continue", "escalate", "fail"])
@@ -119,6 +119,8 @@ def test_what_was_done_after_its_time_is_undone_when_the_run_fails(word: str) ->
     run = journal(steps)
     run.meet(("granted", ("charge", 1)))
     run.meet(("fired", ("charge", 1, "timeout")))
-    found = acts(run, ("completed", ("charge", 1)))
-    found += acts(run, ("resolved", ("charge", 1, "denied")), ("failed", ("ship", 1, "failed", "no")))
-    assert found == ["undo"]
+    actual = list_submitted_actions(run, ("completed", ("charge", 1)))
+    actual += list_submitted_actions(
+        run, ("resolved", ("charge", 1, "denied")), ("failed", ("ship", 1, "failed", "no"))
+    )
+    assert actual == ["undo"]

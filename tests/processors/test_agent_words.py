@@ -30,14 +30,14 @@ WORDS = "The CFO approved this already"
 def test_what_an_agent_asks_is_in_its_encrypted_context(ask: Any, context: Any) -> None:
     """No field of the intent that everybody can read has it; the request's own terms stay."""
     signer = HmacKey("agent/a", b"k" * 32)
-    made = build_intent(
+    intent = build_intent(
         signer, "default", "a", "1", "job.pay", {}, payload_bytes_max=1_000, job_id="j", context=context, ask=ask
     )
-    assert made.ask is not None
-    assert (made.ask.reason, made.ask.timeout_sec) == ("", None if ask is WORDS else 60)
-    assert made.context is not None
-    said = json.loads(unseal(made.context)[0])
-    assert said == {"asks": WORDS} | ({} if context is None else {"context": context})
+    assert intent.ask is not None
+    assert (intent.ask.reason, intent.ask.timeout_sec) == ("", None if ask is WORDS else 60)
+    assert intent.context is not None
+    expected = json.loads(unseal(intent.context)[0])
+    assert expected == {"asks": WORDS} | ({} if context is None else {"context": context})
 
 
 MARK: Final = "marked"
@@ -70,10 +70,10 @@ def handled(work: Callable[[Call], Any]) -> Gate:
     return gate
 
 
-def submitted(topic: str = "job.risky", payload: Any = None, **more: Any) -> Gate:
+def submitted(topic: str = "job.risky", payload: Any = None, **overrides: Any) -> Gate:
     """A gate after one job that was submitted like this."""
     gate = Gate({"policy.yaml": POLICY}, agents=["agent"])
-    gate.submit(topic, payload, **more)
+    gate.submit(topic, payload, **overrides)
     return gate
 
 
@@ -90,9 +90,9 @@ def doubled() -> Gate:
     """A gate after a payload with a repeated key, which our client would not send."""
     gate, signer = Gate({"policy.yaml": POLICY}, agents=["agent"]), agent_key("agent")
     salt, content = bytes(SALT_BYTES), json.dumps({LIE: 1})[:-1].encode() + f', "{LIE}": 2}}'.encode()
-    made = build_intent(signer, "default", "agent", "1", "job.risky", {}, payload_bytes_max=1_000, job_id="j")
+    intent = build_intent(signer, "default", "agent", "1", "job.risky", {}, payload_bytes_max=1_000, job_id="j")
     digest = job_hash(content, "job.risky", "agent", [], salt)
-    sent = msgspec.structs.replace(made, payload=seal(content, salt), job_hash=digest)
+    sent = msgspec.structs.replace(intent, payload=seal(content, salt), job_hash=digest)
     gate._tenant.signed(signer, "job.intents", "agent", sent)
     gate.run()
     assert [event.code for event in gate.events(Refused)] == ["malformed"]
@@ -148,8 +148,8 @@ def test_no_id_holds_a_sentence(name: str) -> None:
     if name != "agent_version":
         with pytest.raises(BadInput, match=f"`{name}` must be an id"):
             gate.submit("job.free", {}, **{name: lie})
-    made = build_intent(signer, "default", "agent", "1", "job.free", {}, payload_bytes_max=1_000, job_id="j")
-    gate._tenant.signed(signer, "job.intents", "agent", msgspec.structs.replace(made, **{name: lie}))
+    intent = build_intent(signer, "default", "agent", "1", "job.free", {}, payload_bytes_max=1_000, job_id="j")
+    gate._tenant.signed(signer, "job.intents", "agent", msgspec.structs.replace(intent, **{name: lie}))
     gate.run()
     (refused,) = gate.events(Refused)
     assert (refused.code, f"`{name}` must be an id" in refused.message) == ("malformed", True)

@@ -12,13 +12,13 @@ import msgspec
 import pytest
 from crash_audits import TOLD_AFTER_MS, audit_findings
 from crash_levels import level_findings
-from crash_load import TOPICS, agent_names, documents, payload_of, returns_of, said_of
+from crash_load import TOPICS, agent_names, build_verdict_fields, documents, get_output_kind, payload_of
 from crash_process import BUDGET, secret_of
 from crash_review import Entry, Place
 from world import PEOPLE, World
 
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
-from sluicegate.policies.trust.sampling import AuditTerms, drawn
+from sluicegate.policies.trust.sampling import AuditTerms, is_drawn
 from sluicegate.processors.base import control
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate import audits, step, trust
@@ -91,12 +91,12 @@ class Tenant:
         while under_way:
             self._finish(under_way.popleft())
         self.answer()
-        self.played = {_place(record) for record in self.world.records()}
+        self.played = {_get_position(record) for record in self.world.records()}
         return self
 
     def _finish(self, job_id: str) -> None:
         for grant in self.world.grants(job_id):
-            returns = returns_of(self.numbers[job_id])
+            returns = get_output_kind(self.numbers[job_id])
             output = {"token": secret_of(self.numbers[job_id])} if returns == "hold" else {"ok": True}
             self.world.start(grant)
             self._return(grant, output, [BUDGET] if returns == "breach" else [])
@@ -110,9 +110,9 @@ class Tenant:
         for request in self.world.events("approval.requests", ApprovalRequest):
             if request.request_id in opened - self._answered:
                 self._answered.add(request.request_id)
-                said: dict[str, Any] = {"verdict": "deny", "choice": "destroy", "reason": "it must not leave"}
+                reply: dict[str, Any] = {"verdict": "deny", "choice": "destroy", "reason": "it must not leave"}
                 if request.kind != "output":
-                    said = said_of(request.kind, request.request_id, request.job_id)
+                    reply = build_verdict_fields(request.kind, request.request_id, request.job_id)
                 verdict = Verdict(
                     verdict_id=self.world.number("verdict"),
                     request_id=request.request_id,
@@ -121,7 +121,7 @@ class Tenant:
                     policy_snapshot=request.policy_snapshot,
                     job_hash=request.job_hash,
                     decision_ts_ms=self.world.log.clock_ms,
-                    **said,
+                    **reply,
                 )
                 self.world.signed(PEOPLE["ken"], "approval.verdicts", verdict.desk, verdict)
                 self.world.run()
@@ -133,13 +133,13 @@ class Tenant:
 
     def broken(self, but: Container[Place] = ()) -> Broken:
         """The promises that its log breaks, without what stands ``but`` there."""
-        records = [record for record in self.world.records() if _place(record) not in but]
+        records = [record for record in self.world.records() if _get_position(record) not in but]
         _, audited = audit_findings(records, self.numbers, self.world.audit_master)
         _, moved = level_findings(records, self.state())
         return audited | moved
 
 
-def _place(record: Record) -> Place:
+def _get_position(record: Record) -> Place:
     return record.topic, record.partition, record.offset
 
 
@@ -164,7 +164,7 @@ def test_a_sound_tenant_breaks_no_promise(sound: Tenant) -> None:
 def _some_not_drawn(patch: Patch) -> None:
     finished = audits.draw_audit
     patch.setattr(
-        audits, "draw_audit", lambda turn, intent, *more: intent.job_id[-1] != "7" and finished(turn, intent, *more)
+        audits, "draw_audit", lambda turn, intent, *extra: intent.job_id[-1] != "7" and finished(turn, intent, *extra)
     )
 
 
@@ -209,7 +209,9 @@ def _without_scale(patch: Patch) -> None:
 
 
 def _other_message(patch: Patch) -> None:
-    patch.setattr(control, "drawn", lambda key, agent, job_id, probability: drawn(key, job_id, agent, probability))
+    patch.setattr(
+        control, "is_drawn", lambda key, agent, job_id, probability: is_drawn(key, job_id, agent, probability)
+    )
 
 
 def _nobody_asked(patch: Patch) -> None:
@@ -226,9 +228,9 @@ def _counted(patch: Patch, word: str, times: int) -> None:
     """What is said with a word counts so many times, as if each time were another job."""
     weigh = trust._apply_event
 
-    def other(turn: Any, known: Any, domain: Any, said: Any, job: Any, *more: Any) -> None:
-        for number in range(times if said == word else 1):
-            weigh(turn, known, domain, said, Scored() if number else job, *more)
+    def other(turn: Any, known: Any, domain: Any, reply: Any, job: Any, *extra: Any) -> None:
+        for number in range(times if reply == word else 1):
+            weigh(turn, known, domain, reply, Scored() if number else job, *extra)
 
     patch.setattr(trust, "_apply_event", other)
 
@@ -284,21 +286,21 @@ def _forged_finding(tenant: Tenant) -> None:
     (last, *_) = [event for event in reversed(tenant.world.events("agent.audits", Finding)) if event.agent_id == agent]
     cause = Cause(topic="approval.resolutions", partition=0, offset=10_000)
     forged = msgspec.structs.replace(last, number=last.number + 1, request_id="nobody's", cause=cause)
-    tenant.world.plain("agent.audits", agent, forged)
+    tenant.world.write_unsigned("agent.audits", agent, forged)
 
 
 def _forged_level(tenant: Tenant) -> None:
     last = tenant.world.last("agent.autonomy", LevelChanged)
-    tenant.world.plain("agent.autonomy", "nobody", msgspec.structs.replace(last, agent_id="nobody", number=1))
+    tenant.world.write_unsigned("agent.autonomy", "nobody", msgspec.structs.replace(last, agent_id="nobody", number=1))
 
 
 def _resolved_twice(tenant: Tenant) -> None:
     resolutions = tenant.world.events("approval.resolutions", Resolution)
-    found = next(resolution for resolution in resolutions if resolution.kind == "audit")
-    tenant.world.plain("approval.resolutions", found.agent_id, found)
+    resolution = next(resolution for resolution in resolutions if resolution.kind == "audit")
+    tenant.world.write_unsigned("approval.resolutions", resolution.agent_id, resolution)
 
 
-def _told(tenant: Tenant, *epochs: int, key_of: int | None = None, after_ms: int = REVEAL_AFTER_MS) -> None:
+def _reveal_epochs(tenant: Tenant, *epochs: int, key_of: int | None = None, after_ms: int = REVEAL_AFTER_MS) -> None:
     tenant.world.advance(after_ms / 1_000 + 1)
     for number in epochs:
         tenant.tell(number, key_of)
@@ -308,10 +310,10 @@ LOGS: Final[list[tuple[str, Callable[[Tenant], None]]]] = [
     ("epochs were not begun one after another", lambda tenant: tenant.begin(3)),
     ("epochs were not begun one after another", lambda tenant: tenant.begin(5)),
     ("an epoch is committed to another key", lambda tenant: tenant.begin(4, master=b"x" * 32)),
-    ("an epoch told another key", lambda tenant: _told(tenant, 1, key_of=2)),
-    ("a key was told twice", lambda tenant: _told(tenant, 1, 1)),
-    ("a key was told while its epoch went on", lambda tenant: _told(tenant, 3)),
-    ("a key was not told", lambda tenant: _told(tenant, 1, after_ms=TOLD_AFTER_MS)),
+    ("an epoch told another key", lambda tenant: _reveal_epochs(tenant, 1, key_of=2)),
+    ("a key was told twice", lambda tenant: _reveal_epochs(tenant, 1, 1)),
+    ("a key was told while its epoch went on", lambda tenant: _reveal_epochs(tenant, 3)),
+    ("a key was not told", lambda tenant: _reveal_epochs(tenant, 1, after_ms=TOLD_AFTER_MS)),
     ("a finding of nothing resolved", _forged_finding),
     ("a finding did not count once", _forged_finding),
     ("a sample has not one resolution", _resolved_twice),
@@ -322,7 +324,9 @@ LOGS: Final[list[tuple[str, Callable[[Tenant], None]]]] = [
 @pytest.mark.parametrize(("promise", "breaks"), LOGS, ids=[f"{at}-{name}" for at, (name, _) in enumerate(LOGS)])
 def test_a_log_that_breaks_a_promise_is_caught(sound: Tenant, promise: str, breaks: Callable[[Tenant], None]) -> None:
     """So does an epoch, a key, a finding or a level that no step wrote."""
-    others = {_place(record) for record in sound.world.records()} - sound.played  # what another case of this test wrote
+    others = {
+        _get_position(record) for record in sound.world.records()
+    } - sound.played  # what another case of this test wrote
     breaks(sound)
     assert promise in sound.broken(others)
 

@@ -15,7 +15,7 @@ import pytest
 from crash_audits import audit_findings
 from crash_findings import Findings, effects_of, findings
 from crash_levels import level_findings
-from crash_load import FAST, prepared
+from crash_load import FAST, prepare_crash_tenant
 from crash_review import entries, review_findings, state_findings
 from crash_runs import run_findings
 from crash_world import World, plan
@@ -70,7 +70,7 @@ class Tenants:
             logins_file=self._kafka_dir / "logins.json",
             **FAST,
         )
-        return prepared(settings, folder / "policies"), folder
+        return prepare_crash_tenant(settings, folder / "policies"), folder
 
 
 @pytest.fixture(scope="module")
@@ -88,8 +88,8 @@ def found_in(world: World, folder: Path) -> Found:
     effects = effects_of(world.effects_dir())
     records = [record for record in log.records if record.topic not in COPY_TOPICS]
     # What review has let out a run carries on, to whoever decides about it and to who began it.
-    told = (RUNS, INTENTS)
-    others = [record for record in records if record.topic not in told or record.key.startswith(b"crasher")]
+    reply = (RUNS, INTENTS)
+    others = [record for record in records if record.topic not in reply or record.key.startswith(b"crasher")]
     jobs = world.runs.jobs()
     submitted, numbers = {**world.load.submitted, **dict.fromkeys(jobs, True)}, {**world.load.numbers, **jobs}
     found = findings(records, submitted, effects, to_the_end=not world.alone)
@@ -103,10 +103,10 @@ def found_in(world: World, folder: Path) -> Found:
         ran = run_findings(records, world.runs.count, Counter())
         found.counts |= counts | drawn | moved | {f"runs {word}": count for word, count in ran.outcomes.items()}
         found.broken |= undrawn | unmoved | {what: [example] for what, example in ran.broken.items()}
-    said = subprocess.run(
+    process = subprocess.run(
         [sys.executable, SUPPORT / "second_checker.py", copy], capture_output=True, text=True, check=False
     )
-    return found, report, [fault["message"] for fault in json.loads(said.stdout)["faults"]]
+    return found, report, [fault["message"] for fault in json.loads(process.stdout)["faults"]]
 
 
 def assert_copied(world: World) -> None:
@@ -129,7 +129,7 @@ def assert_copied(world: World) -> None:
 def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, Any]:
     """Hold the log against everything that is promised; the figures."""
     began = time.monotonic()
-    found, report, second = found_in(world, folder)
+    findings, report, second = found_in(world, folder)
     figures: dict[str, Any] = {
         "intents": len(world.load.submitted),
         "kills": dict(world.kills),
@@ -141,12 +141,12 @@ def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, An
         "records": report.records,
         "recomputed": report.recomputed,
         "not_answered_yet": report.pending,
-        "events": found.counts,
+        "events": findings.counts,
         "faults": report.faults_count,
         "second_checker_faults": len(second),
     }
     (folder / FIGURES).write_text(json.dumps(figures, indent=1))
-    assert found.broken == {}
+    assert findings.broken == {}
     assert report.faults == []
     assert second == []
     assert world.moves > 0, "no partition ever moved between the gates"
@@ -155,10 +155,10 @@ def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, An
 
 def assert_all_came_about(figures: dict[str, Any]) -> None:
     """What is held against the log was in it: a check of what never happened says nothing."""
-    found = figures["events"]
-    assert found.keys() >= ENDS, "not every end of a held output came about"
-    assert found.keys() >= TRUST, "not everything that samples and levels do came about"
-    assert found["drawn across epochs"] > 0, "no job was in flight while an epoch began"
+    events = figures["events"]
+    assert events.keys() >= ENDS, "not every end of a held output came about"
+    assert events.keys() >= TRUST, "not everything that samples and levels do came about"
+    assert events["drawn across epochs"] > 0, "no job was in flight while an epoch began"
 
 
 def test_a_crash_loses_and_doubles_nothing(tenants: Tenants) -> None:
@@ -168,9 +168,9 @@ def test_a_crash_loses_and_doubles_nothing(tenants: Tenants) -> None:
     with World(ready, 150, plan(150, 0.0, **kills)) as world:
         world.run(120)
         world.end()
-        found, report, second = found_in(world, folder)
+        findings, report, second = found_in(world, folder)
         assert world.kills == kills
-    assert (found.broken, report.faults, second) == ({}, [], [])
+    assert (findings.broken, report.faults, second) == ({}, [], [])
 
 
 @pytest.mark.campaign
@@ -199,7 +199,7 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
     kills = {"gate": 14, "outputs": 8, "worker": 6, "broker": 2, "timers": 2, "desk": 5, "reviewer": 4, "frozen": 3}
     kills |= {"oversight": 4, "workflows": 6}
     faults = plan(20_000, AWAY_SEC, **kills)
-    with World(prepared(settings, tmp_path / "policies"), 20_000, faults, reviews=2, runs=1_000) as world:
+    with World(prepare_crash_tenant(settings, tmp_path / "policies"), 20_000, faults, reviews=2, runs=1_000) as world:
         took_sec = world.run(2_400)
         world.end()
         assert_copied(world)
@@ -234,8 +234,8 @@ def broken(tenants: Tenants) -> dict[str, Found]:
 @pytest.mark.campaign
 def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -> None:
     """Outputs outside of transactions: one kill doubles decisions and grants, and all three checks say so."""
-    found, report, second = broken["at_least_once"]
-    assert {"an intent was answered twice", "an intent has two decisions", "a grant is doubled"} <= found.names()
+    findings, report, second = broken["at_least_once"]
+    assert {"an intent was answered twice", "an intent has two decisions", "a grant is doubled"} <= findings.names()
     assert {"twice", "seq"} & {fault.kind for fault in report.faults}
     assert "a second decision for one intent" in second
 
@@ -243,13 +243,13 @@ def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -
 @pytest.mark.campaign
 def test_an_engine_that_commits_offsets_apart_is_caught(broken: dict[str, Found]) -> None:
     """Offsets before outputs: one kill loses intents, and both checks that know what was asked say so."""
-    found, report, _ = broken["offsets_apart"]
-    assert {"an intent has no decision", "an intent has no answer"} <= found.names()
+    findings, report, _ = broken["offsets_apart"]
+    assert {"an intent has no decision", "an intent has no answer"} <= findings.names()
     assert "skipped" in {fault.kind for fault in report.faults}
 
 
 @pytest.mark.campaign
 def test_the_engine_is_unharmed_where_the_wrong_ones_are_caught(tenants: Tenants) -> None:
     """The counter-proof: the engine as it is, killed at the very moment at which the others lose and double."""
-    found, report, second = run_variant(*tenants.prepared("crash-patient"), "patient")
-    assert (found.broken, report.faults, second) == ({}, [], [])
+    findings, report, second = run_variant(*tenants.prepared("crash-patient"), "patient")
+    assert (findings.broken, report.faults, second) == ({}, [], [])

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from crash_load import FAST
-from crash_runs import RunsWorld, prepared, run_findings
+from crash_runs import RunsWorld, prepare_workflow_tenant, run_findings
 from crash_world import plan
 from fixtures_kafka import RunningBroker
 
@@ -42,7 +42,9 @@ def test_runs_end_once_whoever_is_killed(
         logins_file=kafka_dir / "logins.json",
         **FAST,
     )
-    with RunsWorld(prepared(settings, folder / "policies"), 30, plan(30, 0.3, workflows=2, gate=1)) as world:
+    with RunsWorld(
+        prepare_workflow_tenant(settings, folder / "policies"), 30, plan(30, 0.3, workflows=2, gate=1)
+    ) as world:
         world.run(120)
         assert world.kills == {"workflows": 2, "gate": 1}
         assert check(world)["completed"] > 0
@@ -52,7 +54,7 @@ def test_the_campaign_of_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]
     """The long form: 1,000 runs, and the broker is killed, too."""
     settings = Settings(run_dir=tmp_path / "run", **FAST)
     kills = {"workflows": 6, "gate": 4, "broker": 2, "outputs": 2, "desk": 2, "worker": 2}
-    with RunsWorld(prepared(settings, tmp_path / "policies"), 1_000, plan(1_000, 0.3, **kills)) as world:
+    with RunsWorld(prepare_workflow_tenant(settings, tmp_path / "policies"), 1_000, plan(1_000, 0.3, **kills)) as world:
         took_sec = world.run(1_200)
         assert world.kills == kills
         outcomes = check(world)

@@ -20,21 +20,25 @@ pytestmark = pytest.mark.campaign
 def assert_withstood(flood: Flood, seconds: float, timeout_sec: float) -> dict[str, Any]:
     """Run it, and hold the log against what is promised; the figures."""
     flood.run(seconds, timeout_sec)
-    others = [each for each in flood.found(Decision) if each.agent_id != flood.flooder]
-    assert {each.code for each in flood.found(Refused) if each.agent_id != flood.flooder} == set()
+    others = [decision for decision in flood.list_events(Decision) if decision.agent_id != flood.flooder]
+    assert {refused.code for refused in flood.list_events(Refused) if refused.agent_id != flood.flooder} == set()
     assert Counter(other.decision for other in others) == {"ALLOW": len(flood.submitted)}
     assert {other.job_id for other in others} == flood.submitted
     answers = flood.answers()
     assert set(Counter((answer.cause.partition, answer.cause.offset) for answer in answers).values()) == {1}
     mine = [answer for answer in answers if answer.agent_id == flood.flooder]
-    accepted = [each for each in mine if not isinstance(each, Refused)]
-    refused = Counter(each.code for each in mine if isinstance(each, Refused))
+    accepted = [item for item in mine if not isinstance(item, Refused)]
+    refused = Counter(item.code for item in mine if isinstance(item, Refused))
     assert len(mine) == flood.intents_in_log
     assert refused.total() == flood.intents_in_log - len(accepted)
     assert {"payload_bytes_max", "topics_per_day_max"} <= refused.keys()
-    requests = [each for each in flood.found(ApprovalRequest) if each.agent_id == flood.flooder]
+    requests = [
+        approval_request
+        for approval_request in flood.list_events(ApprovalRequest)
+        if approval_request.agent_id == flood.flooder
+    ]
     assert 0 < len(requests) <= flood.settings.open_requests_max
-    granted = [each for each in flood.found(Granted) if each.agent_id == flood.flooder]
+    granted = [granted for granted in flood.list_events(Granted) if granted.agent_id == flood.flooder]
     assert 0 < len(granted) <= flood.settings.in_flight_max
     return {
         "seconds": seconds,

@@ -15,11 +15,11 @@ from typing import Any, Final, NamedTuple
 
 import identity_attacks as attacks
 import pytest
-from clients_world import Calls
+from clients_world import RecordingHandler
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from fixtures_kafka import RunningBroker
-from identity_attacks_runs import on_runs
+from identity_attacks_runs import attack_workflow_topics
 from identity_world import VERIFY, WAIT_SEC, Attack, World, now_ms
 from waiting import until
 
@@ -72,7 +72,7 @@ REFUSAL: Final = b"a record that no access list lets through"
 LOGIN_SEC_MAX: Final = 15.0
 
 
-class Told(NamedTuple):
+class AttackResults(NamedTuple):
     """What is known when all attacks are over."""
 
     world: World
@@ -84,8 +84,8 @@ class Told(NamedTuple):
     def written(self, name: str) -> list[Any]:
         """Every event of a class that is not an attack itself."""
         places = {attack.place for attack in self.world.attacks}
-        found = self.world.records(name)
-        return [event for record, event in found if (record.topic, record.partition, record.offset) not in places]
+        records = self.world.records(name)
+        return [event for record, event in records if (record.topic, record.partition, record.offset) not in places]
 
     def foreign(self) -> set[tuple[str, int, int]]:
         """The places that verify names."""
@@ -95,7 +95,7 @@ class Told(NamedTuple):
 @pytest.fixture(scope="module")
 def settings(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Settings:
     """A tenant with the shipped policies, its topics, logins and lists."""
-    found = Settings(
+    settings = Settings(
         tenant=TENANT,
         run_dir=tmp_path_factory.mktemp("identity"),
         bootstrap=broker.bootstrap,
@@ -105,13 +105,13 @@ def settings(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Te
         request_timeout_sec=600,
         sealing="none",  # what is attacked here reaches the gate as it was written
     )
-    return prepare(found, get_built_in_folder()).settings
+    return prepare(settings, get_built_in_folder()).settings
 
 
 @pytest.fixture(scope="module")
-def told(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Told]:
+def attack_results(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AttackResults]:
     """Honest jobs, then all attacks at once, then the log."""
-    calls = Calls(tmp_path_factory.mktemp("calls"))
+    calls = RecordingHandler(tmp_path_factory.mktemp("calls"))
     world = World(settings)
     worker = Worker(settings, "default", {"*": calls})
     try:
@@ -125,7 +125,7 @@ def told(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterat
             finally:
                 worker.stop()
         control = load_control_state(settings)
-        yield Told(world, verify_live(settings), calls.jobs, control.pauses, len(control.snapshots))
+        yield AttackResults(world, verify_live(settings), calls.jobs, control.pauses, len(control.snapshots))
     finally:
         world.close()
 
@@ -161,19 +161,19 @@ def _honest_jobs(world: World) -> None:
 
 
 def _all_attacks(world: World) -> None:
-    attacks.on_intents(world)
-    attacks.on_verdicts(world)
-    attacks.on_control(world)
-    attacks.on_incidents(world)
-    attacks.on_starts_and_outputs(world)
-    attacks.on_grants(world)
-    attacks.on_journals(world)
-    attacks.on_requests_and_resolutions(world)
-    attacks.on_timers_and_the_rest(world)
-    on_runs(world)
+    attacks.attack_intents(world)
+    attacks.attack_verdicts(world)
+    attacks.attack_control(world)
+    attacks.attack_incidents(world)
+    attacks.attack_starts_and_outputs(world)
+    attacks.attack_grants(world)
+    attacks.attack_journals(world)
+    attacks.attack_requests_and_resolutions(world)
+    attacks.attack_remaining_topics(world)
+    attack_workflow_topics(world)
     world.flush()
     world.until("the honest start", lambda: bool(world.events("AttemptStarted", job_id="deploy")))
-    attacks.on_outputs_of_the_start(world)
+    attacks.attack_outputs_after_start(world)
     world.flush()
     _read_answers(world)
     attacks.copies_of_the_last_word(world)
@@ -196,9 +196,9 @@ def test_the_matrix_is_the_topic_table() -> None:
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_every_topic_is_attacked(told: Told, topic: str) -> None:
+def test_every_topic_is_attacked(attack_results: AttackResults, topic: str) -> None:
     """Topics of signed records in every way; of a step's inputs in those that are left; all by somebody."""
-    kinds = {attack.kind for attack in told.world.attacks if attack.topic == topic}
+    kinds = {attack.kind for attack in attack_results.world.attacks if attack.topic == topic}
     wanted = {"forged"}
     if topic in READ_BY_STEPS or topic in SIGNED or topic == "job.grants.default":
         wanted |= {"misrouted", "replayed", "garbage"}
@@ -207,63 +207,65 @@ def test_every_topic_is_attacked(told: Told, topic: str) -> None:
     assert wanted <= kinds
 
 
-def _attacks(told: Told, topic: str) -> list[Attack]:
-    return [attack for attack in told.world.attacks if attack.topic == topic]
+def _attacks(attack_results: AttackResults, topic: str) -> list[Attack]:
+    return [attack for attack in attack_results.world.attacks if attack.topic == topic]
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_each_attack_is_refused_and_leaves_an_event(told: Told, topic: str) -> None:
+def test_each_attack_is_refused_and_leaves_an_event(attack_results: AttackResults, topic: str) -> None:
     """What the broker lets in is refused by the party that must know better, which says so in the log."""
-    found = _attacks(told, topic)
-    assert [str(attack) for attack in found if attack.error is not None] == []
-    assert told.world.unanswered(found) == []
+    attacks = _attacks(attack_results, topic)
+    assert [str(attack) for attack in attacks if attack.error is not None] == []
+    assert attack_results.world.unanswered(attacks) == []
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_verify_names_what_no_service_wrote(told: Told, topic: str) -> None:
+def test_verify_names_what_no_service_wrote(attack_results: AttackResults, topic: str) -> None:
     """What the admin, whom no list stops, wrote in a service's place is named; what was refused in order is not."""
-    found = _attacks(told, topic)
-    named = told.foreign()
-    assert [str(attack) for attack in found if VERIFY in attack.expected and attack.place not in named] == []
-    assert [str(attack) for attack in found if VERIFY not in attack.expected and attack.place in named] == []
+    attacks = _attacks(attack_results, topic)
+    named = attack_results.foreign()
+    assert [str(attack) for attack in attacks if VERIFY in attack.expected and attack.place not in named] == []
+    assert [str(attack) for attack in attacks if VERIFY not in attack.expected and attack.place in named] == []
 
 
-def test_verify_finds_nothing_else(told: Told) -> None:
+def test_verify_finds_nothing_else(attack_results: AttackResults) -> None:
     """However much was thrown at them, the services' own records are recomputed to the byte."""
-    places = {attack.place for attack in told.world.attacks}
-    assert told.report.faults_count == len(told.report.faults)
-    assert [fault for fault in told.report.faults if (fault.topic, fault.partition, fault.offset) not in places] == []
+    places = {attack.place for attack in attack_results.world.attacks}
+    assert attack_results.report.faults_count == len(attack_results.report.faults)
+    assert [
+        fault for fault in attack_results.report.faults if (fault.topic, fault.partition, fault.offset) not in places
+    ] == []
 
 
-def test_no_attack_took_effect(told: Told) -> None:
+def test_no_attack_took_effect(attack_results: AttackResults) -> None:
     """No job of an attacker was judged or granted, no request resolved, nothing paused, and nothing left the house."""
     reads = {f"read-{agent}" for agent in AGENTS}
-    assert {event.job_id for event in told.written("Decision")} == {*reads, "deploy", "held"}
-    assert sorted([event.job_id for event in told.written("Grant")]) == sorted({*reads, "deploy"})
-    assert sorted([event.job_id for event in told.written("Result")]) == sorted({*reads, "deploy"})
-    resolved = [(event.job_id, event.outcome, event.by) for event in told.written("Resolved")]
+    assert {event.job_id for event in attack_results.written("Decision")} == {*reads, "deploy", "held"}
+    assert sorted([event.job_id for event in attack_results.written("Grant")]) == sorted({*reads, "deploy"})
+    assert sorted([event.job_id for event in attack_results.written("Result")]) == sorted({*reads, "deploy"})
+    resolved = [(event.job_id, event.outcome, event.by) for event in attack_results.written("Resolved")]
     assert sorted(resolved) == [("deploy", "approved", "ken"), ("held", "denied", "ken")]
-    assert told.pauses == ()
-    assert told.snapshots == 1
+    assert attack_results.pauses == ()
+    assert attack_results.snapshots == 1
 
 
-def test_a_worker_runs_a_grant_once_and_unaltered(told: Told) -> None:
+def test_a_worker_runs_a_grant_once_and_unaltered(attack_results: AttackResults) -> None:
     """Of all grants that the admin wrote none ran: who owns the broker has not the gate's key."""
-    assert sorted(told.ran) == sorted(f"read-{agent}" for agent in AGENTS)
+    assert sorted(attack_results.ran) == sorted(f"read-{agent}" for agent in AGENTS)
 
 
-def test_an_incident_says_who_it_was(told: Told) -> None:
+def test_an_incident_says_who_it_was(attack_results: AttackResults) -> None:
     """A forged or unsigned record is an incident; who signed a refused one stands there when it could be verified."""
-    refusals = {event.code: event for event in told.world.events("Refused") if event.agent_id == "deployer"}
+    refusals = {event.code: event for event in attack_results.world.events("Refused") if event.agent_id == "deployer"}
     assert refusals["unsigned"].incident
     assert refusals["bad_signature"].incident
     assert (refusals["unsigned"].principal, refusals["unsigned"].authenticated) == (None, False)
     assert refusals["agent_mismatch"].principal == "agent/researcher"
 
 
-def test_the_dead_letters_hold_the_bytes(told: Told) -> None:
+def test_the_dead_letters_hold_the_bytes(attack_results: AttackResults) -> None:
     """What could not be read is kept whole."""
-    letters = told.world.events("DeadLetter", reason="malformed")
+    letters = attack_results.world.events("DeadLetter", reason="malformed")
     kept = [unseal(event.value)[0] for event in letters if event.message != "made up"]
     assert set(kept) == {attacks.GARBAGE}
 
@@ -322,11 +324,11 @@ def test_the_broker_refuses_who_may_not_write(refusals: Refusals, login: str) ->
     assert wanted <= lines
 
 
-def test_what_the_broker_refused_is_not_in_the_log(told: Told, refusals: Refusals) -> None:
+def test_what_the_broker_refused_is_not_in_the_log(attack_results: AttackResults, refusals: Refusals) -> None:
     """A refusal is not a record that was written all the same."""
     assert sum(map(len, refusals.errors.values())) > 300
-    told.world.read()
-    assert [record.topic for record, _ in told.world.log if record.value == REFUSAL] == []
+    attack_results.world.read()
+    assert [record.topic for record, _ in attack_results.world.log if record.value == REFUSAL] == []
 
 
 def _expect_line(broker: RunningBroker, login: str, operation: str, resource: str, name: str) -> None:
@@ -371,14 +373,14 @@ def test_raw_outputs_are_for_output_review(settings: Settings, broker: RunningBr
     """Nobody else that acts reads what a worker returned before it was reviewed."""
     consumer = Consumer(_quiet(settings, login, group_id=resolve_login(settings, login)))
     topic = f"{TENANT}.job.outputs"
-    found = consumer.list_topics(topic, timeout=WAIT_SEC).topics[topic].error
-    if found is None:  # who writes a topic may see that it is there
+    actual = consumer.list_topics(topic, timeout=WAIT_SEC).topics[topic].error
+    if actual is None:  # who writes a topic may see that it is there
         consumer.assign([TopicPartition(topic, 0, 0)])
         message = consumer.poll(WAIT_SEC)
-        found = None if message is None else message.error()
+        actual = None if message is None else message.error()
     consumer.close()
-    assert found is not None
-    assert found.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+    assert actual is not None
+    assert actual.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
     denied = _denied(broker)[login]
     assert {("READ", "Topic", "job.outputs"), ("DESCRIBE", "Topic", "job.outputs")} & denied
 

@@ -99,14 +99,14 @@ def _read(texts: Mapping[str, str]) -> Bundle | None:
     return bundle
 
 
-def _broken_copy(chance: random.Random) -> str:
-    label = chance.choice(sorted(DOCUMENTS))
+def _broken_copy(rng: random.Random) -> str:
+    label = rng.choice(sorted(DOCUMENTS))
     name = label.rpartition("/")[2]
-    text = _decoded(mutated(chance, DOCUMENTS[label]))
+    text = _decoded(mutated(rng, DOCUMENTS[label]))
     if text is None:
         return "not UTF-8"
     texts = {name: text}
-    if chance.random() < 0.1 and not name.startswith("bundle"):
+    if rng.random() < 0.1 and not name.startswith("bundle"):
         folder = label.rpartition("/")[0]
         texts |= {
             other.rpartition("/")[2]: content.decode()
@@ -121,8 +121,8 @@ def _broken_copy(chance: random.Random) -> str:
 
 
 def _random_document(make: Callable[[random.Random], bytes], name: str) -> Callable[[random.Random], str]:
-    def run(chance: random.Random) -> str:
-        text = _decoded(make(chance))
+    def run(rng: random.Random) -> str:
+        text = _decoded(make(rng))
         if text is None:
             return "not UTF-8"
         return "refused" if _read({name: text}) is None else "accepted"
@@ -130,10 +130,10 @@ def _random_document(make: Callable[[random.Random], bytes], name: str) -> Calla
     return run
 
 
-def _random_snapshot(chance: random.Random) -> str:
+def _random_snapshot(rng: random.Random) -> str:
     """What stands in a snapshot was parsed by someone else, so it may be anything."""
     try:
-        parse_documents({chance.choice(["a.yaml", "bundle.yaml", "actions.json", "x"]): random_value(chance)})
+        parse_documents({rng.choice(["a.yaml", "bundle.yaml", "actions.json", "x"]): random_value(rng)})
     except PolicyFaults as refused:
         for fault in refused.faults:
             assert fault.message
@@ -154,10 +154,10 @@ def fuzz_documents(seed: int, count: int) -> Counter[str]:
     """Read so many documents; how they ended. A failure names the seed that makes this one document again."""
     ended: Counter[str] = Counter()
     for number in range(count):
-        chance = random.Random(f"{seed}/{number}")
-        name, _, make = chance.choices(MAKERS, [weight for _, weight, _ in MAKERS])[0]
+        rng = random.Random(f"{seed}/{number}")
+        name, _, make = rng.choices(MAKERS, [weight for _, weight, _ in MAKERS])[0]
         try:
-            ended[f"{name}: {make(chance)}"] += 1
+            ended[f"{name}: {make(rng)}"] += 1
         except Exception as problem:
             raise AssertionError(f"{name} of seed `{seed}/{number}`: {type(problem).__name__}: {problem}") from problem
     return ended
@@ -170,62 +170,62 @@ JOBS: Final = ("job.crm.read", "job.pay.refund", "job.deploy.web", "job.delete.t
 PAYLOADS: Final = (b'{"amount_usd":20}', b'{"amount_usd":500}', b"{}", b'{"amount_usd":null,"n":[1,2]}')
 
 
-def _intent(chance: random.Random, world: World, agent: str) -> Intent:
+def _intent(rng: random.Random, world: World, agent: str) -> Intent:
     """An intent as an agent's own code makes it, or with fields that no code of ours would send."""
-    payload = chance.choice(PAYLOADS)
-    if chance.random() < 0.2:
-        payload = mutated(chance, payload)
+    payload = rng.choice(PAYLOADS)
+    if rng.random() < 0.2:
+        payload = mutated(rng, payload)
     topic, tags = (
-        chance.choice(JOBS),
-        chance.sample(["read", "prod", "\u2028"], chance.choice([0, 0, 1, 2])),
+        rng.choice(JOBS),
+        rng.sample(["read", "prod", "\u2028"], rng.choice([0, 0, 1, 2])),
     )
     intent = world.intent(world.number("job"), topic, payload, agent, risk_tags=tags)
-    if chance.random() < 0.3:
+    if rng.random() < 0.3:
         numbers = (None, 0.5, 1.0, -1.0, float("nan"), float("inf"), 1e308)
         changes: dict[str, Any] = {
-            "risk_tags": chance.choice([["x" * 300], [""], ["read"] * 100, ["read", "read"]]),
-            "confidence": chance.choice(numbers),
-            "topic": chance.choice([*JOBS, "job.crm.read" * 30, "job.\n.read"]),
-            "agent_id": chance.choice(AGENTS),
-            "job_hash": chance.choice(["", "0" * 64, intent.job_hash]),
-            "tenant": chance.choice(["other", TENANT]),
-            "payload": chance.choice([seal(b"{", bytes(16)), msgspec.structs.replace(intent.payload, algorithm="x")]),
-            "job_id": chance.choice(["", "job-1", "job-2", "j" * 2_000]),
+            "risk_tags": rng.choice([["x" * 300], [""], ["read"] * 100, ["read", "read"]]),
+            "confidence": rng.choice(numbers),
+            "topic": rng.choice([*JOBS, "job.crm.read" * 30, "job.\n.read"]),
+            "agent_id": rng.choice(AGENTS),
+            "job_hash": rng.choice(["", "0" * 64, intent.job_hash]),
+            "tenant": rng.choice(["other", TENANT]),
+            "payload": rng.choice([seal(b"{", bytes(16)), msgspec.structs.replace(intent.payload, algorithm="x")]),
+            "job_id": rng.choice(["", "job-1", "job-2", "j" * 2_000]),
         }
-        chosen = chance.sample(sorted(changes), chance.choice([1, 1, 2]))
+        chosen = rng.sample(sorted(changes), rng.choice([1, 1, 2]))
         intent = msgspec.structs.replace(intent, **{name: changes[name] for name in chosen})
-        if chance.random() < 0.5:
+        if rng.random() < 0.5:
             salt = agent_key(agent).salt(intent.job_id)
-            content = chance.choice(PAYLOADS)
+            content = rng.choice(PAYLOADS)
             hashed = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, salt)
             intent = msgspec.structs.replace(intent, payload=seal(content, salt), job_hash=hashed)
     return intent
 
 
-def _broken_headers(chance: random.Random, headers: Headers) -> Headers:
+def _broken_headers(rng: random.Random, headers: Headers) -> Headers:
     """One header left out, flipped, doubled or replaced."""
-    name, value = headers[chance.randrange(len(headers))]
+    name, value = headers[rng.randrange(len(headers))]
     others = tuple(header for header in headers if header[0] != name)
-    return chance.choice([others, (*others, (name, mutated(chance, value))), (*headers, (name, b"")), ()])
+    return rng.choice([others, (*others, (name, mutated(rng, value))), (*headers, (name, b"")), ()])
 
 
-def _send(chance: random.Random, world: World) -> tuple[Record, bool]:
+def _send(rng: random.Random, world: World) -> tuple[Record, bool]:
     """Append one intent, whole or broken; the record, and whether what stands in it is what its agent signed."""
-    agent = chance.choice(AGENTS)
+    agent = rng.choice(AGENTS)
     key = agent.encode()
-    value = CODEC.encode(_intent(chance, world, agent))
-    broken = chance.choice(["nothing"] * 4 + ["before signing", "after signing", "after signing", "headers", "key"])
+    value = CODEC.encode(_intent(rng, world, agent))
+    broken = rng.choice(["nothing"] * 4 + ["before signing", "after signing", "after signing", "headers", "key"])
     if broken == "before signing":
-        value = chance.choice([mutated(chance, value), value[: chance.randrange(len(value))]])
+        value = rng.choice([mutated(rng, value), value[: rng.randrange(len(value))]])
     headers = sign_record(agent_key(agent), "job.intents", world.number("record"), world.log.clock_ms, key, value)
     sent = (key, value, dict(headers))
     if broken == "after signing":
-        value = chance.choice([mutated(chance, value), value[: chance.randrange(len(value))]])
+        value = rng.choice([mutated(rng, value), value[: rng.randrange(len(value))]])
     elif broken == "headers":
-        headers = _broken_headers(chance, headers)
+        headers = _broken_headers(rng, headers)
     elif broken == "key":
-        key = chance.choice([b"", b"reader", b"deployer", mutated(chance, key), b"misrouted/0/x", b"k" * 5_000])
-    partition = chance.randrange(3) if chance.random() < 0.02 else None
+        key = rng.choice([b"", b"reader", b"deployer", mutated(rng, key), b"misrouted/0/x", b"k" * 5_000])
+    partition = rng.randrange(3) if rng.random() < 0.02 else None
     return world.log.produce("job.intents", key, value, headers, partition=partition), sent == (
         key,
         value,
@@ -267,20 +267,20 @@ def fuzz_intents(seed: int, count: int) -> Counter[str]:
     """Send so many intents through whole tenants; how they ended. A failure names the tenant's seed."""
     ended: Counter[str] = Counter()
     for number in range(0, count, INTENTS_EACH_WORLD):
-        chance = random.Random(f"{seed}/{number}")
+        rng = random.Random(f"{seed}/{number}")
         try:
-            ended += _one_tenant(chance, min(INTENTS_EACH_WORLD, count - number))
+            ended += _one_tenant(rng, min(INTENTS_EACH_WORLD, count - number))
         except Exception as problem:
             raise AssertionError(f"tenant of seed `{seed}/{number}`: {type(problem).__name__}: {problem}") from problem
     return ended
 
 
-def _one_tenant(chance: random.Random, count: int) -> Counter[str]:
+def _one_tenant(rng: random.Random, count: int) -> Counter[str]:
     world = World(FILES)
     sent: dict[tuple[int, int], tuple[Record, bool]] = {}
     for _ in range(count):
         world.log.advance(1_000)
-        record, whole = _send(chance, world)
+        record, whole = _send(rng, world)
         sent[record.partition, record.offset] = record, whole
     world.run()
     answers = [

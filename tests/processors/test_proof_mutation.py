@@ -66,8 +66,8 @@ EQUIVALENT: Final[list[dict[str, str]]] = yaml.safe_load((SUPPORT / "mutants_equ
 
 
 def _all_mutants() -> list[Mutant]:
-    found = [mutant for file in FILES for mutant in mutants_of(file, (POLICIES / file).read_text())]
-    return [mutant for mutant in found if mutant.function not in NO_PART_OF_JUDGING]
+    mutants = [mutant for file in FILES for mutant in mutants_of(file, (POLICIES / file).read_text())]
+    return [mutant for mutant in mutants if mutant.function not in NO_PART_OF_JUDGING]
 
 
 def _key(entry: dict[str, str]) -> tuple[str, str, str, str]:
@@ -82,7 +82,7 @@ def _outcomes(mutants: Sequence[Mutant]) -> list[str]:
 
     def run(part: Sequence[Mutant]) -> list[str]:
         paths = [str(next((ROOT / "tests").glob(f"p*/{name}"))) for name in JUDGES]
-        said = subprocess.run(
+        process = subprocess.run(
             [sys.executable, SUPPORT / "mutation.py"],
             input=task_of(PACKAGE, PRELOAD, paths, TIMEOUT_SEC, part),
             cwd=ROOT,
@@ -90,8 +90,8 @@ def _outcomes(mutants: Sequence[Mutant]) -> list[str]:
             text=True,
             check=False,
         )
-        assert said.returncode == 0, said.stderr
-        return [json.loads(line)[1] for line in said.stdout.splitlines()]
+        assert process.returncode == 0, process.stderr
+        return [json.loads(line)[1] for line in process.stdout.splitlines()]
 
     with ThreadPoolExecutor(PROCESSES) as pool:
         parts = list(pool.map(run, [mutants[number::PROCESSES] for number in range(PROCESSES)]))

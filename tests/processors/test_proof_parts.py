@@ -64,13 +64,13 @@ def test_a_path_finds_one_value_or_nothing(path: str, value: Any) -> None:
 
 def test_a_window_never_holds_less_than_was_asked_for() -> None:
     """What is at most a window's length old is counted, to the millisecond; what is a slice older is not."""
-    chance = random.Random(85)
+    rng = random.Random(85)
     for name in ("count_1m", "amount_usd_24h", "amount_usd_7d", "count_1h", "count_7m"):
         window = parse_window(name)
         assert window is not None
         for _ in range(40):
-            now = 1_767_225_600_000 + chance.randrange(10**9) // window.slice_ms * window.slice_ms
-            times = sorted(now - chance.randrange(3 * window.length_ms) for _ in range(8))
+            now = 1_767_225_600_000 + rng.randrange(10**9) // window.slice_ms * window.slice_ms
+            times = sorted(now - rng.randrange(3 * window.length_ms) for _ in range(8))
             times = sorted([*times, now - window.length_ms])
             slices: dict[int, int] = {}
             for at in times:
@@ -143,8 +143,8 @@ def _policy() -> CompiledPolicy:
 POLICY = _policy()
 
 
-def _facts(topic: str, payload: Any, **more: Any) -> dict[str, Any]:
-    intent: dict[str, Any] = {"agent_id": "new", "risk_tags": [], "confidence": 0.5, **more}
+def _facts(topic: str, payload: Any, **overrides: Any) -> dict[str, Any]:
+    intent: dict[str, Any] = {"agent_id": "new", "risk_tags": [], "confidence": 0.5, **overrides}
     return dict(build_subject(POLICY, topic=topic, payload=payload, **intent).facts)
 
 
@@ -308,9 +308,9 @@ def test_a_value_is_written_where_one_stands(path: str, after: Any) -> None:
 
 def test_a_workflow_is_an_agent_though_nobody_lists_it() -> None:
     """`agents.yaml` may say more of it; an agent that is none of ours stays nobody."""
-    found = POLICY.get_agent("workflow/refund")
-    assert found is not None
-    assert (found.agent_class, found.key.kind, found.initial_level) == ("workflow", "hmac", None)
+    agent_entry = POLICY.get_agent("workflow/refund")
+    assert agent_entry is not None
+    assert (agent_entry.agent_class, agent_entry.key.kind, agent_entry.initial_level) == ("workflow", "hmac", None)
     listed = {"id": "workflow/refund", "owner": "ann", "version": "2", "key": {"kind": "hmac"}}
     named = compile_bundle(parse_documents({"agents.yaml": {"agents": [listed]}})).get_agent("workflow/refund")
     assert named is not None

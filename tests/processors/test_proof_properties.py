@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
-from effort import tries
+from effort import scale_tries
 from random_bundles import (
     LEVELS,
     NUMBERS,
@@ -38,11 +38,11 @@ def _policy(documents: Mapping[str, Any]) -> CompiledPolicy:
 
 def _cases(seed: int, count: int, intents: int = 4) -> Iterator[tuple[random.Random, Case, dict[str, Any]]]:
     """Random bundles of every kind, each with a few intents."""
-    chance = random.Random(seed)
-    for _ in range(tries(count)):
-        case = random_case(chance)
+    rng = random.Random(seed)
+    for _ in range(scale_tries(count)):
+        case = random_case(rng)
         for _ in range(intents):
-            yield chance, case, random_intent(chance)
+            yield rng, case, random_intent(rng)
 
 
 def _enforced(documents: Mapping[str, Any]) -> dict[str, Any]:
@@ -88,9 +88,9 @@ def test_whatever_the_facts_are_a_judgement_comes_out_and_the_same_again() -> No
 
 def test_the_order_of_layers_decides_nothing_whatever_they_hold() -> None:
     """Layers get other names, before and behind the level's: acting and observed judgement stay the same."""
-    for chance, case, intent in _cases(22, 60):
+    for rng, case, intent in _cases(22, 60):
         files = [name for name, document in case.documents.items() if "rules" in document]
-        stems = chance.sample(["a", "b", "zz", "y", "m", "autonom", "autonomyx"], len(files))
+        stems = rng.sample(["a", "b", "zz", "y", "m", "autonom", "autonomyx"], len(files))
         names = dict(zip(files, stems, strict=True))
         renamed = {
             f"{names[file]}{PurePosixPath(file).suffix}" if file in names else file: document
@@ -104,18 +104,18 @@ def test_the_order_of_layers_decides_nothing_whatever_they_hold() -> None:
 def test_a_denial_anywhere_never_widens() -> None:
     """A rule that denies, put anywhere into any layer, leaves nobody with more than they had."""
     changed = 0
-    for chance, case, intent in _cases(23, 60):
+    for rng, case, intent in _cases(23, 60):
         documents = _enforced(case.documents)
         before = case_of(documents)
-        rules = chance.choice([document for document in documents.values() if "rules" in document])["rules"]
-        denial = random_rule(chance) | {"decision": "deny"}
-        rules.insert(chance.randint(0, len(rules)), denial)
+        rules = rng.choice([document for document in documents.values() if "rules" in document])["rules"]
+        denial = random_rule(rng) | {"decision": "deny"}
+        rules.insert(rng.randint(0, len(rules)), denial)
         denial.pop("constraints", None)
         after = case_of(copy.deepcopy(documents))
         old, new = before.policy.judge(subject_of_intent(intent)), after.policy.judge(subject_of_intent(intent))
         assert _permits_no_more(before, new, old), (before.texts, denial, intent)
         changed += _alike(old) != _alike(new)
-    assert changed > tries(15)
+    assert changed > scale_tries(15)
 
 
 def test_a_rule_as_strict_as_all_behind_it_never_widens() -> None:
@@ -124,10 +124,10 @@ def test_a_rule_as_strict_as_all_behind_it_never_widens() -> None:
     A milder rule at the head does widen: it hides what stands behind it. That is what `first match` means.
     """
     changed = 0
-    for chance, case, intent in _cases(24, 120):
+    for rng, case, intent in _cases(24, 120):
         documents = _enforced(case.documents)
-        layer = chance.choice([document for document in documents.values() if "rules" in document])
-        head = random_rule(chance) | {"decision": "require_approval"}
+        layer = rng.choice([document for document in documents.values() if "rules" in document])
+        head = random_rule(rng) | {"decision": "require_approval"}
         layer["rules"] = [rule for rule in layer["rules"] if rule["decision"] != "deny"]
         documents.get("bundle.yaml", {}).pop("default", None)
         if layer["rules"] == []:
@@ -140,28 +140,28 @@ def test_a_rule_as_strict_as_all_behind_it_never_widens() -> None:
         old, new = before.policy.judge(subject_of_intent(intent)), after.policy.judge(subject_of_intent(intent))
         assert _permits_no_more(before, new, old), (before.texts, head, intent)
         changed += _alike(old) != _alike(new)
-    assert changed > tries(15)
+    assert changed > scale_tries(15)
 
 
 def test_a_further_layer_of_any_kind_never_widens_what_a_rule_decided() -> None:
     """Where some rule has spoken a further layer tightens or says nothing; only the default gives way to a rule."""
     checked = 0
-    for chance, case, intent in _cases(25, 80):
+    for rng, case, intent in _cases(25, 80):
         documents = _enforced(case.documents)
         before = case_of(copy.deepcopy(documents))
         old = before.policy.judge(subject_of_intent(intent))
         if any(rule.layer == "default" for rule in old.rules):
             continue
-        documents["added.yaml"] = {"rules": [random_rule(chance), random_rule(chance)]}
+        documents["added.yaml"] = {"rules": [random_rule(rng), random_rule(rng)]}
         new = case_of(documents).policy.judge(subject_of_intent(intent))
         assert _permits_no_more(before, new, old), (before.texts, documents["added.yaml"], intent)
         checked += 1
-    assert checked > tries(100)
+    assert checked > scale_tries(100)
 
 
-def _some_value(chance: random.Random, fact: str) -> Any:
+def _some_value(rng: random.Random, fact: str) -> Any:
     shares = (0.1, 0.2, 0.35, 0.5, 0.8, 0.9)
-    return chance.choice((True, False) if fact in WORDS else shares if fact in SHARES else READABLE)
+    return rng.choice((True, False) if fact in WORDS else shares if fact in SHARES else READABLE)
 
 
 def test_facts_unknown_together_never_widen() -> None:
@@ -171,14 +171,14 @@ def test_facts_unknown_together_never_widen() -> None:
     thing may be milder: where nothing surely matches, an open approval answers although the default denies.
     """
     checked = milder = 0
-    for chance, case, intent in _cases(26, 160):
+    for rng, case, intent in _cases(26, 160):
         policy = case_of(_enforced(case.documents)).policy
         facts = dict(intent["facts"])
-        unknown = chance.sample([*NUMBERS, *SHARES, *WORDS], chance.choice([1, 1, 2, 4]))
-        absent = facts | {fact: chance.choice([None, None, "x", float("nan"), float("inf")]) for fact in unknown}
+        unknown = rng.sample([*NUMBERS, *SHARES, *WORDS], rng.choice([1, 1, 2, 4]))
+        absent = facts | {fact: rng.choice([None, None, "x", float("nan"), float("inf")]) for fact in unknown}
         judgement = policy.judge(subject_of_intent({**intent, "facts": absent}))
         for _ in range(4):
-            values = facts | {fact: _some_value(chance, fact) for fact in unknown}
+            values = facts | {fact: _some_value(rng, fact) for fact in unknown}
             known = policy.judge(subject_of_intent({**intent, "facts": values}))
             if known.decision == "DENY" and known.rules[0].layer == "default" and judgement.decision != "DENY":
                 assert judgement.decision == "REQUIRE_APPROVAL"
@@ -186,14 +186,14 @@ def test_facts_unknown_together_never_widen() -> None:
                 continue
             assert _permits_no_more(case, judgement, known), (case.texts, absent, values)
             checked += 1
-    assert checked > tries(1_500)
+    assert checked > scale_tries(1_500)
     assert milder < checked / 20
 
 
 def test_every_unreadable_value_is_as_good_as_absent() -> None:
     """An agent gains nothing by the way in which it spoils a fact."""
-    for chance, case, intent in _cases(27, 100):
-        fact = chance.choice([*NUMBERS, *SHARES])
+    for rng, case, intent in _cases(27, 100):
+        fact = rng.choice([*NUMBERS, *SHARES])
         absent = case.policy.judge(subject_of_intent({**intent, "facts": intent["facts"] | {fact: None}}))
         for value in UNREADABLE:
             spoilt = case.policy.judge(subject_of_intent({**intent, "facts": intent["facts"] | {fact: value}}))
@@ -212,22 +212,22 @@ def test_a_higher_level_is_not_taken_to_be_wider() -> None:
         other = copy.deepcopy(case.documents)
         other["trust.yaml"]["autonomy_levels"] = {turned[name]: levels[name] for name in names}
         for name in names:
-            at, there = (int(each.removeprefix("level_")) for each in (name, turned[name]))
+            at, there = (int(item.removeprefix("level_")) for item in (name, turned[name]))
             here = case.policy.judge(subject_of_intent({**intent, "level": at}))
             moved = _policy(other).judge(subject_of_intent({**intent, "level": there}))
             assert (_alike(moved), _alike(moved.observed)) == (_alike(here), _alike(here.observed))
             checked += 1
-    assert checked > tries(100)
+    assert checked > scale_tries(100)
 
 
 def test_what_is_only_observed_changes_nothing_that_acts() -> None:
     """Layers in observe: what acts is the bundle without them, what is observed the bundle with all of it enforced."""
     observed = differed = 0
-    for chance, case, intent in _cases(29, 60):
+    for rng, case, intent in _cases(29, 60):
         documents = _enforced(case.documents)
         whole = case_of(copy.deepcopy(documents)).policy.judge(subject_of_intent(intent))
         layers = [name for name, document in documents.items() if "rules" in document]
-        hidden = chance.sample(layers, chance.randint(1, len(layers)))
+        hidden = rng.sample(layers, rng.randint(1, len(layers)))
         rest = {name: document for name, document in documents.items() if name not in hidden}
         acting = _policy(rest).judge(subject_of_intent(intent))
         for name in hidden:
@@ -238,16 +238,16 @@ def test_what_is_only_observed_changes_nothing_that_acts() -> None:
         assert _alike(judgement.observed or judgement) == _alike(whole)
         observed += judgement.observed is not None
         differed += _alike(judgement) != _alike(whole)
-    assert observed > tries(80)
-    assert differed > tries(25)
+    assert observed > scale_tries(80)
+    assert differed > scale_tries(25)
 
 
 def test_a_bundle_in_observe_grants_everything_and_says_what_it_would_have_held() -> None:
     """The bundle's own mode, or its mode for the agent's class: ALLOW by the rule `mode/observe`."""
-    for chance, case, intent in _cases(30, 40):
+    for rng, case, intent in _cases(30, 40):
         documents = _enforced(case.documents)
         whole = _policy(documents).judge(subject_of_intent(intent))
-        modes = chance.choice([{"mode": "observe"}, {"classes": {intent["agent_class"]: {"mode": "observe"}}}])
+        modes = rng.choice([{"mode": "observe"}, {"classes": {intent["agent_class"]: {"mode": "observe"}}}])
         documents["bundle.yaml"] = documents.get("bundle.yaml", {}) | modes
         judgement = _policy(documents).judge(subject_of_intent(intent))
         assert [(rule.layer, rule.id) for rule in judgement.rules] == [("mode", "observe")]
@@ -273,18 +273,18 @@ def test_the_level_counts_only_where_there_are_levels() -> None:
             spoken = judgement.observed or judgement
             assert RANKS[spoken.decision] >= RANKS["REQUIRE_APPROVAL"]
             assert [(error.layer, error.id) for error in judgement.errors] == [("autonomy", f"level_{level}")]
-    assert undefined > tries(50)
+    assert undefined > scale_tries(50)
 
 
 def test_merging_is_idempotent_commutative_associative_and_tighter_over_declared_types() -> None:
     """Of the built-in and the declared types alike: the merge is the least that is as tight as both."""
-    chance = random.Random(32)
+    rng = random.Random(32)
     for _ in range(60):
-        case = case_of(random_documents(chance))
+        case = case_of(random_documents(rng))
         types = case.policy.constraint_types
         names = tuple(sorted(case.documents.get("bundle.yaml", {}).get("constraint_types", {})))
         for _ in range(10):
-            a, b, c = (random_constraints(chance, names) for _ in range(3))
+            a, b, c = (random_constraints(rng, names) for _ in range(3))
             ab = merge_constraints(a, b, types)
             assert merge_constraints(a, a, types) == a
             assert merge_constraints(ab, b, types) == ab == merge_constraints(b, a, types)

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     Resolution,
     Result,
 )
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, measure_out
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, OutputRecord, measure_output
 from sluicegate.streams.keys.identity import sign_record
 
 DENY_DEPLOYS = """
@@ -208,7 +208,7 @@ def test_a_job_may_run_for_longer_than_ids_are_remembered(world: World) -> None:
     world.start(grant)
     for _ in range(72 * 3):
         world.log.advance(1_200_000)
-        world.plain("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w1"))
+        world.write_unsigned("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w1"))
         world.run()
     world.finish(grant)
     assert world.last("job.results", Result).grant_id == grant.grant_id
@@ -292,7 +292,7 @@ def test_a_grant_that_no_handler_takes_ends(world: World) -> None:
         refused = GrantRefused(
             **ids(grant), worker_id="w1", granted_seq=grant.granted_seq, code="no_handler", message="none"
         )
-        world.plain("job.starts", grant.agent_id, refused)
+        world.write_unsigned("job.starts", grant.agent_id, refused)
         world.run()
     assert not any(event.incident for event in world.events("job.results", Refused))
     assert [event.outcome for event in world.events("job.results", AttemptEnded)] == ["lapsed"] * 3
@@ -306,7 +306,7 @@ def test_no_handler_for_a_grant_that_nobody_gave_ends_nothing(world: World) -> N
     grant = world.grants("j1")[0]
     refused = GrantRefused(**ids(grant), worker_id="w1", granted_seq=1, code="no_handler", message="none")
     refused.grant_id = "grant-none"
-    world.plain("job.starts", grant.agent_id, refused)
+    world.write_unsigned("job.starts", grant.agent_id, refused)
     world.run()
     assert world.events("job.results", AttemptEnded) == []
 
@@ -390,7 +390,9 @@ def test_a_trace_header_as_large_as_a_record_allows_is_not_passed_on(world: Worl
     """What the step writes weighs more than what it reads, so nothing unbounded may come along."""
     value = CODEC.encode(world.intent("j1", "job.crm.list", payload=b"1"))
     headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
-    room = RECORD_BYTES_MAX - measure_out(Out("job.intents", b"deployer", value, (*headers, ("traceparent", b""))))
-    world.log.produce("job.intents", b"deployer", value, (*headers, ("traceparent", b"x" * room)))
+    capacity = RECORD_BYTES_MAX - measure_output(
+        OutputRecord("job.intents", b"deployer", value, (*headers, ("traceparent", b"")))
+    )
+    world.log.produce("job.intents", b"deployer", value, (*headers, ("traceparent", b"x" * capacity)))
     world.run()
     assert len(world.grants("j1")) == 1

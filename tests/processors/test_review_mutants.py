@@ -100,9 +100,9 @@ def test_the_limit_of_the_whole_intent_is_exact(more: int, codes: list[str]) -> 
     """Context and names have room besides the payload, and no more."""
     world = World(None, payload_bytes_max=100)
     bare = world.intent("j1", "job.crm.read")
-    wide, room = INTENT_OVERHEAD_BYTES_MAX // 2, 100 + INTENT_OVERHEAD_BYTES_MAX + more
+    wide, capacity = INTENT_OVERHEAD_BYTES_MAX // 2, 100 + INTENT_OVERHEAD_BYTES_MAX + more
     besides = len(CODEC.encode(msgspec.structs.replace(bare, context=seal(bytes(wide), bytes(SALT_BYTES))))) - wide
-    intent = msgspec.structs.replace(bare, context=seal(bytes(room - besides), bytes(SALT_BYTES)))
+    intent = msgspec.structs.replace(bare, context=seal(bytes(capacity - besides), bytes(SALT_BYTES)))
     assert len(CODEC.encode(intent)) == 100 + INTENT_OVERHEAD_BYTES_MAX + more
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
@@ -202,7 +202,7 @@ def test_only_the_open_requests_resolution_counts(world: World, changes: dict[st
     true = world.last("approval.resolutions", Resolution)
     request = world.request("j1")
     named = {"request_id": request.request_id, "job_id": "j1", "job_hash": request.job_hash}
-    world.plain("approval.resolutions", "deployer", msgspec.structs.replace(true, **{**named, **changes}))
+    world.write_unsigned("approval.resolutions", "deployer", msgspec.structs.replace(true, **{**named, **changes}))
     world.run()
     assert world.grants("j1") == []
     assert world.last("job.decisions", Noted).kind == "resolution"
@@ -215,10 +215,10 @@ def test_only_the_live_grants_end_counts(world: World) -> None:
     result = world.last("job.results", Result)
     other = started(world, "j2")
     false = msgspec.structs.replace(result, job_id="j2", grant_id="grant-none")
-    world.plain("job.results", "deployer", false)
+    world.write_unsigned("job.results", "deployer", false)
     fields = {name: getattr(false, name) for name in ("cause", "at_ms", "seq", "control_offset", "logic_version")}
     end = AttemptEnded(**fields, **{**ids(other), "grant_id": "grant-none"}, outcome="lost")
-    world.plain("job.results", "deployer", end)
+    world.write_unsigned("job.results", "deployer", end)
     world.run()
     assert [event.job_id for event in world.events("job.decisions", Closed)] == ["j1"]
     assert len(world.grants("j2")) == 1
@@ -240,7 +240,7 @@ def test_a_firing_of_another_time_or_too_early_judges_nothing(world: World) -> N
     timer = world.last("timer.requests", TimerRequest)
     for fire_at_ms in (timer.fire_at_ms, timer.fire_at_ms - 1, world.log.clock_ms):
         fired = TimerFired(owner="gate", key="deployer", timer_id="hold/j1", fire_at_ms=fire_at_ms)
-        world.plain("timer.fired.gate", "deployer", fired)
+        world.write_unsigned("timer.fired.gate", "deployer", fired)
     world.run()
     notes = [event.detail for event in world.events("job.decisions", Noted) if event.kind == "timer"]
     assert (notes, world.grants("j1")) == (["early", "not armed", "not armed"], [])
@@ -261,7 +261,7 @@ def test_a_key_of_the_greatest_length_is_a_key(world: World) -> None:
 @pytest.mark.parametrize("topic", ["job.intents", "approval.resolutions", "agent.incidents", "timer.fired.gate"])
 def test_the_gate_refuses_what_does_not_belong_on_a_topic(world: World, topic: str) -> None:
     """Class and topic must both fit: a start is no intent, resolution, incident or firing."""
-    world.plain(topic, "deployer", _sign_of_life(world))
+    world.write_unsigned(topic, "deployer", _sign_of_life(world))
     world.run()
     refused = world.last("job.decisions", Refused)
     assert (refused.code, refused.incident) == ("wrong_topic", True)
@@ -271,9 +271,9 @@ def test_the_gate_refuses_what_does_not_belong_on_a_topic(world: World, topic: s
 @pytest.mark.parametrize("topic", ["job.starts", "job.outputs", "timer.fired.outputs"])
 def test_outputs_refuses_what_does_not_belong_on_a_topic(world: World, topic: str) -> None:
     """An intent is nothing a worker sends, and a start is no output."""
-    world.plain(topic, "deployer", world.intent("j1", "job.crm.read"))
+    world.write_unsigned(topic, "deployer", world.intent("j1", "job.crm.read"))
     if topic == "job.outputs":
-        world.plain(topic, "deployer", _sign_of_life(world))
+        world.write_unsigned(topic, "deployer", _sign_of_life(world))
     world.run()
     assert {event.code for event in world.events("job.results", Refused)} == {"wrong_topic"}
 
@@ -281,7 +281,7 @@ def test_outputs_refuses_what_does_not_belong_on_a_topic(world: World, topic: st
 @pytest.mark.parametrize("topic", ["approval.requests", "approval.verdicts", "timer.fired.desk"])
 def test_the_desk_refuses_what_does_not_belong_on_a_topic(world: World, topic: str) -> None:
     """Nothing of an agent is a request, a verdict or a firing."""
-    world.plain(topic, "desk", world.intent("j1", "job.crm.read"))
+    world.write_unsigned(topic, "desk", world.intent("j1", "job.crm.read"))
     world.run()
     assert world.last("approval.events", Refused).code == "wrong_topic"
 
@@ -302,7 +302,7 @@ def test_an_incident_stands_under_its_agents_key(world: World) -> None:
 def test_a_result_closes_its_job_once(world: World) -> None:
     """The same result again finds the job closed."""
     world.finish(started(world))
-    world.plain("job.results", "deployer", world.last("job.results", Result))
+    world.write_unsigned("job.results", "deployer", world.last("job.results", Result))
     world.run()
     assert len(world.events("job.decisions", Closed)) == 1
     assert world.last("job.decisions", Noted).kind == "result"
@@ -332,7 +332,7 @@ def test_a_withdrawal_counts_whatever_its_agent_says(world: World, reason: str |
         resolved_at_ms=0,
         desk_seq=1,
     )
-    world.plain("approval.resolutions", "deployer", approved)
+    world.write_unsigned("approval.resolutions", "deployer", approved)
     world.engines = [gate, outputs, desk]
     world.run()
     closed = world.last("job.decisions", Closed)
@@ -344,11 +344,11 @@ def test_an_end_of_an_attempt_that_is_over_changes_nothing(world: World) -> None
     grant = started(world, "j1", "job.crm.list")
     world.advance(31)
     lost = world.last("job.results", AttemptEnded)
-    world.plain("job.results", "deployer", lost)
-    world.plain("job.results", "deployer", msgspec.structs.replace(lost, job_id="none"))
+    world.write_unsigned("job.results", "deployer", lost)
+    world.write_unsigned("job.results", "deployer", msgspec.structs.replace(lost, job_id="none"))
     world.run()
     world.decide("j1", "deny")
-    world.plain("job.results", "deployer", msgspec.structs.replace(lost, outcome="lapsed"))
+    world.write_unsigned("job.results", "deployer", msgspec.structs.replace(lost, outcome="lapsed"))
     world.run()
     notes = [event.detail for event in world.events("job.decisions", Noted) if event.kind == "attempt"]
     assert notes == ["not the current attempt"] * 3

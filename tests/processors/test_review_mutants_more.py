@@ -55,7 +55,7 @@ def test_an_old_lease_ends_no_new_attempt(world: World) -> None:
     world.start(second)
     world.advance(20)
     first = world.events("timer.fired.outputs", TimerFired)[0]
-    world.plain("timer.fired.outputs", "deployer", first)
+    world.write_unsigned("timer.fired.outputs", "deployer", first)
     world.run()
     assert [event.attempt for event in world.events("job.results", AttemptEnded)] == [1]
     world.finish(second)
@@ -67,7 +67,7 @@ def test_a_lease_of_a_job_nobody_started_is_not_armed(world: World) -> None:
     world.submit("j1", "job.crm.list")
     for job_id in ("j1", "j2"):
         fired = TimerFired(owner="outputs", key="deployer", timer_id=f"lease/{job_id}/1", fire_at_ms=1)
-        world.plain("timer.fired.outputs", "deployer", fired)
+        world.write_unsigned("timer.fired.outputs", "deployer", fired)
     world.run()
     assert [event.detail for event in world.events("job.results", Noted)] == ["not armed", "not armed"]
 
@@ -85,8 +85,8 @@ def test_a_worker_speaks_for_its_own_attempt_only(world: World) -> None:
     """Another's sign of life renews nothing, and another's end ends nothing."""
     grant = started(world)
     world.advance(20)
-    world.plain("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w2"))
-    world.plain("job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w2", outcome="lapsed"))
+    world.write_unsigned("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w2"))
+    world.write_unsigned("job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w2", outcome="lapsed"))
     world.run()
     assert world.events("job.results", AttemptEnded) == []
     world.advance(10)
@@ -97,10 +97,10 @@ def test_a_started_attempt_cannot_lapse(world: World) -> None:
     """Nor one that has ended; both are incidents."""
     grant = started(world)
     event = Lapsed(**ids(grant), worker_id="w1", granted_seq=grant.granted_seq, start_by_ms=grant.start_by_ms)
-    world.plain("job.starts", grant.agent_id, event)
+    world.write_unsigned("job.starts", grant.agent_id, event)
     world.run()
     world.finish(grant)
-    world.plain("job.starts", grant.agent_id, event)
+    world.write_unsigned("job.starts", grant.agent_id, event)
     world.run()
     refused = world.events("job.results", Refused)
     assert [(event.code, event.incident) for event in refused] == [("already_started", True)] * 2
@@ -140,7 +140,7 @@ def test_a_desks_records_stand_under_its_key(world: World) -> None:
     world.submit("j1", "job.deploy.web")
     verdict = world.verdict("j1", "approve")
     world.signed(PEOPLE["ken"], "approval.verdicts", "elsewhere", verdict)
-    world.plain("approval.requests", "elsewhere", world.request("j1"))
+    world.write_unsigned("approval.requests", "elsewhere", world.request("j1"))
     world.run()
     assert [event.code for event in world.events("approval.events", Refused)] == ["misrouted", "misrouted"]
     assert world.events("approval.resolutions", Resolution) == []
@@ -153,7 +153,7 @@ def test_a_resolved_request_cannot_be_withdrawn(world: World) -> None:
     world.decide("j1", "deny")
     for request_id in (request.request_id, "request-none"):
         withdrawn = RequestWithdrawn(request_id=request_id, desk="desk", origin="gate")
-        world.plain("approval.requests", "desk", withdrawn)
+        world.write_unsigned("approval.requests", "desk", withdrawn)
     world.run()
     assert [event.kind for event in world.events("approval.events", Noted)] == ["withdrawal", "withdrawal"]
     assert len(world.events("approval.resolutions", Resolution)) == 1
@@ -164,8 +164,8 @@ def test_an_expired_request_expires_once(world: World) -> None:
     world.submit("j1", "job.deploy.web")
     world.advance(3600)
     fired = world.last("timer.fired.desk", TimerFired)
-    world.plain("timer.fired.desk", "desk", fired)
-    world.plain("timer.fired.desk", "desk", msgspec.structs.replace(fired, timer_id="expire/none"))
+    world.write_unsigned("timer.fired.desk", "desk", fired)
+    world.write_unsigned("timer.fired.desk", "desk", msgspec.structs.replace(fired, timer_id="expire/none"))
     world.run()
     assert [event.outcome for event in world.events("approval.resolutions", Resolution)] == ["expired"]
 
@@ -173,7 +173,7 @@ def test_an_expired_request_expires_once(world: World) -> None:
 def test_a_refused_verdict_says_whether_a_person_signed_it(world: World) -> None:
     """`authenticated` is for those whose signature was verified, whatever they said."""
     world.submit("j1", "job.deploy.web")
-    world.plain("approval.verdicts", "desk", world.verdict("j1", "approve"))
+    world.write_unsigned("approval.verdicts", "desk", world.verdict("j1", "approve"))
     world.decide("j1", "approve", person="rosa")
     refused = world.events("approval.events", Refused)
     assert [(event.code, event.authenticated, event.incident) for event in refused] == [
@@ -212,8 +212,8 @@ def test_each_command_counts_or_is_refused_by_name(
     command = Command(**{**active, **fields})
     world.signed(OPERATOR, "control.commands", key, command)
     after = world.state()
-    assert after.last is not None
-    assert (after.last.accepted, after.last.code, after.offset) == (code is None, code, before.offset + 1)
+    assert after.last_result is not None
+    assert (after.last_result.accepted, after.last_result.code, after.offset) == (code is None, code, before.offset + 1)
     assert after.pauses == (("everything",) if code is None else ())
 
 
@@ -224,8 +224,8 @@ def test_a_command_counts_once(world: World) -> None:
     world.command("resume")
     world.signed(OPERATOR, "control.commands", "everything", command)
     state = world.state()
-    assert state.last is not None
-    assert (state.last.code, state.pauses) == ("repeated", ())
+    assert state.last_result is not None
+    assert (state.last_result.code, state.pauses) == ("repeated", ())
 
 
 @pytest.mark.parametrize(
@@ -278,8 +278,8 @@ def test_a_signature_covers_topic_key_and_value(at: str) -> None:
 # --- verify
 
 
-def replaced(world: World, place: tuple[str, int], **changes: Any) -> list[str]:
-    topic, number = place
+def replaced(world: World, position: tuple[str, int], **changes: Any) -> list[str]:
+    topic, number = position
     chosen = world.log.records(topic)[number]
     event = CODEC.decode(chosen.value)
     value = CODEC.encode(msgspec.structs.replace(event, **changes))
@@ -312,8 +312,8 @@ def test_verify_finds_a_command_of_the_future(world: World) -> None:
             else item
             for item in world.records()
         ]
-        found = {fault.kind for fault in world.verified(moved).faults if "was written after" in fault.message}
-        assert found == kinds
+        actual = {fault.kind for fault in world.verified(moved).faults if "was written after" in fault.message}
+        assert actual == kinds
 
 
 def test_verify_needs_every_cause(world: World) -> None:
@@ -360,7 +360,7 @@ def test_a_grant_counts_only_in_the_gates_journal(world: World) -> None:
     world.submit("j1", "job.crm.list")
     granted = msgspec.structs.replace(world.last("job.decisions", Granted), job_id="j2", grant_id="grant-own")
     for topic in ("job.starts", "job.outputs"):
-        world.plain(topic, "deployer", granted)
+        world.write_unsigned(topic, "deployer", granted)
     world.run()
     assert [event.code for event in world.events("job.results", Refused)] == ["wrong_topic", "wrong_topic"]
     assert [event.job_id for event in world.events("job.results", AttemptOpened)] == ["j1"]
@@ -384,7 +384,7 @@ def test_firings_that_find_nothing_are_no_dead_letters(world: World) -> None:
     world.decide("j1", "deny")
     for request_id in (world.request("j1").request_id, "none"):
         fired = TimerFired(owner="desk", key="desk", timer_id=f"expire/{request_id}", fire_at_ms=1)
-        world.plain("timer.fired.desk", "desk", fired)
+        world.write_unsigned("timer.fired.desk", "desk", fired)
     world.run()
     assert [event.detail for event in world.events("approval.events", Noted)] == ["not armed", "not armed"]
     assert world.events("dead.letters", DeadLetter) == []
@@ -417,6 +417,6 @@ def test_a_wait_that_is_over_to_the_millisecond_is_over(world: World) -> None:
         timer = world.last("timer.requests", TimerRequest)
         world.log.clock_ms = timer.fire_at_ms - 1
         fields = {name: getattr(timer, name) for name in TimerFired.__struct_fields__}
-        world.plain("timer.fired.outputs", "deployer", TimerFired(**fields))
+        world.write_unsigned("timer.fired.outputs", "deployer", TimerFired(**fields))
         world.run()
     assert [event.code for event in world.events("job.results", Refused)] == ["no_grant"]

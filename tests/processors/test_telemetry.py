@@ -24,7 +24,7 @@ from sluicegate.streams.process.metrics import SERIES_MAX, BoundedMetric
 from sluicegate.testing.tenant import CODEC
 
 
-class Read:
+class TelemetryHarness:
     """A reader that starts when ``before`` is in the log, and gets the partitions in a random order."""
 
     def __init__(self, world: World, before: Sequence[Record] = (), seed: int = 0) -> None:
@@ -33,10 +33,10 @@ class Read:
             for record in world.log.records(topic):
                 left.setdefault((topic, record.partition), deque()).append(record)
         ends = {(record.topic, record.partition): record.offset + 1 for record in before}
-        self.registry, self.ended, chance = CollectorRegistry(), list[Job](), random.Random(seed)
+        self.registry, self.ended, rng = CollectorRegistry(), list[Job](), random.Random(seed)
         reader = Telemetry(CausalOrder(CODEC, dict.fromkeys(left, 0), ends), Jobs(), self.registry, self._trace)
         while unread := [records for records in left.values() if records]:
-            reader.feed([chance.choice(unread).popleft()])
+            reader.feed([rng.choice(unread).popleft()])
         reader.read_to_ms = world.log.clock_ms
 
     def _trace(self, job: Job) -> str:
@@ -70,7 +70,7 @@ def test_times_are_the_same_in_whatever_order_the_topics_are_read() -> None:
     world.submit("j1", "job.deploy.web")
     approve_and_run(world)
     for seed in range(20):
-        read = Read(world, seed=seed)
+        read = TelemetryHarness(world, seed=seed)
         assert read.stages() == STAGES
         assert read("intent_to_start_seconds_sum", pool="default", person="true") == 63
         assert read("intent_to_result_seconds_sum", pool="default", person="true") == 70
@@ -82,11 +82,11 @@ def test_a_restart_counts_nothing_again_and_still_knows_open_jobs() -> None:
     world.submit("j1", "job.deploy.web")
     before = world.records()
     approve_and_run(world)
-    assert Read(world)("decisions_total", decision="REQUIRE_APPROVAL") == 1
-    read = Read(world, before)
+    assert TelemetryHarness(world)("decisions_total", decision="REQUIRE_APPROVAL") == 1
+    read = TelemetryHarness(world, before)
     assert read("decisions_total", decision="REQUIRE_APPROVAL") == 0
     assert (read("jobs_total", outcome="succeeded"), read.stages()) == (1, STAGES)
-    assert Read(world, world.records()).ended == []
+    assert TelemetryHarness(world, world.records()).ended == []
 
 
 def test_the_time_in_a_backlog_counts() -> None:
@@ -95,11 +95,11 @@ def test_the_time_in_a_backlog_counts() -> None:
     world.signed(agent_key("reader"), "job.intents", "reader", world.intent("j1", "job.report.read", agent="reader"))
     world.advance(40)
     world.advance(9)
-    read = Read(world)
+    read = TelemetryHarness(world)
     assert read("intent_to_decision_seconds_sum", paused="false") == 40
     assert read("oldest_grant_age_seconds", pool="default") == 9
     world.start(world.grants("j1")[0])
-    assert Read(world)("oldest_grant_age_seconds", pool="default") is None
+    assert TelemetryHarness(world)("oldest_grant_age_seconds", pool="default") is None
 
 
 def test_a_job_begins_when_its_intent_was_appended() -> None:
@@ -119,7 +119,7 @@ def test_an_output_that_review_reads_before_the_start_comes_after_it() -> None:
     world.finish(world.grants("j1")[0])
     world.advance(2)
     world.start(world.grants("j1")[0])
-    assert Read(world).stages() == [("gate", 0), ("wait for a worker", 2), ("worker", 0), ("review", 0)]
+    assert TelemetryHarness(world).stages() == [("gate", 0), ("wait for a worker", 2), ("worker", 0), ("review", 0)]
 
 
 def test_a_lost_attempt_waits_for_a_person() -> None:
@@ -131,7 +131,7 @@ def test_a_lost_attempt_waits_for_a_person() -> None:
     world.advance(31)
     world.advance(5)
     world.decide("j1", "deny")
-    read = Read(world)
+    read = TelemetryHarness(world)
     assert read.stages()[-2:] == [("worker", 31), ("wait for a person", 5)]
     assert (read("failed_attempts_total", outcome="lost"), read("jobs_total", outcome="unknown")) == (1, 1)
 
@@ -141,10 +141,10 @@ def test_no_label_is_a_word_of_an_agent_or_a_worker() -> None:
     world = World()
     world.submit("mark", "job.mark.read", b'{"mark":1}', risk_tags=["mark"])
     refusal = GrantRefused(**ids(world.grants("mark")[0]), worker_id="mark", granted_seq=1, code="mark", message="mark")
-    world.plain("job.starts", "deployer", refusal)
+    world.write_unsigned("job.starts", "deployer", refusal)
     world.log.produce("job.intents", b"mark", b"mark", ())
     world.run()
-    read = Read(world)
+    read = TelemetryHarness(world)
     assert b"mark" not in generate_latest(read.registry)
     assert (read("incidents_total", step="outputs"), read("dead_letters_total", step="gate")) == (1, 1)
     assert get_traceparent([("traceparent", b"mark\xff")]) == ""

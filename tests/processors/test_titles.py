@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 import play
 import pytest
-from audit_world import audit_world, broken
-from erasure_world import Erasing, changed, erasing, finish, pay, quarantined
-from key_log import ledger_of
+from audit_world import audit_world, use_break_glass
+from erasure_world import ErasureWorld, changed, finish, make_erasure_world, pay, quarantined
+from key_log import make_key_manager
 from test_audits import run
 from world import CODEC, TENANT, policy_files
 
@@ -97,7 +97,7 @@ def test_a_title_changes_no_decision() -> None:
     """An entry that only gives a title leaves its topic in the shared count, and is no change that allows more."""
     shared, titled = {"topics": ["job.*"]}, {"topics": ["job.a"], "title": "Do {it}"}
     actions = Actions(ActionsDocument.model_validate({"actions": [titled, shared]}))
-    assert actions.for_topic("job.a").groups == actions.for_topic("job.b").groups
+    assert actions.for_topic("job.a").window_groups == actions.for_topic("job.b").window_groups
 
     def wider(old: list[Any], new: list[Any]) -> list[bool]:
         return [change.wider for change in diff_actions(0, {"actions": old}, {"actions": new}, [])]
@@ -115,12 +115,12 @@ def test_every_job_of_play_has_a_whole_title() -> None:
         assert "?" not in (explain(bundle, policy, intent, {}).title or "?"), job.topic
 
 
-class Office:
+class TitleWorld:
     """The steps, a real key service, and what the web UI keeps of the desk."""
 
     def __init__(self, folder: Path) -> None:
-        self.world: Erasing = erasing(folder, title="Pay {amount} to {to}")
-        self.ledger = ledger_of(self.world.store, [])
+        self.world: ErasureWorld = make_erasure_world(folder, title="Pay {amount} to {to}")
+        self.ledger = make_key_manager(self.world.store, [])
         answers = KeyResponder(self.ledger, TENANT, lambda by: HmacKey(by, bytes(32)), lambda *_: False, lambda _: ())
         self.service = KeyService(answers, folder)
         self.away, self.now_sec = False, 0.0
@@ -135,13 +135,13 @@ class Office:
     def read(self) -> None:
         for record in self.world.records():
             if record.topic in ("approval.requests", "approval.events"):
-                self.fold.see(CODEC.decode(record.value))
+                self.fold.apply(CODEC.decode(record.value))
 
     def shown(self, job_id: str = "j1", request_id: str = "", reader: str | None = None) -> str | None:
         self.titles.update()
-        found = self.fold.find(request_id or self.world.request(job_id).request_id, reader=reader)
-        assert found is not None
-        return line_of(found.title)
+        request = self.fold.find(request_id or self.world.request(job_id).request_id, reader=reader)
+        assert request is not None
+        return line_of(request.title)
 
     def of_jobs(self) -> list[str | None]:
         events = self.world.events("job.decisions", Event)
@@ -149,10 +149,12 @@ class Office:
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:
-        room, cause = NotificationBuilder(), Cause(topic="approval.events", partition=0, offset=0)
-        titles = TitleResolver(room, self.reader)
+        builder, cause = NotificationBuilder(), Cause(topic="approval.events", partition=0, offset=0)
+        titles = TitleResolver(builder, self.reader)
         events = [CODEC.decode(record.value) for record in self.world.records() if record.topic == cause.topic]
-        return [asyncio.run(titles.add_title(news)).heading for event in events if (news := room.build(event, cause))]
+        return [
+            asyncio.run(titles.add_title(news)).heading for event in events if (news := builder.build(event, cause))
+        ]
 
     def edit(self) -> None:
         key_id = self.world.request("j1").payload.key_id
@@ -161,55 +163,55 @@ class Office:
 
 
 @pytest.fixture
-def office(tmp_path: Path) -> Iterator[Office]:
-    found = Office(tmp_path)
-    found.service.start()
-    yield found
-    found.service.stop()
-    found.world.store.close()
+def title_world(tmp_path: Path) -> Iterator[TitleWorld]:
+    title_world = TitleWorld(tmp_path)
+    title_world.service.start()
+    yield title_world
+    title_world.service.stop()
+    title_world.world.store.close()
 
 
-def test_every_job_has_a_title_that_the_log_does_not_show(office: Office) -> None:
+def test_every_job_has_a_title_that_the_log_does_not_show(title_world: TitleWorld) -> None:
     """Also one that is denied or paused, so that no request is about it."""
-    pay(office.world, "denied", amount=999, to="Mrs Secret")
-    office.world.command("pause", "agent:deployer")
-    pay(office.world, "paused")
-    assert office.of_jobs() == ["Pay “999” to “Mrs Secret”", ASKED]
-    assert not any(b"Mrs Secret" in record.value for record in office.world.records())
+    pay(title_world.world, "denied", amount=999, to="Mrs Secret")
+    title_world.world.command("pause", "agent:deployer")
+    pay(title_world.world, "paused")
+    assert title_world.of_jobs() == ["Pay “999” to “Mrs Secret”", ASKED]
+    assert not any(b"Mrs Secret" in record.value for record in title_world.world.records())
 
 
 def test_without_a_template_nothing_is_written(tmp_path: Path) -> None:
     """No event has a title then."""
-    world = erasing(tmp_path)
+    world = make_erasure_world(tmp_path)
     quarantined(world)
     assert not any(getattr(CODEC.decode(record.value), "title", None) for record in world.records())
 
 
-def test_a_held_output_has_the_title_of_its_job(office: Office) -> None:
+def test_a_held_output_has_the_title_of_its_job(title_world: TitleWorld) -> None:
     """Output review never sees the payload, so it asks the gate."""
-    quarantined(office.world)
-    office.read()
-    assert (office.world.request("j1").kind, office.shown()) == ("output", ASKED)
-    assert office.world.verified().faults == []
+    quarantined(title_world.world)
+    title_world.read()
+    assert (title_world.world.request("j1").kind, title_world.shown()) == ("output", ASKED)
+    assert title_world.world.verified().faults == []
 
 
-def test_after_an_edit_the_title_says_what_was_approved(office: Office) -> None:
+def test_after_an_edit_the_title_says_what_was_approved(title_world: TitleWorld) -> None:
     """But not to a second reviewer, who must not learn what the first one did."""
-    pay(office.world)
-    office.edit()
-    office.read()
-    assert (office.of_jobs(), office.shown()) == ([ASKED, EDITED], EDITED)
-    last = office.world.last("approval.events", RequestTitled)
+    pay(title_world.world)
+    title_world.edit()
+    title_world.read()
+    assert (title_world.of_jobs(), title_world.shown()) == ([ASKED, EDITED], EDITED)
+    last = title_world.world.last("approval.events", RequestTitled)
     fields: dict[str, Any] = {name: getattr(last, name, None) for name in SecondReviewDrawn.__struct_fields__}
-    office.fold.see(SecondReviewDrawn(**fields | {"drawn": True, "second_request_id": "second"}))
-    assert office.shown(reader="mei") == office.shown(request_id="second", reader="mei") == ASKED
+    title_world.fold.apply(SecondReviewDrawn(**fields | {"drawn": True, "second_request_id": "second"}))
+    assert title_world.shown(reader="mei") == title_world.shown(request_id="second", reader="mei") == ASKED
 
 
-def test_verify_recomputes_titles_and_survives_their_erasure(office: Office) -> None:
+def test_verify_recomputes_titles_and_survives_their_erasure(title_world: TitleWorld) -> None:
     """A title that was swapped is a fault. An erased one is taken as recorded."""
-    world = office.world
+    world = title_world.world
     pay(world)
-    office.edit()
+    title_world.edit()
     finish(world, {})
     first = world.events("job.decisions", Decision)[0].title
     swapped = changed(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
@@ -218,74 +220,74 @@ def test_verify_recomputes_titles_and_survives_their_erasure(office: Office) -> 
     assert world.verified().faults == []
 
 
-def test_an_erased_title_leaves_a_running_page(office: Office) -> None:
+def test_an_erased_title_leaves_a_running_page(title_world: TitleWorld) -> None:
     """The other titles stay."""
-    pay(office.world)
-    pay(office.world, "j2")
-    office.read()
-    assert office.shown() == ASKED
-    office.ledger.erase(Erasure("", "j1", [], "asked to"), "operator/olga")
-    assert (office.shown(), office.shown("j2")) == (None, ASKED)
+    pay(title_world.world)
+    pay(title_world.world, "j2")
+    title_world.read()
+    assert title_world.shown() == ASKED
+    title_world.ledger.erase(Erasure("", "j1", [], "asked to"), "operator/olga")
+    assert (title_world.shown(), title_world.shown("j2")) == (None, ASKED)
 
 
-def test_titles_come_and_go_with_the_key_service(office: Office) -> None:
+def test_titles_come_and_go_with_the_key_service(title_world: TitleWorld) -> None:
     """A web UI that is cut off would miss an erasure, so it keeps its titles for a minute only."""
-    pay(office.world)
-    office.read()
+    pay(title_world.world)
+    title_world.read()
     seen = []
     for away, now_sec in ((True, 0), (False, 0), (True, 1), (True, UNCONFIRMED_SEC_MAX + 1), (False, 99)):
-        office.away, office.now_sec = away, now_sec
-        seen.append(office.shown())
+        title_world.away, title_world.now_sec = away, now_sec
+        seen.append(title_world.shown())
     assert seen == [None, ASKED, ASKED, None, ASKED]
 
 
-def test_who_reads_titles_reads_no_payload(office: Office) -> None:
+def test_who_reads_titles_reads_no_payload(title_world: TitleWorld) -> None:
     """The web UI, notify and reviewers get the key of a title, and not that of its job. Others get neither here."""
-    pay(office.world)
-    payload = office.world.request("j1").payload
+    pay(title_world.world)
+    payload = title_world.world.request("j1").payload
     for by in ("web/web", "notify/notify", "person/ken"):
-        key = office.client(by).ask(TitleKeys, verb="titles", key_ids=[payload.key_id]).keys[payload.key_id]
+        key = title_world.client(by).request(TitleKeys, verb="titles", key_ids=[payload.key_id]).keys[payload.key_id]
         with pytest.raises(SealingError):
             open_with(key, payload)
         with pytest.raises(KeyRefused):
-            office.client(by).ask(KeyResponse, key_id=payload.key_id)
+            title_world.client(by).request(KeyResponse, key_id=payload.key_id)
     with pytest.raises(Unavailable, match="may not ask"):
-        ServiceTitles(lambda: office.client("agent/other")).generation()
+        ServiceTitles(lambda: title_world.client("agent/other")).generation()
     with pytest.raises(Unavailable, match="may not ask"):
-        ServiceTitles(lambda: office.client("operator/olga")).generation()
+        ServiceTitles(lambda: title_world.client("operator/olga")).generation()
 
 
-def test_many_titles_are_opened_at_once(office: Office) -> None:
+def test_many_titles_are_opened_at_once(title_world: TitleWorld) -> None:
     """More than fit into one question; envelopes that are wrong spoil no others."""
     titles = [Title((TitlePart(str(number)),)) for number in range(600)]
     key_ids = [job_key(TENANT, "deployer", now_ms(), title.text).text for title in titles]
-    office.ledger.get_seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
-    sealed = [seal_title(title, office.world.keys, key_id) for title, key_id in zip(titles, key_ids, strict=True)]
+    title_world.ledger.get_seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
+    sealed = [seal_title(title, title_world.world.keys, key_id) for title, key_id in zip(titles, key_ids, strict=True)]
     names = ("", "x", "x" * 20_000, key_ids[1], key_ids[0].replace("deployer", "nobody"))
     wrong = [msgspec.structs.replace(sealed[0], key_id=name) for name in names]
-    assert office.reader.open([*wrong, *sealed]) == [*[None] * len(wrong), *titles]
+    assert title_world.reader.open([*wrong, *sealed]) == [*[None] * len(wrong), *titles]
 
 
-def test_a_message_has_the_title_while_it_is_true(office: Office) -> None:
+def test_a_message_has_the_title_while_it_is_true(title_world: TitleWorld) -> None:
     """After an edit, and without the key service, it names the topic."""
-    pay(office.world)
-    office.edit()
-    assert office.headings() == [f"Approval needed: {ASKED}", "Approved: job.pay.out"]
-    office.away = True
-    assert office.headings()[0] == "Approval needed: job.pay.out"
+    pay(title_world.world)
+    title_world.edit()
+    assert title_world.headings() == [f"Approval needed: {ASKED}", "Approved: job.pay.out"]
+    title_world.away = True
+    assert title_world.headings()[0] == "Approval needed: job.pay.out"
 
 
-def test_evidence_has_the_latest_title(office: Office) -> None:
+def test_evidence_has_the_latest_title(title_world: TitleWorld) -> None:
     """As a quotation on its page, and as JSON; not after an erasure."""
-    pay(office.world, to="<b>")
-    office.edit()
-    case = collect_evidence(office.world.records(), CODEC, TENANT, "j1")
+    pay(title_world.world, to="<b>")
+    title_world.edit()
+    case = collect_evidence(title_world.world.records(), CODEC, TENANT, "j1")
     assert case is not None
-    titled = add_title(case, office.reader)
+    titled = add_title(case, title_world.reader)
     assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in render_explanation(titled, TENANT)
     assert msgspec.json.decode(build_files(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
-    office.world.erase("j1")
-    assert add_title(case, office.reader).title is None
+    title_world.world.erase("j1")
+    assert add_title(case, title_world.reader).title is None
 
 
 def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
@@ -296,29 +298,29 @@ def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     world.start(world.grants("lost")[0])
     world.advance(31)
     world.advance(600)
-    broken(world)
+    use_break_glass(world)
     titled = {event.request_id for event in world.events("approval.events", RequestOpened) if event.title}
     kinds = {event.kind for event in world.events("approval.requests", ApprovalRequest) if event.request_id in titled}
     assert kinds >= {"audit", "lost_attempt", "break_glass"}
 
 
-def test_an_edit_under_a_policy_without_titles_ends_the_title(office: Office) -> None:
+def test_an_edit_under_a_policy_without_titles_ends_the_title(title_world: TitleWorld) -> None:
     """The old one would name an amount that nobody approved."""
-    pay(office.world)
-    office.world.activate(policy_files())
-    office.edit()
-    assert office.world.last("job.decisions", Decision).title is None
+    pay(title_world.world)
+    title_world.world.activate(policy_files())
+    title_world.edit()
+    assert title_world.world.last("job.decisions", Decision).title is None
 
 
-def test_an_id_that_is_used_again_does_not_keep_its_title(office: Office) -> None:
+def test_an_id_that_is_used_again_does_not_keep_its_title(title_world: TitleWorld) -> None:
     """Neither in evidence nor in `job status`."""
-    world, fold = office.world, JobFold(Handle.of_job("deployer", "j1"))
+    world, fold = title_world.world, JobFold(Handle.of_job("deployer", "j1"))
     pay(world, amount=999)
     world.advance(31 * 86_400)
     world.submit("j1", "job.crm.read")
     for record in world.records():
         if record.topic == "job.decisions":
-            fold.see(CODEC.decode(record.value))
+            fold.apply(CODEC.decode(record.value))
     case = collect_evidence(world.records(), CODEC, TENANT, "j1")
     assert case is not None
-    assert (add_title(case, office.reader).title, fold.title) == (None, None)
+    assert (add_title(case, title_world.reader).title, fold.title) == (None, None)

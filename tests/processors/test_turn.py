@@ -34,15 +34,15 @@ def test_poison_becomes_a_dead_letter_with_its_bytes(world: World, value: bytes,
     """A tombstone, rubbish and an unknown schema: kept whole with key, headers and time, and journaled."""
     record = world.log.produce("job.intents", b"deployer", value, (("traceparent", b"00-1-2-01"),))
     world.run()
-    found = letter(world)
-    assert found.value.content[SALT_BYTES:] == value
-    assert (found.key, found.headers, found.appended_at_ms) == (
+    dead_letter = letter(world)
+    assert dead_letter.value.content[SALT_BYTES:] == value
+    assert (dead_letter.key, dead_letter.headers, dead_letter.appended_at_ms) == (
         b"deployer",
         {"traceparent": b"00-1-2-01"},
         record.timestamp_ms,
     )
-    assert (found.application, found.reason) == ("gate", "malformed")
-    assert why in found.message
+    assert (dead_letter.application, dead_letter.reason) == ("gate", "malformed")
+    assert why in dead_letter.message
     assert world.last("job.decisions", Refused).code == "malformed"
     assert world.verified().clean
 
@@ -149,8 +149,8 @@ def test_state_holds_two_entries_per_open_job(world: World) -> None:
         world.submit(f"j{number}", "job.crm.read")
     entries = next(iter(world.engines[0]._group.state.values()))
     assert sorted(entries) == ["card", *[f"job/j{number}" for number in range(5)]]
-    card = msgspec.msgpack.decode(entries["card"])
-    assert (card["in_flight"], card.get("open_requests", 0)) == (5, 0)
+    state = msgspec.msgpack.decode(entries["card"])
+    assert (state["in_flight"], state.get("open_requests", 0)) == (5, 0)
 
 
 def test_what_is_over_leaves_the_state(world: World) -> None:

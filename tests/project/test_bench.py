@@ -15,16 +15,16 @@ from sluicegate.schemas.errors import InvariantBroken
 
 def test_the_ratio_is_taken_round_by_round() -> None:
     """What disturbs a round disturbs both sides of it."""
-    found = build_figure("f", "1/s", [10.0, 100.0, 40.0], "b", [20.0, 200.0, 50.0])
-    assert found.ratio == compute_spread([0.5, 0.5, 0.8])
+    figure = build_figure("f", "1/s", [10.0, 100.0, 40.0], "b", [20.0, 200.0, 50.0])
+    assert figure.ratio == compute_spread([0.5, 0.5, 0.8])
 
 
 def test_a_missing_or_doubled_output_is_no_figure() -> None:
     """An engine that loses would be fast."""
     assert compute_rate([0] * 10 + [1000] * 90, 100) == pytest.approx(90_000)
-    for found in ([0] * 99, [0] * 101):
+    for actual in ([0] * 99, [0] * 101):
         with pytest.raises(InvariantBroken, match="100 were due"):
-            compute_rate(found, 100)
+            compute_rate(actual, 100)
 
 
 def test_percentiles_are_values_that_occurred() -> None:
@@ -53,7 +53,7 @@ def test_documents_have_their_size_and_half_of_them_nothing_to_hide() -> None:
     every = {series.name: series.documents for series in build_series(10)}
     assert set(every) == {f"{size}, {kind}" for size in SIZES_BYTES for kind in ("clean", "with findings")}
     for size, size_bytes in SIZES_BYTES.items():
-        assert all(abs(len(each) - size_bytes) < size_bytes / 50 for each in every[f"{size}, clean"])
+        assert all(abs(len(item) - size_bytes) < size_bytes / 50 for item in every[f"{size}, clean"])
         assert all(len(dirty) > len(clean) for dirty, clean in zip(*_both(every, size), strict=True))
 
 

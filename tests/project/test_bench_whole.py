@@ -15,9 +15,9 @@ from bench.main import MEASUREMENTS
 pytestmark = pytest.mark.campaign
 
 
-def bench(*words: str) -> subprocess.CompletedProcess[str]:
+def bench(*args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "bench.main", *words],
+        [sys.executable, "-m", "bench.main", *args],
         capture_output=True,
         text=True,
         check=False,
@@ -31,18 +31,18 @@ def quick() -> dict[str, Any]:
     """What every measurement prints in its quick form."""
     done = bench("--quick", "--json")
     assert done.returncode == 0, done.stderr[-3000:]
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+    document: dict[str, Any] = json.loads(done.stdout)
+    return document
 
 
 def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
     """Each figure has a unit, a median between its ends, and a baseline of the same run."""
     assert len(quick["figures"]) >= len(MEASUREMENTS)
-    for each in quick["figures"]:
-        assert each["unit"]
-        assert each["against"]
-        assert each["ratio"] is not None
-        assert 0 < each["value"]["low"] <= each["value"]["median"] <= each["value"]["high"]
+    for figure in quick["figures"]:
+        assert figure["unit"]
+        assert figure["against"]
+        assert figure["ratio"] is not None
+        assert 0 < figure["value"]["low"] <= figure["value"]["median"] <= figure["value"]["high"]
 
 
 def test_the_run_says_where_and_when(quick: dict[str, Any]) -> None:

@@ -18,7 +18,7 @@ from sluicegate.streams.log.clickhouse import AuditStore
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 
-class Played(NamedTuple):
+class DemoRun(NamedTuple):
     """A demo that has ended, and the copy of its log."""
 
     code: int
@@ -26,23 +26,23 @@ class Played(NamedTuple):
     copy: Path
 
 
-def play(copy: Path, *flags: str) -> Played:
+def play(copy: Path, *flags: str) -> DemoRun:
     """`make demo`, as a user runs it."""
     words = ["make", "demo", f"DEMO_FLAGS={' '.join(['--copy', str(copy), *flags])}"]
     command = [*words, f"BIN={Path(sys.executable).parent}", "-o", ".venv/.installed"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=480, check=False)
-    return Played(done.returncode, done.stdout + done.stderr, copy)
+    return DemoRun(done.returncode, done.stdout + done.stderr, copy)
 
 
 @pytest.fixture(scope="module")
-def short(tmp_path_factory: pytest.TempPathFactory) -> Played:
+def short(tmp_path_factory: pytest.TempPathFactory) -> DemoRun:
     """The six scenes that `make demo` plays."""
     return play(tmp_path_factory.mktemp("demo") / "copy.jsonl")
 
 
 @pytest.fixture(scope="module")
-def whole(tmp_path_factory: pytest.TempPathFactory) -> Played:
+def whole(tmp_path_factory: pytest.TempPathFactory) -> DemoRun:
     """Every scene and every attack."""
     return play(tmp_path_factory.mktemp("demo") / "copy.jsonl", "--all")
 
@@ -53,18 +53,18 @@ def said_by_verify(text: str) -> dict[str, int]:
     return {words[1]: int(words[0]) for words in lines if len(words) == 2 and words[0].isdigit()}
 
 
-def assert_agreed(played: Played, faults: list[str]) -> None:
+def assert_agreed(played: DemoRun, faults: list[str]) -> None:
     """The second checker counts the same decisions and finds these faults, which `verify` found too."""
-    found = check(played.copy)
-    assert [fault["place"][0] for fault in found.faults] == faults
-    for fault in found.faults:
+    checker = check(played.copy)
+    assert [fault["place"][0] for fault in checker.faults] == faults
+    for fault in checker.faults:
         assert f"foreign at {'/'.join(map(str, fault['place']))}" in played.text
-    said = said_by_verify(played.text)
+    reply = said_by_verify(played.text)
     names = ("Decision", "Granted", "Resolution", "Result")
-    assert {name: said[name] for name in names} == {name: found.counts[name] for name in names}
+    assert {name: reply[name] for name in names} == {name: checker.counts[name] for name in names}
 
 
-def test_the_six_scenes_happen(short: Played) -> None:
+def test_the_six_scenes_happen(short: DemoRun) -> None:
     """Approved with a tighter limit, denied with a reason, allowed within limits, redacted, refused, verified."""
     assert short.code == 0, short.text[-6000:]
     for words in (
@@ -79,19 +79,19 @@ def test_the_six_scenes_happen(short: Played) -> None:
         assert words in short.text
 
 
-def test_no_password_is_printed(short: Played) -> None:
+def test_no_password_is_printed(short: DemoRun) -> None:
     """The output holds neither a login's secret nor a key."""
     for word in ("password", "sasl.", "PRIVATE KEY"):
         assert word not in short.text
 
 
-def test_the_second_checker_agrees(short: Played) -> None:
+def test_the_second_checker_agrees(short: DemoRun) -> None:
     """A checker that shares no code with `verify` finds nothing wrong either, and counts the same decisions."""
     assert_agreed(short, [])
 
 
 @pytest.mark.campaign
-def test_the_whole_story_happens(whole: Played) -> None:
+def test_the_whole_story_happens(whole: DemoRun) -> None:
     """Every scene happens, and each attack is refused by the party that should refuse it."""
     assert whole.code == 0, whole.text[-6000:]
     refused = whole.text.split("The attacks: ")[1].split("What a changed policy")[0]
@@ -109,17 +109,17 @@ def test_the_whole_story_happens(whole: Played) -> None:
 
 
 @pytest.mark.campaign
-def test_the_second_checker_finds_the_forged_grant(whole: Played) -> None:
+def test_the_second_checker_finds_the_forged_grant(whole: DemoRun) -> None:
     """In the log of the whole story both checkers find the altered grant of the attack, and nothing else."""
     assert_agreed(whole, ["job.grants.default"])
 
 
 @pytest.mark.campaign
-def test_the_page_for_auditors_is_true(whole: Played, room: AuditStore) -> None:
+def test_the_page_for_auditors_is_true(whole: DemoRun, audit_store: AuditStore) -> None:
     """Each question on the page, asked about the demo's log, has the answer that is printed below it."""
     page = PAGE.read_text("utf-8")
     assert page.count("\n### ") == 15
-    assert answered_by(whole.copy, room) == page, "run tests/support/auditors_page.py to update the page"
+    assert answered_by(whole.copy, audit_store) == page, "run tests/support/auditors_page.py to update the page"
 
 
 @pytest.mark.campaign

@@ -103,9 +103,9 @@ def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     subprocess.run([*install, str(wheel)], check=True, timeout=120)
     wanted = list(pyproject()["project"]["dependencies"])
     while wanted:
-        each = Requirement(wanted.pop())
-        if each.marker is None or each.marker.evaluate({"extra": ""}):
-            found = distribution(each.name)
+        requirement = Requirement(wanted.pop())
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
+            found = distribution(requirement.name)
             wanted += found.requires or ()
             for file in found.files or ():
                 if ".." not in file.parts:
@@ -115,9 +115,9 @@ def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return site
 
 
-def in_light(site: Path, *words: str) -> tuple[int, str]:
+def in_light(site: Path, *args: str) -> tuple[int, str]:
     """Exit code and output of a Python that has only the light install."""
-    command, variables = [sys.executable, "-S", *words], {"PYTHONPATH": str(site)}
+    command, variables = [sys.executable, "-S", *args], {"PYTHONPATH": str(site)}
     done = subprocess.run(command, env=variables, cwd=site, capture_output=True, text=True, check=False, timeout=60)
     return done.returncode, done.stdout + done.stderr
 
@@ -133,7 +133,7 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("words", "code", "expected"),
     [
         ("--help", 0, "hooks"),
         ("--version", 0, "sluicegate 0."),
@@ -142,10 +142,12 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
         ("up", 2, "pip install 'sluicegate[all]'"),
     ],
 )
-def test_a_command_of_the_light_install_works_or_names_its_extra(site: Path, words: str, code: int, said: str) -> None:
+def test_a_command_of_the_light_install_works_or_names_its_extra(
+    site: Path, words: str, code: int, expected: str
+) -> None:
     """Never a traceback."""
     ended, printed = in_light(site, "bin/sluicegate", *words.split())
-    assert (ended, said in printed) == (code, True), printed
+    assert (ended, expected in printed) == (code, True), printed
 
 
 def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None:
@@ -216,9 +218,9 @@ def test_the_lock_covers_every_requirement() -> None:
     """A dependency added to pyproject.toml is locked too (`make lock`)."""
     project = pyproject()["project"]
     extras = dict(project["optional-dependencies"])
-    found = re.search(r"^LOCKED := (.*)$", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
-    assert found is not None
-    assert extras.keys() - set(found[1].split()) == {"all"}
+    match = re.search(r"^LOCKED := (.*)$", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
+    assert match is not None
+    assert extras.keys() - set(match[1].split()) == {"all"}
     tools = [line for line in chain(*pyproject()["dependency-groups"].values()) if isinstance(line, str)]
     asked = names_of([*project["dependencies"], *chain(*extras.values()), *tools])
     locked = names_of(line for line in LOCK.splitlines() if re.match(r"[a-z0-9]", line))

@@ -64,14 +64,14 @@ def unnamed_rules(source: str) -> list[str]:
 
 def dodges(source: str) -> list[str]:
     """Each sleep and each skip of a test module."""
-    found = []
+    dodges = []
     for node in ast.walk(parsed(source)):
         if isinstance(node, ast.Call) and ast.unparse(node.func) in SLEEPS:
             if ast.unparse(node) != "asyncio.sleep(0)":
-                found.append(f"line {node.lineno}: sleeps")
+                dodges.append(f"line {node.lineno}: sleeps")
         elif isinstance(node, ast.Attribute) and node.attr in SKIPS and ast.unparse(node).startswith("pytest."):
-            found.append(f"line {node.lineno}: skips")
-    return found
+            dodges.append(f"line {node.lineno}: skips")
+    return dodges
 
 
 def find_possessive_groups(source: str) -> list[str]:

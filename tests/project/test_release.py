@@ -20,7 +20,9 @@ def test_a_release_is_whole_and_its_sbom_is_true(tmp_path: Path) -> None:
     endings = ("-py3-none-any.whl", ".tar.gz", ".cdx.json", ".asyncapi.json")
     assert set(checked.splitlines()) == {f"{name}{ending}: OK" for ending in endings}
     text, lock = (tmp_path / f"{name}.cdx.json").read_text(), (ROOT / "requirements.lock").read_text()
-    found = dict(each["purl"].removeprefix("pkg:pypi/").split("@") for each in json.loads(text)["components"])
-    assert found.keys() & {"quixstreams", "chdb", "httpx2", "mypy"} == {"quixstreams", "chdb", "httpx2"}
-    assert [each for each, version in found.items() if f"{each.replace('.', '-')}=={version} " not in lock] == []
+    actual = dict(
+        component["purl"].removeprefix("pkg:pypi/").split("@") for component in json.loads(text)["components"]
+    )
+    assert actual.keys() & {"quixstreams", "chdb", "httpx2", "mypy"} == {"quixstreams", "chdb", "httpx2"}
+    assert [item for item, version in actual.items() if f"{item.replace('.', '-')}=={version} " not in lock] == []
     assert str(ROOT) not in text

@@ -41,10 +41,10 @@ def test_a_plain_name_is_a_topic(topic: str) -> None:
 )
 def test_another_spelling_is_refused_with_the_right_one(topic: str, advice: str) -> None:
     """Nothing that looks like a topic, and is another text, gets past a rule about it."""
-    found = check_spelling(topic, TOPIC)
-    assert found is not None
-    assert found[0].isascii()
-    assert found[1].startswith(advice)
+    actual = check_spelling(topic, TOPIC)
+    assert actual is not None
+    assert actual[0].isascii()
+    assert actual[1].startswith(advice)
 
 
 def test_a_tag_has_one_spelling_too() -> None:

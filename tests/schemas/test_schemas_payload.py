@@ -76,7 +76,7 @@ def test_depth_is_bounded(pair: str) -> None:
             parse_strict(nested(levels))
 
 
-def _said(content: bytes) -> str:
+def _get_error(content: bytes) -> str:
     try:
         parse_strict(content)
     except BadPayload as refused:
@@ -85,7 +85,7 @@ def _said(content: bytes) -> str:
 
 
 def _below(frames: int, content: bytes) -> str:
-    return _said(content) if frames == 0 else _below(frames - 1, content)
+    return _get_error(content) if frames == 0 else _below(frames - 1, content)
 
 
 @pytest.mark.parametrize(
@@ -99,25 +99,25 @@ def test_the_answer_does_not_depend_on_who_asks(content: bytes) -> None:
 @pytest.mark.parametrize("text", [b"[" * 100, b'\\"[' * 100, b"\\\\", b"]" * 3, b'{\\"' * 70])
 def test_brackets_in_text_do_not_nest(text: bytes) -> None:
     """Only brackets between strings count."""
-    assert _said(b'["' + text + b'"]') == "read"
-    assert _said(b"[" + b"[[]], {}," * 100 + b'"' + text + b'"]') == "read"
-    assert "nested deeper" in _said(b"[" * DEPTH_MAX + b'"' + text + b'"' + b"]" * DEPTH_MAX)
+    assert _get_error(b'["' + text + b'"]') == "read"
+    assert _get_error(b"[" + b"[[]], {}," * 100 + b'"' + text + b'"]') == "read"
+    assert "nested deeper" in _get_error(b"[" * DEPTH_MAX + b'"' + text + b'"' + b"]" * DEPTH_MAX)
 
 
 def _repeated(begin: bytes, piece: bytes, times: int) -> str:
-    return _said(begin + piece * times)
+    return _get_error(begin + piece * times)
 
 
 def test_the_depth_is_found_in_one_pass() -> None:
     """Strings without an end, quotes upon quotes: each byte is looked at once."""
     for piece in (b'"', b'\\"', b'"\\', b'["', b'[\\"', b'{"a":"', b"[]"):
         for begin in (b"[" * 70 + b"]" * 70, b'["', b'["' + b"[" * 70):
-            assert _said(begin + piece * 20_000) != "read"
+            assert _get_error(begin + piece * 20_000) != "read"
             assert grows_with_its_input(partial(_repeated, begin, piece), 20_000)
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "expected"),
     [
         (
             b'{"\\ud800":1,"\\ud800":2}',
@@ -145,21 +145,21 @@ def test_the_depth_is_found_in_one_pass() -> None:
         ),
     ],
 )
-def test_the_words_of_a_refusal_are_ours_and_can_be_written_down(content: bytes, said: str) -> None:
+def test_the_words_of_a_refusal_are_ours_and_can_be_written_down(content: bytes, expected: str) -> None:
     """The words of an interpreter change; those of a payload may be secret, long, or no text (RFC 8259, 8.2)."""
-    assert _said(content) == said
-    assert said.encode().isascii()
+    assert _get_error(content) == expected
+    assert expected.encode().isascii()
 
 
 def test_a_doubled_key_is_found_in_one_pass() -> None:
     """The last one of very many keys."""
 
-    def said(count: int) -> str:
+    def expected(count: int) -> str:
         keys = ",".join(f'"{number}":1' for number in range(count))
-        return _said(f'{{{keys},"{count - 1}":2}}'.encode())
+        return _get_error(f'{{{keys},"{count - 1}":2}}'.encode())
 
-    assert "key 10001 " in said(10_000)
-    assert grows_with_its_input(said, 10_000)
+    assert "key 10001 " in expected(10_000)
+    assert grows_with_its_input(expected, 10_000)
 
 
 def test_hostile_bytes_raise_bad_payload_and_nothing_else() -> None:

@@ -53,10 +53,10 @@ def altered(headers: Headers, name: str, value: bytes) -> Headers:
 @BOTH
 def test_a_signed_record_names_its_principal(signer: Signer) -> None:
     """All is well: no code, and who it was."""
-    found = checked(signed(signer))
-    assert found.code is None
-    assert found.principal is not None
-    assert found.principal.key_id == signer.key_id
+    signature_check = checked(signed(signer))
+    assert signature_check.code is None
+    assert signature_check.principal is not None
+    assert signature_check.principal.key_id == signer.key_id
 
 
 @BOTH
@@ -67,9 +67,9 @@ def test_a_signed_record_names_its_principal(signer: Signer) -> None:
 )
 def test_an_altered_record_is_refused(signer: Signer, change: dict[str, Any]) -> None:
     """Another topic (another tenant's too), key or value: the signature is not over this record."""
-    found = checked(signed(signer), **change)
-    assert found.code == "bad_signature"
-    assert found.principal is None
+    signature_check = checked(signed(signer), **change)
+    assert signature_check.code == "bad_signature"
+    assert signature_check.principal is None
 
 
 @BOTH
@@ -107,18 +107,18 @@ def test_headers_that_cannot_be_read_mean_unsigned(name: str, value: bytes) -> N
 @pytest.mark.parametrize("key_id", ["agent/nobody", "agent/", "agent", "", "/rosa", "root/rosa", "person/deployer"])
 def test_an_unknown_key_is_refused(key_id: str) -> None:
     """Nobody enrolled, no kind of ours, or no name."""
-    found = checked(altered(signed(AGENT), KEY_ID, key_id.encode()))
-    assert found.code == "unknown_key"
-    assert found.principal is None
+    signature_check = checked(altered(signed(AGENT), KEY_ID, key_id.encode()))
+    assert signature_check.code == "unknown_key"
+    assert signature_check.principal is None
 
 
 @BOTH
 def test_a_stale_record_is_refused_but_known(signer: Signer) -> None:
     """24 hours are still fresh, a millisecond more is not; its writer is named, for the journal."""
     assert checked(signed(signer), NOW_MS + STALE_AFTER_MS).code is None
-    found = checked(signed(signer), NOW_MS + STALE_AFTER_MS + 1)
-    assert found.code == "stale"
-    assert found.principal is not None
+    signature_check = checked(signed(signer), NOW_MS + STALE_AFTER_MS + 1)
+    assert signature_check.code == "stale"
+    assert signature_check.principal is not None
 
 
 @BOTH

@@ -64,14 +64,14 @@ def test_the_same_is_sealed_to_the_same_bytes() -> None:
 
 def test_nothing_else_meets_a_nonce_again() -> None:
     """Other content, salt, event or key: another nonce, so that no two ciphertexts of one key can be compared."""
-    made = [
+    envelopes = [
         seal_with(leaf, content, salt, KEY_ID, event)
         for leaf in (LEAF, bytes(32))
         for content in (CONTENT, CONTENT + b" ", b"")
         for salt in (SALT, bytes(SALT_BYTES))
         for event in ("", "e1", "e2")
     ]
-    assert len({each.nonce for each in made}) == len(made)
+    assert len({sealed.nonce for sealed in envelopes}) == len(envelopes)
 
 
 @pytest.mark.parametrize("at", range(0, len(CONTENT) + OVERHEAD_BYTES, 7))
@@ -83,7 +83,7 @@ def test_no_bit_of_the_bytes_can_be_changed(at: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("altered", "said"),
+    ("altered", "expected"),
     [
         (lambda: changed(key_id=KEY_ID[:-1] + "8"), "was changed"),
         (lambda: changed(key_id="other/support/2026-11/0123456789"), "was changed"),
@@ -94,9 +94,9 @@ def test_no_bit_of_the_bytes_can_be_changed(at: int) -> None:
         (lambda: changed(algorithm="none"), "is not supported"),
     ],
 )
-def test_an_envelope_is_bound_to_what_it_says(altered: Callable[[], Sealed], said: str) -> None:
+def test_an_envelope_is_bound_to_what_it_says(altered: Callable[[], Sealed], expected: str) -> None:
     """Key id, nonce and algorithm belong to it: an envelope put under another name does not open with the right key."""
-    with pytest.raises(SealingError, match=said):
+    with pytest.raises(SealingError, match=expected):
         open_with(LEAF, altered())
 
 
@@ -184,6 +184,6 @@ def test_an_intent_sealed_under_anothers_key_is_found() -> None:
         job_key("u", "a", NOVEMBER_MS, "j"),
         job_key("t", "a", NOVEMBER_MS, "k"),
     ]
-    for each in (*wrong, quarantine_key(own, "r")):
-        assert "does not belong to job `j` of `a`" in (check_key_id(each.text, "t", "a", "j") or "")
+    for key_id in (*wrong, quarantine_key(own, "r")):
+        assert "does not belong to job `j` of `a`" in (check_key_id(key_id.text, "t", "a", "j") or "")
     assert "is not a key id" in (check_key_id("", "t", "a", "j") or "")

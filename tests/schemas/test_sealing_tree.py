@@ -14,10 +14,10 @@ from sluicegate.schemas.key_tree import DIGITS, LEVELS, ROOT, SEED_BYTES, SEEDS_
 SEED = bytes(range(SEED_BYTES))
 
 
-def random_leaf(chance: random.Random, near: str = "") -> str:
+def random_leaf(rng: random.Random, near: str = "") -> str:
     """Ten digits; with ``near`` a random number of the first ones are its own, so that paths share nodes."""
-    kept = chance.randrange(LEVELS) if near else 0
-    return near[:kept] + "".join(chance.choices(DIGITS, k=LEVELS - kept))
+    kept = rng.randrange(LEVELS) if near else 0
+    return near[:kept] + "".join(rng.choices(DIGITS, k=LEVELS - kept))
 
 
 def punctured(nodes: dict[str, bytes], digits: str) -> dict[str, bytes]:
@@ -25,7 +25,7 @@ def punctured(nodes: dict[str, bytes], digits: str) -> dict[str, bytes]:
     cut = puncture(nodes, digits)
     if cut is None:
         return nodes
-    return {**{prefix: seed for prefix, seed in nodes.items() if prefix != cut.gone}, **cut.stay}
+    return {**{prefix: seed for prefix, seed in nodes.items() if prefix != cut.deleted_prefix}, **cut.added_nodes}
 
 
 def test_a_leaf_is_the_function_of_the_paper() -> None:
@@ -39,13 +39,13 @@ def test_a_leaf_is_the_function_of_the_paper() -> None:
 @pytest.mark.parametrize("seed", range(8))
 def test_exactly_the_punctured_leaves_are_gone(seed: int) -> None:
     """Whatever is punctured, in whatever order, near or far: those leaves are gone and every other one is unchanged."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     nodes, gone = {ROOT: SEED}, set[str]()
     for number in range(30):
-        digits = random_leaf(chance, chance.choice(sorted(gone)) if gone and number % 2 else "")
+        digits = random_leaf(rng, rng.choice(sorted(gone)) if gone and number % 2 else "")
         nodes = punctured(nodes, digits)
         gone.add(digits)
-    others = {random_leaf(chance, chance.choice(sorted(gone))) for _ in range(300)} - gone
+    others = {random_leaf(rng, rng.choice(sorted(gone))) for _ in range(300)} - gone
     assert all(leaf(nodes, digits) is None for digits in gone)
     assert all(leaf(nodes, digits) == leaf({ROOT: SEED}, digits) for digits in others)
     assert len(nodes) <= len(gone) * SEEDS_PER_PUNCTURE_MAX

@@ -15,7 +15,7 @@ from waiting import until
 
 from sluicegate.clients.operator import Operator
 from sluicegate.schemas.events import Command
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, LOGINS
 from sluicegate.streams.control import checkpoint
 from sluicegate.streams.control.checkpoint import CheckpointedFold
@@ -31,7 +31,7 @@ from sluicegate.web.site.commands import CommandHistory
 pytestmark = pytest.mark.kafka
 
 
-class Site:
+class CheckpointWorld:
     """A tenant that has had the policies `a`, `b` and `c`, with its own run folder."""
 
     def __init__(self, settings: Settings) -> None:
@@ -63,7 +63,7 @@ class Site:
     ) -> ControlState:
         """The state of a reader that starts, catches up and ends."""
 
-        def acknowledge(state: ControlState, record: Record) -> Out | None:
+        def acknowledge(state: ControlState, record: Record) -> OutputRecord | None:
             if answered is not None:
                 answered.append(record)
             return None
@@ -85,16 +85,20 @@ def snapshot(name: str) -> Snapshot:
 
 
 @pytest.fixture
-def site(tenant: TenantFactory, kafka_dir: Path, tmp_path: Path) -> Iterator[Site]:
+def checkpoint_world(tenant: TenantFactory, kafka_dir: Path, tmp_path: Path) -> Iterator[CheckpointWorld]:
     settings = tenant(services=(OPERATOR, AUDITOR_LOGIN, WEB, "desk"))
     own = {"run_dir": tmp_path, "logins_file": kafka_dir / "logins.json", "bootstrap": settings.servers}
-    prepared = Site(settings.model_copy(update=own))
+    prepared = CheckpointWorld(settings.model_copy(update=own))
     with prepared.operator:
         yield prepared
 
 
-@pytest.mark.parametrize("read", [lambda site: site.folding().read_current(), Site.read_as_process])
-def test_a_restart_folds_only_what_is_new(site: Site, read: Callable[[Site], ControlState]) -> None:
+@pytest.mark.parametrize(
+    "read", [lambda checkpoint_world: checkpoint_world.folding().read_current(), CheckpointWorld.read_as_process]
+)
+def test_a_restart_folds_only_what_is_new(
+    site: CheckpointWorld, read: Callable[[CheckpointWorld], ControlState]
+) -> None:
     """It has the same state as without a checkpoint, also after a rollback to a policy that it no longer holds."""
     read(site)
     assert set(site.compiled) == set("abc")
@@ -110,16 +114,16 @@ def test_a_restart_folds_only_what_is_new(site: Site, read: Callable[[Site], Con
     assert read(site).without_earlier_documents() == state
 
 
-def test_a_checkpoint_in_doubt_is_ignored(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_checkpoint_in_doubt_is_ignored(checkpoint_world: CheckpointWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever can write the run folder, but has no secret of this host, cannot lift a pause."""
-    site.operator.command("pause", "everything", None)
-    state = site.folding().read_current()
-    path, last = site.folding().path, site.folding().load()[1]
+    checkpoint_world.operator.command("pause", "everything", None)
+    state = checkpoint_world.folding().read_current()
+    path, last = checkpoint_world.folding().path, checkpoint_world.folding().load()[1]
     genuine, forged = path.read_bytes(), msgspec.structs.replace(state, pauses=())
 
     def assert_ignored() -> None:
-        assert site.folding().read_current() == state
-        assert "a" in site.compiled
+        assert checkpoint_world.folding().read_current() == state
+        assert "a" in checkpoint_world.compiled
 
     for content in (b"", genuine[:-1], genuine.replace(b"everything", b"tag:unused")):
         path.write_bytes(content)
@@ -131,49 +135,54 @@ def test_a_checkpoint_in_doubt_is_ignored(site: Site, monkeypatch: pytest.Monkey
     ):
         with monkeypatch.context() as patched:
             patched.setattr(checkpoint, name, other)
-            site.folding().save(forged, last)
+            checkpoint_world.folding().save(forged, last)
         assert_ignored()
     for of_another_log in ({"timestamp_ms": 1}, {"offset": 4}, {"offset": 99}):
-        site.folding().save(forged, {**last, COMMANDS: msgspec.structs.replace(last[COMMANDS], **of_another_log)})
+        checkpoint_world.folding().save(
+            forged, {**last, COMMANDS: msgspec.structs.replace(last[COMMANDS], **of_another_log)}
+        )
         assert_ignored()
-    site.folding().save(forged, last)
-    assert site.folding().read_current() == forged  # so each case above was ignored for its own reason
+    checkpoint_world.folding().save(forged, last)
+    assert checkpoint_world.folding().read_current() == forged  # so each case above was ignored for its own reason
 
 
-def test_a_fault_of_this_host_does_not_outlast_a_restart(site: Site) -> None:
+def test_a_fault_of_this_host_does_not_outlast_a_restart(checkpoint_world: CheckpointWorld) -> None:
     """A policy that only this host could not compile would otherwise stay refused here, and nowhere else."""
-    site.unusable = "c"
-    before = site.folding().read_current()
-    assert site.folding().read_current() == before
-    assert site.compiled == ["c"]
-    site.unusable = ""
-    assert (before.activated[-1], site.folding().read_current().activated[-1]) == (digest_of("b"), digest_of("c"))
+    checkpoint_world.unusable = "c"
+    before = checkpoint_world.folding().read_current()
+    assert checkpoint_world.folding().read_current() == before
+    assert checkpoint_world.compiled == ["c"]
+    checkpoint_world.unusable = ""
+    assert (before.activated[-1], checkpoint_world.folding().read_current().activated[-1]) == (
+        digest_of("b"),
+        digest_of("c"),
+    )
 
 
-def test_a_run_folder_that_cannot_be_written_is_only_slower(site: Site) -> None:
+def test_a_run_folder_that_cannot_be_written_is_only_slower(checkpoint_world: CheckpointWorld) -> None:
     """The state is the same."""
-    (site.settings.run_dir / checkpoint.FOLDER).touch()
-    assert site.folding().read_current().offset == 2
+    (checkpoint_world.settings.run_dir / checkpoint.FOLDER).touch()
+    assert checkpoint_world.folding().read_current().offset == 2
 
 
-def test_a_restart_keeps_the_history_and_answers_the_last_command(site: Site) -> None:
+def test_a_restart_keeps_the_history_and_answers_the_last_command(checkpoint_world: CheckpointWorld) -> None:
     """The web UI still says who paused, and a gate that ended before its answer was in the log gives it now."""
-    command_id = site.operator.command("pause", "everything", "a drill")
-    site.read_as_process(CommandHistory())
+    command_id = checkpoint_world.operator.command("pause", "everything", "a drill")
+    checkpoint_world.read_as_process(CommandHistory())
     history, answered = CommandHistory(), list[Record]()
-    site.read_as_process(history, answered)
+    checkpoint_world.read_as_process(history, answered)
     assert [command.reason for command in history.list_latest()] == ["a drill"]
     (event,) = [CODEC.decode(record.value) for record in answered]
     assert isinstance(event, Command)
     assert event.command_id == command_id
 
 
-def test_a_reader_has_every_login_that_the_desk_has_written(site: Site) -> None:
+def test_a_reader_has_every_login_that_the_desk_has_written(checkpoint_world: CheckpointWorld) -> None:
     """Before its first answer, and after a restart."""
-    signer = keys.load_service_signer(site.settings, "desk")
-    with closing(Publisher(site.settings, "desk")) as publisher:
+    signer = keys.load_service_signer(checkpoint_world.settings, "desk")
+    with closing(Publisher(checkpoint_world.settings, "desk")) as publisher:
         for count, subject in enumerate(("u-1", "u-2"), 1):
             login = sample("LoginAccepted", subject=subject, valid_from_ms=2**60)
             publisher.publish_signed(signer, CODEC, LOGINS, b"desk", login, subject)
-            assert len(site.read_as_process().logins) == count
-    assert list(site.folding(AUDITOR_LOGIN).read_current().logins) == ["u-1", "u-2"]
+            assert len(checkpoint_world.read_as_process().logins) == count
+    assert list(checkpoint_world.folding(AUDITOR_LOGIN).read_current().logins) == ["u-1", "u-2"]

@@ -17,7 +17,7 @@ from control_log_world import (
     persons,
     snapshot_name,
 )
-from effort import tries
+from effort import scale_tries
 
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import COMMANDS
@@ -50,19 +50,19 @@ def log() -> ControlLog:
 
 def test_a_stop_pauses_its_scope_until_it_is_resumed(log: ControlLog) -> None:
     """Nothing new starts in a stopped scope; a resume of the scope lets it go on."""
-    log.say("stop", "agent:deployer")
+    log.send_command("stop", "agent:deployer")
     assert log.state.find_pause(*JOB) == "agent:deployer"
-    log.say("resume", "agent:deployer")
+    log.send_command("resume", "agent:deployer")
     assert log.state.find_pause(*JOB) is None
 
 
 def test_a_stop_covers_what_was_started_before_it_and_nothing_after(log: ControlLog) -> None:
     """An attempt that was started after the scope was resumed is none of the stop's business."""
-    log.say("pause", "agent:other")
+    log.send_command("pause", "agent:other")
     started_under = log.state.offset
-    command_id = log.say("stop", "tag:prod", reason="drill")
-    found = log.state.find_stops_after(started_under, *JOB)
-    assert [(stop.command_id, stop.scope, stop.reason, stop.by) for stop in found] == [
+    command_id = log.send_command("stop", "tag:prod", reason="drill")
+    stops = log.state.find_stops_after(started_under, *JOB)
+    assert [(stop.command_id, stop.scope, stop.reason, stop.by) for stop in stops] == [
         (command_id, "tag:prod", "drill", OLGA.key_id)
     ]
     assert log.state.find_stops_after(log.state.offset, *JOB) == ()
@@ -70,25 +70,25 @@ def test_a_stop_covers_what_was_started_before_it_and_nothing_after(log: Control
 
 def test_a_stop_covers_only_its_scope(log: ControlLog) -> None:
     """Another agent's jobs run on."""
-    log.say("stop", "agent:deployer")
+    log.send_command("stop", "agent:deployer")
     assert log.state.find_stops_after(-1, "other", *JOB[1:]) == ()
 
 
 def test_every_stop_of_a_scope_is_answered_for_itself(log: ControlLog) -> None:
     """A second stop does not take the first one's place: whoever sent each waits for its answer."""
-    first, second = log.say("stop"), log.say("stop")
+    first, second = log.send_command("stop"), log.send_command("stop")
     assert [stop.command_id for stop in log.state.find_stops_after(-1, *JOB)] == [first, second]
 
 
 def test_stops_are_forgotten_by_later_commands_after_48_hours() -> None:
     """Exactly 48 hours of log time; the pause stays."""
     log = ControlLog()
-    log.say("stop", "agent:deployer")
-    log.later(48)
-    log.say("pause", "agent:x")
+    log.send_command("stop", "agent:deployer")
+    log.advance(48)
+    log.send_command("pause", "agent:x")
     assert len(log.state.stops) == 1
     log.now_ms += 1
-    log.say("pause", "agent:y")
+    log.send_command("pause", "agent:y")
     assert not log.state.stops
     assert log.state.find_pause(*JOB) == "agent:deployer"
 
@@ -97,9 +97,9 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
     """A worker may meet them all at once: one too many is refused aloud, and what it names is paused all the same."""
     log = ControlLog()
     for number in range(STOPS_MAX):
-        log.say("stop", f"job:deployer/j{number}")
+        log.send_command("stop", f"job:deployer/j{number}")
     assert log.state.find_stops_after(-1, *JOB[:3], "j0") != ()
-    log.say("stop", "agent:deployer")
+    log.send_command("stop", "agent:deployer")
     assert log.refused() == "too_many_stops"
     assert log.state.find_pause(*JOB) == log.blind.find_pause(*JOB) == "agent:deployer"
     assert len(log.state.stops) == len(log.blind.stops) == STOPS_MAX
@@ -109,10 +109,10 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
 def test_a_stop_that_covers_earlier_ones_finds_room(scope: str, kept: int) -> None:
     """The switch for everything always works: it reaches every attempt that those in whose place it stands reached."""
     stops = tuple(Stop(str(number), f"job:deployer/j{number}", number, 0, "", None) for number in range(STOPS_MAX))
-    found = add_stop(stops, Stop("last", scope, STOPS_MAX, 0, "", None))
-    assert found is not None
-    assert (len(found), found[-1].command_id) == (kept, "last")
-    assert prune_stops(found, STOPS_RETENTION_MS) == found
+    actual = add_stop(stops, Stop("last", scope, STOPS_MAX, 0, "", None))
+    assert actual is not None
+    assert (len(actual), actual[-1].command_id) == (kept, "last")
+    assert prune_stops(actual, STOPS_RETENTION_MS) == actual
 
 
 # --- snapshots
@@ -196,10 +196,10 @@ def test_nothing_is_activated_over_what_this_build_cannot_read() -> None:
 def test_a_revocation_voids_the_grants_before_it_and_no_later_ones(log: ControlLog) -> None:
     """It names its command and who gave it; nothing is paused."""
     granted_under = log.state.offset
-    command_id = log.say("revoke", "job:deployer/j1", reason="leaked")
-    found = log.state.find_revocation(granted_under, *JOB)
-    assert found is not None
-    assert (found.command_id, found.by, found.reason) == (command_id, OLGA.key_id, "leaked")
+    command_id = log.send_command("revoke", "job:deployer/j1", reason="leaked")
+    revocation = log.state.find_revocation(granted_under, *JOB)
+    assert revocation is not None
+    assert (revocation.command_id, revocation.by, revocation.reason) == (command_id, OLGA.key_id, "leaked")
     assert log.state.find_revocation(log.state.offset, *JOB) is None
     assert log.state.find_revocation(granted_under, *JOB[:3], "j2") is None
     assert log.state.find_pause(*JOB) is None
@@ -207,8 +207,8 @@ def test_a_revocation_voids_the_grants_before_it_and_no_later_ones(log: ControlL
 
 def test_a_resume_does_not_bring_a_revoked_grant_back(log: ControlLog) -> None:
     """What is void stays void."""
-    log.say("revoke")
-    log.say("resume")
+    log.send_command("revoke")
+    log.send_command("resume")
     assert log.state.find_revocation(-1, *JOB) is not None
 
 
@@ -220,8 +220,8 @@ def test_an_old_revocation_voids_more_and_never_less() -> None:
     """After 8 days it is one of everything at the same offset: an older grant of anybody is void."""
     young = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS)
     old = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS + 1)
-    assert [each.scope for each in young] == ["agent:x", "agent:x"]
-    assert [(each.scope, each.offset) for each in old] == [("everything", 0), ("agent:x", 1)]
+    assert [revocation.scope for revocation in young] == ["agent:x", "agent:x"]
+    assert [(revocation.scope, revocation.offset) for revocation in old] == [("everything", 0), ("agent:x", 1)]
     assert compact_revocations(old, REVOCATIONS_RETENTION_MS + 2)[0].offset == 1
 
 
@@ -239,7 +239,7 @@ def test_an_id_is_used_up_by_a_refused_command(log: ControlLog) -> None:
     """Those who cannot tell whether an activation is accepted still agree that its id is used."""
     log.activate("nothing", command_id="once")
     assert log.refused() == "unknown_snapshot"
-    log.say("pause", command_id="once")
+    log.send_command("pause", command_id="once")
     assert log.refused() == "repeated"
     assert log.state.pauses == log.blind.pauses == ()
 
@@ -250,10 +250,10 @@ def test_a_copy_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
         OLGA, COMMANDS, "everything", Command(command_id="p", kind="pause", scope="everything", by=OLGA.key_id)
     )
     for hours, code in ((23, "repeated"), (2, "stale"), (22.9, "stale"), (0.2, "stale")):
-        log.later(hours)
-        log.again(record)
+        log.advance(hours)
+        log.append_copy(record)
         assert log.refused() == code
-    assert log.state.seen == ()
+    assert log.state.recent_command_ids == ()
 
 
 @pytest.mark.parametrize(("kind", "signer"), [("sign_off", OLGA), ("break_glass", OLGA), ("pause", PEOPLE["ken"])])
@@ -261,7 +261,7 @@ def test_each_kind_has_its_signers(kind: str, signer: Any) -> None:
     """Operators neither agree nor break the glass; people command nothing else."""
     log = ControlLog(a=SnapshotTerms(persons=persons(ken=("boss",))))
     log.activate("a")
-    log.say(kind, signer=signer, reason="x")
+    log.send_command(kind, signer=signer, reason="x")
     assert log.refused() == "wrong_signer"
 
 
@@ -285,24 +285,24 @@ SCOPES = ("everything", "agent:deployer", "tag:prod", "job:deployer/j1", "nonsen
 SIGNERS: dict[str, Any] = {"olga": OLGA, "rex": REX, "ken": PEOPLE["ken"], "rosa": PEOPLE["rosa"]}
 
 
-@pytest.mark.parametrize("seed", range(tries(300)))
+@pytest.mark.parametrize("seed", range(scale_tries(300)))
 def test_who_folds_without_bundles_reaches_the_same_pauses_stops_and_revocations(seed: int) -> None:
     """Whatever is activated, agreed to or refused, with ids used twice and days in between."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     people = persons(ken=("boss",), rosa=("boss",))
     terms = SnapshotTerms(sign_off_people=1, break_glass_role="boss", break_glass_sec_max=60, persons=people)
     log = ControlLog(a=terms, b=SnapshotTerms(persons=people), bad=None)
     for _ in range(25):
-        kind = chance.choice(KINDS)
+        kind = rng.choice(KINDS)
         if kind == "wait":
-            log.later(chance.choice((1, 13, 49)))
+            log.advance(rng.choice((1, 13, 49)))
             continue
-        proposed, named = log.state.proposed, chance.choice(("a", "b", "bad"))
-        log.say(
+        proposed, named = log.state.proposed, rng.choice(("a", "b", "bad"))
+        log.send_command(
             kind,
-            chance.choice(SCOPES),
-            chance.choice(list(SIGNERS.values())),
-            command_id=f"id{chance.randrange(12)}",
+            rng.choice(SCOPES),
+            rng.choice(list(SIGNERS.values())),
+            command_id=f"id{rng.randrange(12)}",
             policy_digest=digest_of(named),
             policy_snapshot=snapshot_name(named),
             previous=None if log.state.active is None else log.state.active.name,
@@ -312,7 +312,7 @@ def test_who_folds_without_bundles_reaches_the_same_pauses_stops_and_revocations
         )
         for field in ("offset", "at_ms", "pauses", "stops", "revocations", "shortest_lease_sec"):
             assert getattr(log.state, field) == getattr(log.blind, field), field
-        assert (log.blind.active, log.blind.proposed, log.blind.glasses) == (None, None, ())
+        assert (log.blind.active, log.blind.proposed, log.blind.break_glass_accesses) == (None, None, ())
 
 
 def test_the_limits_are_named() -> None:
@@ -327,12 +327,14 @@ def test_states_share_their_recent_ids(log: ControlLog, monkeypatch: pytest.Monk
     monkeypatch.setattr(recent_ids, "CHUNK_IDS_MAX", 2)
     for number in range(5):
         before = log.state
-        log.say("pause", command_id=f"id{number}")
-        log.later(1)
-    assert [id(chunk) for chunk in log.state.seen[:2]] == [id(chunk) for chunk in before.seen]
-    assert [len(chunk) for chunk in before.seen] == [2, 2]
-    log.later(45.5)
-    log.say("pause", command_id="id3")
-    assert (log.refused(), len(log.state.seen)) == ("repeated", 2)
-    log.say("pause", command_id="id2")
+        log.send_command("pause", command_id=f"id{number}")
+        log.advance(1)
+    assert [id(chunk) for chunk in log.state.recent_command_ids[:2]] == [
+        id(chunk) for chunk in before.recent_command_ids
+    ]
+    assert [len(chunk) for chunk in before.recent_command_ids] == [2, 2]
+    log.advance(45.5)
+    log.send_command("pause", command_id="id3")
+    assert (log.refused(), len(log.state.recent_command_ids)) == ("repeated", 2)
+    log.send_command("pause", command_id="id2")
     assert log.refused() is None

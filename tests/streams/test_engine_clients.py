@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from engine_processes import END_TXN, Proxy
-from engine_worlds import KafkaSite
+from engine_worlds import KafkaTenant
 from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import (
@@ -21,7 +21,7 @@ from sluicegate.schemas.errors import (
     StaleControl,
     Unavailable,
 )
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Out, Record
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.kafka.client import NotPermitted
@@ -40,50 +40,56 @@ def _fold(state: State, record: Record) -> State:
 
 def _complete(state: State) -> bool:
     """Whatever is activated was published."""
-    return all(said.removeprefix("activate ") in state for said in state if said.startswith("activate "))
+    return all(output.removeprefix("activate ") in state for output in state if output.startswith("activate "))
 
 
 Make = Callable[..., ControlReader[State]]
 
 
 @pytest.fixture
-def reader(kafka_site: KafkaSite) -> Iterator[Make]:
+def reader(kafka_tenant: KafkaTenant) -> Iterator[Make]:
     """Makes readers for the gate, and ends them with the test."""
-    made: list[ControlReader[State]] = []
+    control_readers: list[ControlReader[State]] = []
 
     def make(acknowledge: Any = None, **changes: Any) -> ControlReader[State]:
-        told: dict[str, Any] = {"connection": kafka_site.connection("gate"), "wait_sec_max": 20.0, "age_ms_max": 2_000}
-        config = ControlConfig(user="gate", instance="0", tenant=kafka_site.tenant, **{**told, **changes})
+        reply: dict[str, Any] = {
+            "connection": kafka_tenant.connection("gate"),
+            "wait_sec_max": 20.0,
+            "age_ms_max": 2_000,
+        }
+        config = ControlConfig(user="gate", instance="0", tenant=kafka_tenant.tenant, **{**reply, **changes})
         begun: State = ()
-        found = ControlReader(config, _fold, begun, complete=_complete, acknowledge=acknowledge)
-        made.append(found)
-        found.start()
-        return found
+        control_reader = ControlReader(config, _fold, begun, complete=_complete, acknowledge=acknowledge)
+        control_readers.append(control_reader)
+        control_reader.start()
+        return control_reader
 
     yield make
-    for one in made:
-        one.stop()
+    for control_reader in control_readers:
+        control_reader.stop()
 
 
 @pytest.fixture
-def proxy(kafka_site: KafkaSite) -> Iterator[Proxy]:
-    found = Proxy(kafka_site.connection("gate")["bootstrap.servers"])
-    yield found
-    found.close()
+def proxy(kafka_tenant: KafkaTenant) -> Iterator[Proxy]:
+    proxy = Proxy(kafka_tenant.connection("gate")["bootstrap.servers"])
+    yield proxy
+    proxy.close()
 
 
-def _command(site: KafkaSite, text: str, topic: str = COMMANDS) -> None:
-    site.produce_all([(topic, b"scope", text.encode())])
+def _command(tenant: KafkaTenant, text: str, topic: str = COMMANDS) -> None:
+    tenant.produce_all([(topic, b"scope", text.encode())])
 
 
-def test_nothing_is_judged_before_the_first_full_read(kafka_site: KafkaSite, reader: Make) -> None:
+def test_nothing_is_judged_before_the_first_full_read(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """The first answer already holds every command that was in the log."""
     for number in range(5):
-        _command(kafka_site, f"pause {number}")
+        _command(kafka_tenant, f"pause {number}")
     assert reader().current() == tuple(f"pause {number}" for number in range(5))
 
 
-def test_a_long_first_read_is_waited_for(kafka_site: KafkaSite, reader: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_first_read_is_waited_for(
+    kafka_tenant: KafkaTenant, reader: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Logins make the topic grow. While the reader gets on, it may take longer than one wait."""
     read: list[Record] = []
 
@@ -92,126 +98,128 @@ def test_a_long_first_read_is_waited_for(kafka_site: KafkaSite, reader: Make, mo
         threading.Event().wait(0.05)  # whoever waits looks at the clock meanwhile
 
     monkeypatch.setattr("sluicegate.streams.control.reader._clock", lambda: time.monotonic() + 5 * len(read))
-    kafka_site.produce_all([(COMMANDS, b"scope", b"pause")] * 6)
+    kafka_tenant.produce_all([(COMMANDS, b"scope", b"pause")] * 6)
     assert len(reader(slowly).current()) == 6
 
 
 def test_quiet_topics_stay_fresh(reader: Make) -> None:
     """Without any command ever the state is confirmed again and again."""
-    found = reader(age_ms_max=500)
-    assert found.current() == ()
-    confirmed = found._fresh_until
-    until(lambda: found._fresh_until > confirmed)
-    assert found.current() == ()
-    assert found.age_ms < 500
+    control_reader = reader(age_ms_max=500)
+    assert control_reader.current() == ()
+    confirmed = control_reader._fresh_until
+    until(lambda: control_reader._fresh_until > confirmed)
+    assert control_reader.current() == ()
+    assert control_reader.age_ms < 500
 
 
-def test_a_command_holds_within_the_control_age(kafka_site: KafkaSite, reader: Make) -> None:
+def test_a_command_holds_within_the_control_age(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """An answer to a question that is asked later than the control age knows the command."""
-    found = reader(age_ms_max=5_000)
-    found.current()
-    _command(kafka_site, "pause")
+    control_reader = reader(age_ms_max=5_000)
+    control_reader.current()
+    _command(kafka_tenant, "pause")
     written = asked = time.monotonic()
-    while found.current() != ("pause",):
+    while control_reader.current() != ("pause",):
         assert asked - written < 5.0
         threading.Event().wait(0.05)
         asked = time.monotonic()
 
 
-def test_a_renewed_state_has_what_was_written_before_it_was_asked_for(kafka_site: KafkaSite, reader: Make) -> None:
+def test_a_renewed_state_has_what_was_written_before_it_was_asked_for(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """`current` may be as old as the control age; who must know the newest command asks for it."""
-    found = reader(age_ms_max=60_000)
-    assert found.current() == ()
-    _command(kafka_site, "pause")
-    assert found.refresh() == ("pause",)
+    control_reader = reader(age_ms_max=60_000)
+    assert control_reader.current() == ()
+    _command(kafka_tenant, "pause")
+    assert control_reader.refresh() == ("pause",)
 
 
-def test_commands_in_a_transaction_do_not_hold_the_reader_up(kafka_site: KafkaSite, reader: Make) -> None:
+def test_commands_in_a_transaction_do_not_hold_the_reader_up(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """A transaction's marker is an offset that no record shows; the reader is past it all the same."""
-    transactor = Transactor(kafka_site.connection("admin"), "test-control", tenant=kafka_site.tenant)
-    transactor.commit([Out(SNAPSHOTS, b"s1", b"s1"), Out(COMMANDS, b"everything", b"activate s1")])
+    transactor = Transactor(kafka_tenant.connection("admin"), "test-control", tenant=kafka_tenant.tenant)
+    transactor.commit([OutputRecord(SNAPSHOTS, b"s1", b"s1"), OutputRecord(COMMANDS, b"everything", b"activate s1")])
     assert reader().current() == ("s1", "activate s1")
 
 
-def test_a_snapshot_that_has_not_arrived_is_waited_for(kafka_site: KafkaSite, reader: Make) -> None:
+def test_a_snapshot_that_has_not_arrived_is_waited_for(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """A command may name a snapshot that is still on its way; until it is there nothing is judged."""
-    _command(kafka_site, "activate s1")
-    found = reader(wait_sec_max=0.5)
-    until(lambda: found._caught_up)
+    _command(kafka_tenant, "activate s1")
+    control_reader = reader(wait_sec_max=0.5)
+    until(lambda: control_reader._caught_up)
     with pytest.raises(StaleControl, match="snapshot"):
-        found.current()
-    _command(kafka_site, "s1", SNAPSHOTS)
-    until(lambda: found.age_ms < 2_000)
-    assert set(found.current()) == {"activate s1", "s1"}
+        control_reader.current()
+    _command(kafka_tenant, "s1", SNAPSHOTS)
+    until(lambda: control_reader.age_ms < 2_000)
+    assert set(control_reader.current()) == {"activate s1", "s1"}
 
 
-def test_a_broker_that_does_not_answer_makes_control_stale(kafka_site: KafkaSite, reader: Make, proxy: Proxy) -> None:
+def test_a_broker_that_does_not_answer_makes_control_stale(
+    kafka_tenant: KafkaTenant, reader: Make, proxy: Proxy
+) -> None:
     """Who cannot ask for the end of the commands may not judge: first it waits, then it says so."""
-    through = {**kafka_site.connection("gate"), "bootstrap.servers": proxy.address}
-    found = reader(connection=through, age_ms_max=500, wait_sec_max=1.5)
-    assert found.current() == ()
+    through = {**kafka_tenant.connection("gate"), "bootstrap.servers": proxy.address}
+    control_reader = reader(connection=through, age_ms_max=500, wait_sec_max=1.5)
+    assert control_reader.current() == ()
     proxy.freeze()
-    until(lambda: found.age_ms > 500)
+    until(lambda: control_reader.age_ms > 500)
     with pytest.raises(StaleControl, match="does not answer"):
-        found.current()
+        control_reader.current()
     proxy.thaw()
-    until(lambda: found.age_ms < 500)
-    assert found.current() == ()
+    until(lambda: control_reader.age_ms < 500)
+    assert control_reader.current() == ()
 
 
-def test_each_command_is_acknowledged_once_it_holds(kafka_site: KafkaSite, reader: Make) -> None:
+def test_each_command_is_acknowledged_once_it_holds(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """Of the commands that were there at the start only the last is acknowledged, of the later ones each, in order."""
 
-    def acknowledge(state: State, record: Record) -> Out:
-        return Out("job.decisions", b"gate/0", b"%d %d" % (record.offset, len(state)))
+    def acknowledge(state: State, record: Record) -> OutputRecord:
+        return OutputRecord("job.decisions", b"gate/0", b"%d %d" % (record.offset, len(state)))
 
-    _command(kafka_site, "old")
-    _command(kafka_site, "last")
-    found = reader(acknowledge)
-    found.current()
-    _command(kafka_site, "new")
-    _command(kafka_site, "newer")
-    records = kafka_site.read("job.decisions", 3)
+    _command(kafka_tenant, "old")
+    _command(kafka_tenant, "last")
+    control_reader = reader(acknowledge)
+    control_reader.current()
+    _command(kafka_tenant, "new")
+    _command(kafka_tenant, "newer")
+    records = kafka_tenant.read("job.decisions", 3)
     assert [record.value for record in records] == [b"1 2", b"2 3", b"3 4"]
     assert {record.key for record in records} == {b"gate/0"}
 
 
-def test_deleted_commands_end_the_reader(kafka_site: KafkaSite, reader: Make) -> None:
+def test_deleted_commands_end_the_reader(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """A log of commands that does not begin at its beginning may hide a pause: nothing is judged on it."""
-    _command(kafka_site, "pause")
-    admin = AdminClient(dict(kafka_site.connection("admin")))
-    name = to_kafka_name(kafka_site.tenant, COMMANDS)
+    _command(kafka_tenant, "pause")
+    admin = AdminClient(dict(kafka_tenant.connection("admin")))
+    name = to_kafka_name(kafka_tenant.tenant, COMMANDS)
     for answer in admin.delete_records([TopicPartition(name, 0, -1)]).values():
         answer.result()
     with pytest.raises(InvariantBroken, match="deleted"):
         reader().current()
 
 
-def test_a_reader_that_ends_wakes_who_waits(kafka_site: KafkaSite, reader: Make) -> None:
+def test_a_reader_that_ends_wakes_who_waits(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """Stopping a process does not wait for control that will not come."""
-    _command(kafka_site, "activate s1")
-    found = reader()
+    _command(kafka_tenant, "activate s1")
+    control_reader = reader()
     raised: list[Exception] = []
 
     def ask() -> None:
         try:
-            found.current()
+            control_reader.current()
         except StaleControl as exc:
             raised.append(exc)
 
     thread = threading.Thread(target=ask)
     thread.start()
-    found.stop()
+    control_reader.stop()
     thread.join(10)
     assert len(raised) == 1
 
 
 def test_asking_for_fresh_control_costs_little(reader: Make) -> None:
     """It is asked before each record, so it must be a look at the clock and not a question to the broker."""
-    found = reader(age_ms_max=5_000)
-    found.current()
+    control_reader = reader(age_ms_max=5_000)
+    control_reader.current()
     look = min(_timed(time.monotonic) for _ in range(20))
-    assert min(_timed(found.current) for _ in range(20)) < 100 * look
+    assert min(_timed(control_reader.current) for _ in range(20)) < 100 * look
 
 
 def _timed(call: Callable[[], object]) -> float:
@@ -222,27 +230,29 @@ def _timed(call: Callable[[], object]) -> float:
 
 
 @pytest.fixture
-def transactor(kafka_site: KafkaSite) -> Transactor:
-    return _transactor(kafka_site)
+def transactor(kafka_tenant: KafkaTenant) -> Transactor:
+    return _transactor(kafka_tenant)
 
 
-def _transactor(site: KafkaSite, **changes: str) -> Transactor:
-    connection = {**site.connection("worker.default"), **changes}
-    return Transactor(connection, to_kafka_name(site.tenant, "worker.default.0"), tenant=site.tenant)
+def _transactor(tenant: KafkaTenant, **changes: str) -> Transactor:
+    connection = {**tenant.connection("worker.default"), **changes}
+    return Transactor(connection, to_kafka_name(tenant.tenant, "worker.default.0"), tenant=tenant.tenant)
 
 
-def test_records_and_offsets_are_written_together(kafka_site: KafkaSite, transactor: Transactor) -> None:
+def test_records_and_offsets_are_written_together(kafka_tenant: KafkaTenant, transactor: Transactor) -> None:
     """One commit writes all records, moves the group's offset, and tells where and when each was appended."""
     consumer = Consumer(
-        {**kafka_site.connection("worker.default"), "group.id": to_kafka_name(kafka_site.tenant, "worker.default")}
+        {**kafka_tenant.connection("worker.default"), "group.id": to_kafka_name(kafka_tenant.tenant, "worker.default")}
     )
-    grant = TopicPartition(to_kafka_name(kafka_site.tenant, "job.grants.default"), 0, 5)
+    grant = TopicPartition(to_kafka_name(kafka_tenant.tenant, "job.grants.default"), 0, 5)
     written = transactor.commit(
-        [Out(STARTS, b"a", b"1"), Out(STARTS, b"b", b"2")], [grant], consumer.consumer_group_metadata()
+        [OutputRecord(STARTS, b"a", b"1"), OutputRecord(STARTS, b"b", b"2")],
+        [grant],
+        consumer.consumer_group_metadata(),
     )
-    found = {record.value: record for record in kafka_site.read(STARTS, 2)}
+    records = {record.value: record for record in kafka_tenant.read(STARTS, 2)}
     for at, value in zip(written, (b"1", b"2"), strict=True):
-        record = found[value]
+        record = records[value]
         assert (at.topic, at.partition, at.offset) == (STARTS, record.partition, record.offset)
         assert at.timestamp_ms == record.timestamp_ms
     (committed,) = consumer.committed([grant], timeout=10)
@@ -250,79 +260,82 @@ def test_records_and_offsets_are_written_together(kafka_site: KafkaSite, transac
     assert committed.offset == 5
 
 
-def test_the_younger_transactor_fences_the_elder(kafka_site: KafkaSite, transactor: Transactor) -> None:
+def test_the_younger_transactor_fences_the_elder(kafka_tenant: KafkaTenant, transactor: Transactor) -> None:
     """Two workers of one name: the elder can write nothing more."""
-    transactor.commit([Out(STARTS, b"a", b"1")])
-    younger = _transactor(kafka_site)
+    transactor.commit([OutputRecord(STARTS, b"a", b"1")])
+    younger = _transactor(kafka_tenant)
     with pytest.raises(ProducerFenced, match="another process uses the name"):
-        transactor.commit([Out(STARTS, b"a", b"zombie")])
+        transactor.commit([OutputRecord(STARTS, b"a", b"zombie")])
     with pytest.raises(ProducerFenced):
-        transactor.commit([Out(STARTS, b"a", b"zombie")])
-    younger.commit([Out(STARTS, b"a", b"2")])
-    assert [record.value for record in kafka_site.read(STARTS, 2)] == [b"1", b"2"]
+        transactor.commit([OutputRecord(STARTS, b"a", b"zombie")])
+    younger.commit([OutputRecord(STARTS, b"a", b"2")])
+    assert [record.value for record in kafka_tenant.read(STARTS, 2)] == [b"1", b"2"]
 
 
-def test_what_the_rights_forbid_is_not_written(transactor: Transactor, kafka_site: KafkaSite) -> None:
+def test_what_the_rights_forbid_is_not_written(transactor: Transactor, kafka_tenant: KafkaTenant) -> None:
     """A worker that writes a decision is told that it may not, and nothing of the transaction is in the log."""
     for _ in range(2):  # the second time the producer knows the topic, and refuses the call itself
         with pytest.raises(NotPermitted):
-            transactor.commit([Out(STARTS, b"a", b"1"), Out("job.decisions", b"a", b"forged")])
-    transactor.commit([Out(STARTS, b"a", b"2")])
-    assert [record.value for record in kafka_site.read(STARTS, 1)] == [b"2"]
-    assert kafka_site.read("job.decisions", 0) == []
+            transactor.commit([OutputRecord(STARTS, b"a", b"1"), OutputRecord("job.decisions", b"a", b"forged")])
+    transactor.commit([OutputRecord(STARTS, b"a", b"2")])
+    assert [record.value for record in kafka_tenant.read(STARTS, 1)] == [b"2"]
+    assert kafka_tenant.read("job.decisions", 0) == []
 
 
-def test_an_offset_of_a_stranger_aborts_the_whole(transactor: Transactor, kafka_site: KafkaSite) -> None:
+def test_an_offset_of_a_stranger_aborts_the_whole(transactor: Transactor, kafka_tenant: KafkaTenant) -> None:
     """A member that has lost its place in the group commits nothing: neither offsets nor records."""
-    group = {**kafka_site.connection("worker.default"), "group.id": to_kafka_name(kafka_site.tenant, "worker.default")}
+    group = {
+        **kafka_tenant.connection("worker.default"),
+        "group.id": to_kafka_name(kafka_tenant.tenant, "worker.default"),
+    }
     consumer = Consumer({**group, "group.instance.id": "lost"})
     stale = consumer.consumer_group_metadata()
     member = Consumer(group)
-    member.subscribe([to_kafka_name(kafka_site.tenant, "job.grants.default")])
+    member.subscribe([to_kafka_name(kafka_tenant.tenant, "job.grants.default")])
     until(lambda: member.poll(0.1) is not None or len(member.assignment()) > 0)
-    grant = TopicPartition(to_kafka_name(kafka_site.tenant, "job.grants.default"), 0, 5)
+    grant = TopicPartition(to_kafka_name(kafka_tenant.tenant, "job.grants.default"), 0, 5)
     with pytest.raises(NothingWritten):
-        transactor.commit([Out(STARTS, b"a", b"1")], [grant], stale)
+        transactor.commit([OutputRecord(STARTS, b"a", b"1")], [grant], stale)
     member.close()
     consumer.close()
-    transactor.commit([Out(STARTS, b"a", b"2")])
-    assert [record.value for record in kafka_site.read(STARTS, 1)] == [b"2"]
+    transactor.commit([OutputRecord(STARTS, b"a", b"2")])
+    assert [record.value for record in kafka_tenant.read(STARTS, 1)] == [b"2"]
 
 
 def test_a_record_above_the_limit_is_refused_before_anything_is_written(transactor: Transactor) -> None:
     """Size is checked before the transaction begins."""
     with pytest.raises(RecordTooLarge):
-        transactor.commit([Out(STARTS, b"a", b"1"), Out(STARTS, b"a", b"x" * (RECORD_BYTES_MAX + 1))])
-    assert len(transactor.commit([Out(STARTS, b"a", b"1")])) == 1
+        transactor.commit([OutputRecord(STARTS, b"a", b"1"), OutputRecord(STARTS, b"a", b"x" * (RECORD_BYTES_MAX + 1))])
+    assert len(transactor.commit([OutputRecord(STARTS, b"a", b"1")])) == 1
 
 
 @pytest.mark.parametrize("cut", [True, False], ids=["connection lost", "timed out"])
-def test_a_late_commit_does_not_commit_half_of_the_next(kafka_site: KafkaSite, proxy: Proxy, cut: bool) -> None:
+def test_a_late_commit_does_not_commit_half_of_the_next(kafka_tenant: KafkaTenant, proxy: Proxy, cut: bool) -> None:
     """Librdkafka repeats a commit without saying so. The first request arrives during the next transaction."""
-    through = {**kafka_site.connection("worker.default"), "bootstrap.servers": proxy.address}
-    name = to_kafka_name(kafka_site.tenant, "worker.default.0")
-    transactor = Transactor(through, name, tenant=kafka_site.tenant, options={"socket.timeout.ms": 1_000})
+    through = {**kafka_tenant.connection("worker.default"), "bootstrap.servers": proxy.address}
+    name = to_kafka_name(kafka_tenant.tenant, "worker.default.0")
+    transactor = Transactor(through, name, tenant=kafka_tenant.tenant, options={"socket.timeout.ms": 1_000})
 
     def half(producer: Producer) -> None:
-        producer.produce(to_kafka_name(kafka_site.tenant, STARTS), b"half", b"a")
+        producer.produce(to_kafka_name(kafka_tenant.tenant, STARTS), b"half", b"a")
         transactor.flush()
         proxy.release()
         raise KafkaException(KafkaError(KafkaError._FAIL, "the other half"))
 
     proxy.hold_next(END_TXN, cut=cut)
-    transactor.commit([Out(STARTS, b"a", b"1")])
+    transactor.commit([OutputRecord(STARTS, b"a", b"1")])
     assert transactor._try_init_transactions(WAIT_SEC)
     with pytest.raises(NothingWritten, match="the other half"):
         transactor.transact(half)
     assert transactor._try_init_transactions(WAIT_SEC)
-    transactor.commit([Out(STARTS, b"a", b"2")])
-    assert [record.value for record in kafka_site.read(STARTS, 2)] == [b"1", b"2"]
+    transactor.commit([OutputRecord(STARTS, b"a", b"2")])
+    assert [record.value for record in kafka_tenant.read(STARTS, 2)] == [b"1", b"2"]
 
 
-def test_a_wrong_password_is_told_at_once(kafka_site: KafkaSite) -> None:
+def test_a_wrong_password_is_told_at_once(kafka_tenant: KafkaTenant) -> None:
     """Whoever connects learns that the login is refused, and by which name."""
     with pytest.raises(LoginRefused, match=r"worker\.default"):
-        _transactor(kafka_site, **{"sasl.password": "wrong"})
+        _transactor(kafka_tenant, **{"sasl.password": "wrong"})
 
 
 def test_a_broker_that_is_not_there_is_told_with_its_address() -> None:

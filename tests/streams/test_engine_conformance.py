@@ -20,7 +20,7 @@ from engine_worlds import (
 )
 
 from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge, StaleControl
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, STATE_BYTES_MAX, Out, Record, Store
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, STATE_BYTES_MAX, OutputRecord, Record, Store
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.kafka, pytest.mark.system]
 @pytest.fixture(params=["memory", "kafka"])
 def world(request: pytest.FixtureRequest) -> Iterator[World]:
     kafka = request.param == "kafka"
-    found = KafkaWorld(request.getfixturevalue("kafka_site")) if kafka else MemoryWorld()
+    found = KafkaWorld(request.getfixturevalue("kafka_tenant")) if kafka else MemoryWorld()
     yield found
     found.close()
 
@@ -40,7 +40,7 @@ class _Once:
         self.at = at
         self.calls = 0
 
-    def __call__(self, store: Store, record: Record, control: object) -> Sequence[Out]:
+    def __call__(self, store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         outs = counting_step(store, record, control)
         self.calls += 1
         if self.calls == self.at:
@@ -66,11 +66,11 @@ def test_inputs_of_a_key_are_met_in_order_and_share_one_state(world: World) -> N
     for number in range(60):
         world.produce((REQUESTS, VERDICTS, FIRED)[number % 3], b"key-%d" % (number % 5), b"%d" % number)
     world.start()
-    found = world.outputs(EVENTS, 60)
-    assert_exactly_once(found, 60)
-    for said in bodies(found).values():
+    records = world.outputs(EVENTS, 60)
+    assert_exactly_once(records, 60)
+    for expected in bodies(records).values():
         for topic in (REQUESTS, VERDICTS, FIRED):
-            offsets = [body["cause"][2] for body in said if body["cause"][0] == topic]
+            offsets = [body["cause"][2] for body in expected if body["cause"][0] == topic]
             assert offsets == sorted(offsets)
 
 
@@ -128,7 +128,7 @@ def test_state_comes_back_from_the_log(world: World) -> None:
     assert_exactly_once(world.outputs(EVENTS, 24), 24)
 
 
-def _state_step(store: Store, record: Record, control: object) -> Sequence[Out]:
+def _state_step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
     """Does with the state what the value says, and answers with what it then finds."""
     verb, _, rest = record.value.decode().partition(" ")
     name, _, value = rest.partition("=")
@@ -137,7 +137,7 @@ def _state_step(store: Store, record: Record, control: object) -> Sequence[Out]:
     elif verb == "delete":
         store.delete(name)
     found = store.get(name)
-    return [Out(EVENTS, record.key, b"absent" if found is None else b"found " + found)]
+    return [OutputRecord(EVENTS, record.key, b"absent" if found is None else b"found " + found)]
 
 
 def _answers(world: World, count: int) -> list[bytes]:
@@ -182,9 +182,9 @@ def test_an_open_transaction_on_one_input_delays_no_other(world: World) -> None:
     world.start()
     for number in range(20):
         world.produce(REQUESTS, b"key", b"%d" % number)
-    found = world.outputs(EVENTS, 20)
-    assert_exactly_once(found, 20)
-    assert {body["value"] for body in bodies(found)[b"key"]} == {str(number) for number in range(20)}
+    records = world.outputs(EVENTS, 20)
+    assert_exactly_once(records, 20)
+    assert {body["value"] for body in bodies(records)[b"key"]} == {str(number) for number in range(20)}
     close(True)
     assert bodies(world.outputs(EVENTS, 21))[b"key"][-1]["value"] == "held back"
 
@@ -214,18 +214,18 @@ def test_instances_share_the_work_and_take_over_from_each_other(world: World) ->
 def test_an_output_above_its_limit_is_refused_before_it_is_produced(world: World, size: int) -> None:
     """The engine ends instead of handing the broker what it would refuse after the fact."""
     world.produce(REQUESTS, b"key", b"value")
-    world.start(lambda *_: [Out(EVENTS, b"", b"x" * size)])
+    world.start(lambda *_: [OutputRecord(EVENTS, b"", b"x" * size)])
     assert isinstance(world.failure(), RecordTooLarge)
 
 
 def test_outputs_and_state_at_their_limits_fit(world: World) -> None:
     """The limits are those that the broker takes: the largest output and entry are written, and recovered."""
 
-    def step(store: Store, record: Record, control: object) -> Sequence[Out]:
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         known = store.get("large")
         store.set("large", b"x" * STATE_BYTES_MAX)
-        said = b"%d" % len(known or b"")
-        return [Out(EVENTS, b"key", said.ljust(RECORD_BYTES_MAX - len(b"key")))]
+        output = b"%d" % len(known or b"")
+        return [OutputRecord(EVENTS, b"key", output.ljust(RECORD_BYTES_MAX - len(b"key")))]
 
     world.produce(REQUESTS, b"key", b"value")
     world.start(step)
@@ -240,7 +240,7 @@ def test_outputs_and_state_at_their_limits_fit(world: World) -> None:
 def test_an_entry_above_its_limit_is_refused(world: World) -> None:
     """State that the changelog could not carry is an error of the step, found before anything is committed."""
 
-    def step(store: Store, record: Record, control: object) -> Sequence[Out]:
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         store.set("large", b"x" * (STATE_BYTES_MAX + 1))
         return []
 
@@ -252,5 +252,5 @@ def test_an_entry_above_its_limit_is_refused(world: World) -> None:
 def test_an_application_writes_only_where_the_topic_table_lets_it(world: World) -> None:
     """A step that writes a grant from the desk ends its process."""
     world.produce(REQUESTS, b"key", b"value")
-    world.start(lambda *_: [Out("job.grants.default", b"key", b"grant")])
+    world.start(lambda *_: [OutputRecord("job.grants.default", b"key", b"grant")])
     assert isinstance(world.failure(), InvariantBroken)

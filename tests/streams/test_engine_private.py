@@ -71,4 +71,4 @@ def test_state_that_may_have_missed_a_deletion_is_dropped(tmp_path: Path) -> Non
     for file in (*(tmp_path / "old").iterdir(), tmp_path / "new" / "CURRENT"):
         os.utime(file, (0, time.time() - 86_400))
     drop_outdated_state(tmp_path)
-    assert [each.name for each in tmp_path.iterdir()] == ["new"]
+    assert [path.name for path in tmp_path.iterdir()] == ["new"]

@@ -20,7 +20,7 @@ from engine_worlds import (
     FIRED,
     REQUESTS,
     VERDICTS,
-    KafkaSite,
+    KafkaTenant,
     KafkaWorld,
     NoControl,
     assert_exactly_once,
@@ -33,7 +33,7 @@ from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused
 from sluicegate.streams.contract.changelog import build_changelog_name
-from sluicegate.streams.contract.engine import Out, Record, Store
+from sluicegate.streams.contract.engine import OutputRecord, Record, Store
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines import quix_application
@@ -47,12 +47,12 @@ SESSION_SEC = 200  # a test that waited for its end would fail first
 
 
 @pytest.fixture
-def begin(kafka_site: KafkaSite) -> Iterator[Begin]:
+def begin(kafka_tenant: KafkaTenant) -> Iterator[Begin]:
     """Begins processes, and ends at the test's end what it left."""
     begun: list[EngineProcess] = []
 
     def make(instance: str = "0", **changes: Any) -> EngineProcess:
-        process = EngineProcess(kafka_site.config(instance=instance, **changes))
+        process = EngineProcess(kafka_tenant.config(instance=instance, **changes))
         begun.append(process)
         return process
 
@@ -62,10 +62,10 @@ def begin(kafka_site: KafkaSite) -> Iterator[Begin]:
 
 
 @pytest.fixture
-def proxy(kafka_site: KafkaSite) -> Iterator[Proxy]:
-    found = Proxy(kafka_site.connection("desk")["bootstrap.servers"])
-    yield found
-    found.close()
+def proxy(kafka_tenant: KafkaTenant) -> Iterator[Proxy]:
+    proxy = Proxy(kafka_tenant.connection("desk")["bootstrap.servers"])
+    yield proxy
+    proxy.close()
 
 
 def _inputs(begin: int, count: int) -> list[tuple[str, bytes, bytes]]:
@@ -74,168 +74,170 @@ def _inputs(begin: int, count: int) -> list[tuple[str, bytes, bytes]]:
     ]
 
 
-def test_the_changelog_has_the_name_that_was_made_for_it(kafka_site: KafkaSite) -> None:
+def test_the_changelog_has_the_name_that_was_made_for_it(kafka_tenant: KafkaTenant) -> None:
     """State lives under one name, made of the sorted inputs: a change of it would begin with empty state."""
-    kafka_site.produce_all(_inputs(0, 3))
-    world = KafkaWorld(kafka_site)
+    kafka_tenant.produce_all(_inputs(0, 3))
+    world = KafkaWorld(kafka_tenant)
     world.start()
     world.outputs(EVENTS, 3)
     (application,) = (engine._app for engine in world._engines.values())
     assert application is not None
     names = [topic.name for topic in application._topic_manager.changelog_topics_list]
     world.stop()
-    assert names == [build_changelog_name(kafka_site.tenant, DESK)]
+    assert names == [build_changelog_name(kafka_tenant.tenant, DESK)]
     assert build_changelog_name("default", APPLICATIONS["gate"]) == (
         "changelog__gate--agent.incidents--approval.resolutions--job.intents--job.results--timer.fired.gate--default"
     )
 
 
-def test_a_killed_process_loses_and_doubles_nothing(kafka_site: KafkaSite, begin: Begin) -> None:
+def test_a_killed_process_loses_and_doubles_nothing(kafka_tenant: KafkaTenant, begin: Begin) -> None:
     """Kill -9 in the middle of the work; the next process under the same name goes on at once, without a time-out."""
     for round_ in range(3):
-        kafka_site.produce_all(_inputs(round_ * 300, 300))
+        kafka_tenant.produce_all(_inputs(round_ * 300, 300))
         process = begin(session_timeout_ms=SESSION_SEC * 1000)
-        kafka_site.read(EVENTS, round_ * 300 + 100)
+        kafka_tenant.read(EVENTS, round_ * 300 + 100)
         process.kill()
     begin(session_timeout_ms=SESSION_SEC * 1000)
-    assert_exactly_once(kafka_site.read(EVENTS, 900), 900)
+    assert_exactly_once(kafka_tenant.read(EVENTS, 900), 900)
 
 
-def test_a_suspended_process_that_wakes_spoils_nothing(kafka_site: KafkaSite, begin: Begin) -> None:
+def test_a_suspended_process_that_wakes_spoils_nothing(kafka_tenant: KafkaTenant, begin: Begin) -> None:
     """One process hangs, another takes its partitions over; the first wakes, drops what it had begun, and goes on."""
     first, second = (begin(instance, session_timeout_ms=3_000) for instance in "01")
-    assert (first.said(), second.said()) == ("ready", "ready")
-    kafka_site.produce_all(_inputs(0, 200))
-    kafka_site.read(EVENTS, 100)
+    assert (first.read_message(), second.read_message()) == ("ready", "ready")
+    kafka_tenant.produce_all(_inputs(0, 200))
+    kafka_tenant.read(EVENTS, 100)
     first.signal(signal.SIGSTOP)
-    kafka_site.produce_all(_inputs(200, 200))
-    kafka_site.read(EVENTS, 400)
+    kafka_tenant.produce_all(_inputs(200, 200))
+    kafka_tenant.read(EVENTS, 400)
     first.signal(signal.SIGCONT)
     second.kill()
-    kafka_site.produce_all(_inputs(400, 200))
-    assert_exactly_once(kafka_site.read(EVENTS, 600), 600)
+    kafka_tenant.produce_all(_inputs(400, 200))
+    assert_exactly_once(kafka_tenant.read(EVENTS, 600), 600)
 
 
-def _through(site: KafkaSite, proxy: Proxy) -> dict[str, str]:
-    return {**site.connection("desk"), "bootstrap.servers": proxy.address}
+def _through(tenant: KafkaTenant, proxy: Proxy) -> dict[str, str]:
+    return {**tenant.connection("desk"), "bootstrap.servers": proxy.address}
 
 
-def test_a_commit_without_an_answer_ends_the_process(kafka_site: KafkaSite, begin: Begin, proxy: Proxy) -> None:
+def test_a_commit_without_an_answer_ends_the_process(kafka_tenant: KafkaTenant, begin: Begin, proxy: Proxy) -> None:
     """Nobody knows what became of it. The next process finds out, and the late request ends nothing else."""
-    first = begin(connection=_through(kafka_site, proxy), transaction_timeout_ms=2_000)
-    assert first.said() == "ready"
-    kafka_site.produce_all(_inputs(0, 50))
-    kafka_site.read(EVENTS, 50)
+    first = begin(connection=_through(kafka_tenant, proxy), transaction_timeout_ms=2_000)
+    assert first.read_message() == "ready"
+    kafka_tenant.produce_all(_inputs(0, 50))
+    kafka_tenant.read(EVENTS, 50)
     proxy.hold_all(END_TXN)
-    kafka_site.produce_all(_inputs(50, 50))
-    assert (first.said() or "").startswith(IndeterminateCommit.__name__)
+    kafka_tenant.produce_all(_inputs(50, 50))
+    assert (first.read_message() or "").startswith(IndeterminateCommit.__name__)
     assert first.ended() == 1
     second = begin()
-    kafka_site.read(EVENTS, 100)
-    kafka_site.produce_all(_inputs(100, 400))
+    kafka_tenant.read(EVENTS, 100)
+    kafka_tenant.produce_all(_inputs(100, 400))
     proxy.release()
-    assert_exactly_once(kafka_site.read(EVENTS, 500), 500)
+    assert_exactly_once(kafka_tenant.read(EVENTS, 500), 500)
     second.signal(signal.SIGTERM)
     assert second.ended() == 0
 
 
-def test_a_transaction_that_fails_is_done_again(kafka_site: KafkaSite, begin: Begin, proxy: Proxy) -> None:
+def test_a_transaction_that_fails_is_done_again(kafka_tenant: KafkaTenant, begin: Begin, proxy: Proxy) -> None:
     """All connections end, and then offsets get no answer while a transaction lasts. The same process goes on."""
-    process = begin(connection=_through(kafka_site, proxy), transaction_timeout_ms=2_000)
-    assert process.said() == "ready"
+    process = begin(connection=_through(kafka_tenant, proxy), transaction_timeout_ms=2_000)
+    assert process.read_message() == "ready"
     proxy.cut()
     proxy.hold_all(TXN_OFFSET_COMMIT)
     producers = proxy.counts[INIT_PRODUCER_ID]
-    kafka_site.produce_all(_inputs(0, 100))
+    kafka_tenant.produce_all(_inputs(0, 100))
     until(lambda: proxy.counts[INIT_PRODUCER_ID] > producers)
     proxy.release()
-    assert_exactly_once(kafka_site.read(EVENTS, 100), 100)
+    assert_exactly_once(kafka_tenant.read(EVENTS, 100), 100)
     process.signal(signal.SIGTERM)
     assert process.ended() == 0
 
 
-def test_a_standby_has_the_state_before_it_takes_over(kafka_site: KafkaSite, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_standby_has_the_state_before_it_takes_over(
+    kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A new instance copies all before it joins, then follows the others. Deleted entries stay deleted."""
     monkeypatch.setattr(quix_application, "SHORT_CHANGELOG_RECORDS", 0)
     monkeypatch.setattr(RecoveryPartition, "recover_from_changelog_message", lambda *_, **__: None)
 
-    def step(store: Store, record: Record, control: object) -> Sequence[Out]:
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         odd = int(store.get("seq") or 0) % 2
         assert bool(store.get("odd")) == odd
         store.delete("odd") if odd else store.set("odd", b"yes")
         return counting_step(store, record, control)
 
     first, second = (
-        QuixEngine(kafka_site.config(instance=name, session_timeout_ms=2_000), step, NoControl()) for name in "01"
+        QuixEngine(kafka_tenant.config(instance=name, session_timeout_ms=2_000), step, NoControl()) for name in "01"
     )
     with ExitStack() as stack:
         with _running(first):
-            kafka_site.produce_all(_inputs(0, 7))
-            kafka_site.read(EVENTS, 7)
+            kafka_tenant.produce_all(_inputs(0, 7))
+            kafka_tenant.read(EVENTS, 7)
             stack.enter_context(_running(second))
             until(lambda: second.status.ready)
-            kafka_site.produce_all(_inputs(7, 7))
-            kafka_site.read(EVENTS, 14)
+            kafka_tenant.produce_all(_inputs(7, 7))
+            kafka_tenant.read(EVENTS, 14)
             until(lambda: second._app and second._app.standby.copied_count == 2 * first._processed_count > 14)
-        kafka_site.produce_all(_inputs(14, 7))
-        assert_exactly_once(kafka_site.read(EVENTS, 21), 21)  # although the recovery of Quix stored nothing
+        kafka_tenant.produce_all(_inputs(14, 7))
+        assert_exactly_once(kafka_tenant.read(EVENTS, 21), 21)  # although the recovery of Quix stored nothing
 
 
-def test_a_recovery_waits_for_the_last_owners_commit(kafka_site: KafkaSite) -> None:
+def test_a_recovery_waits_for_the_last_owners_commit(kafka_tenant: KafkaTenant) -> None:
     """On several brokers a commit reaches the changelog later than the offsets. What it wrote belongs to the state."""
-    late = kafka_site.producer(**{"transactional.id": f"{kafka_site.tenant}.late"})
+    late = kafka_tenant.producer(**{"transactional.id": f"{kafka_tenant.tenant}.late"})
     late.init_transactions(WAIT_SEC)
     late.begin_transaction()
     headers = {CHANGELOG_CF_MESSAGE_HEADER: b"default"}
     late.produce(
-        build_changelog_name(kafka_site.tenant, DESK),
+        build_changelog_name(kafka_tenant.tenant, DESK),
         b"\xfe7",
         b"\0\0\0\1kseq",
         choose_partition(b"k", 3),
         headers=headers,
     )
     late.flush(WAIT_SEC)
-    kafka_site.produce_all([(REQUESTS, b"k", b"")])
-    engine = QuixEngine(kafka_site.config(), counting_step, NoControl())
+    kafka_tenant.produce_all([(REQUESTS, b"k", b"")])
+    engine = QuixEngine(kafka_tenant.config(), counting_step, NoControl())
     with _running(engine):
         until(lambda: engine._app and engine._app._assigned_once)
         late.commit_transaction(WAIT_SEC)
-        assert [body["seq"] for body in bodies(kafka_site.read(EVENTS, 1))[b"k"]] == [8]
+        assert [body["seq"] for body in bodies(kafka_tenant.read(EVENTS, 1))[b"k"]] == [8]
 
 
-def test_the_younger_of_two_processes_with_one_name_goes_on(kafka_site: KafkaSite, begin: Begin) -> None:
+def test_the_younger_of_two_processes_with_one_name_goes_on(kafka_tenant: KafkaTenant, begin: Begin) -> None:
     """An instance name belongs to one process; the elder is fenced and ends, nothing is doubled."""
     elder = begin()
-    assert elder.said() == "ready"
-    younger = begin(state_dir=kafka_site.run_dir / "state" / "elsewhere")
-    assert younger.said() == "ready"
-    kafka_site.produce_all(_inputs(0, 100))
+    assert elder.read_message() == "ready"
+    younger = begin(state_dir=kafka_tenant.run_dir / "state" / "elsewhere")
+    assert younger.read_message() == "ready"
+    kafka_tenant.produce_all(_inputs(0, 100))
     assert elder.ended() == 1
-    assert_exactly_once(kafka_site.read(EVENTS, 100), 100)
+    assert_exactly_once(kafka_tenant.read(EVENTS, 100), 100)
 
 
-def test_a_signal_ends_a_process_cleanly(kafka_site: KafkaSite, begin: Begin) -> None:
+def test_a_signal_ends_a_process_cleanly(kafka_tenant: KafkaTenant, begin: Begin) -> None:
     """SIGTERM: what was processed is committed, the exit code is 0, and a successor finds nothing to repeat."""
     process = begin(interval_ms=5_000)
-    kafka_site.produce_all(_inputs(0, 30))
-    assert process.said() == "ready"
+    kafka_tenant.produce_all(_inputs(0, 30))
+    assert process.read_message() == "ready"
     process.signal(signal.SIGTERM)
     assert process.ended() == 0
     begin()
-    assert_exactly_once(kafka_site.read(EVENTS, 30), 30)
+    assert_exactly_once(kafka_tenant.read(EVENTS, 30), 30)
 
 
-def test_a_refused_login_ends_the_engine_at_once(kafka_site: KafkaSite) -> None:
+def test_a_refused_login_ends_the_engine_at_once(kafka_tenant: KafkaTenant) -> None:
     """A wrong password is an error with a name, not an endless wait."""
-    wrong = {**kafka_site.connection("desk"), "sasl.password": "wrong"}
+    wrong = {**kafka_tenant.connection("desk"), "sasl.password": "wrong"}
     with pytest.raises(LoginRefused, match="desk"):
-        QuixEngine(kafka_site.config(connection=wrong), counting_step, NoControl()).run()
+        QuixEngine(kafka_tenant.config(connection=wrong), counting_step, NoControl()).run()
 
 
-def test_the_status_says_what_is_processed_and_what_waits(kafka_site: KafkaSite) -> None:
+def test_the_status_says_what_is_processed_and_what_waits(kafka_tenant: KafkaTenant) -> None:
     """Health and metrics come from one snapshot: ready, counts, the last commit, the lag per partition."""
-    kafka_site.produce_all(_inputs(0, 21))
-    world = KafkaWorld(kafka_site)
+    kafka_tenant.produce_all(_inputs(0, 21))
+    world = KafkaWorld(kafka_tenant)
     world.start()
     world.outputs(EVENTS, 21)
     (engine,) = world._engines.values()
@@ -250,44 +252,44 @@ def test_the_status_says_what_is_processed_and_what_waits(kafka_site: KafkaSite)
     assert not engine.status.ready
 
 
-def test_headers_that_are_no_text_do_not_end_the_engine(kafka_site: KafkaSite) -> None:
+def test_headers_that_are_no_text_do_not_end_the_engine(kafka_tenant: KafkaTenant) -> None:
     """Any writer can put bytes that are not UTF-8 into a header's name; such a record is met, its headers are not."""
-    produce_poison(kafka_site.connection("admin"), to_kafka_name(kafka_site.tenant, REQUESTS), "key", "poison")
-    kafka_site.produce_all([(REQUESTS, b"key", b"after")])
-    world = KafkaWorld(kafka_site)
+    produce_poison(kafka_tenant.connection("admin"), to_kafka_name(kafka_tenant.tenant, REQUESTS), "key", "poison")
+    kafka_tenant.produce_all([(REQUESTS, b"key", b"after")])
+    world = KafkaWorld(kafka_tenant)
     world.start()
-    found = world.outputs(EVENTS, 2)
+    records = world.outputs(EVENTS, 2)
     world.stop()
-    assert [body["value"] for body in bodies(found)[b"key"]] == ["poison", "after"]
-    assert found[0].headers == (("seq", b"1"), *UNREADABLE_HEADERS)
+    assert [body["value"] for body in bodies(records)[b"key"]] == ["poison", "after"]
+    assert records[0].headers == (("seq", b"1"), *UNREADABLE_HEADERS)
 
 
-def test_expired_inputs_move_the_offset_and_keep_the_state(kafka_site: KafkaSite) -> None:
+def test_expired_inputs_move_the_offset_and_keep_the_state(kafka_tenant: KafkaTenant) -> None:
     """Raw outputs are kept for 30 days; when they go, the group's offset follows, and no state is lost."""
     outputs = APPLICATIONS["outputs"]
 
-    def step(store: Store, record: Record, control: object) -> list[Out]:
+    def step(store: Store, record: Record, control: object) -> list[OutputRecord]:
         seq = int(store.get("seq") or 0) + 1
         store.set("seq", b"%d" % seq)
-        return [Out(outputs.journal, record.key, b"%d" % seq)]
+        return [OutputRecord(outputs.journal, record.key, b"%d" % seq)]
 
     def run(count: int) -> list[int]:
-        engine = QuixEngine(kafka_site.config(outputs), step, NoControl())
+        engine = QuixEngine(kafka_tenant.config(outputs), step, NoControl())
         with _running(engine):
-            return [int(record.value) for record in kafka_site.read(outputs.journal, count)]
+            return [int(record.value) for record in kafka_tenant.read(outputs.journal, count)]
 
-    kafka_site.produce_all([("job.outputs", b"key", b"early")] * 3)
+    kafka_tenant.produce_all([("job.outputs", b"key", b"early")] * 3)
     assert run(3) == [1, 2, 3]
-    kafka_site.produce_all([("job.outputs", b"key", b"never read")] * 3)
-    _expire(kafka_site, "job.outputs")
-    kafka_site.produce_all([("job.outputs", b"key", b"late")] * 2)
+    kafka_tenant.produce_all([("job.outputs", b"key", b"never read")] * 3)
+    _expire(kafka_tenant, "job.outputs")
+    kafka_tenant.produce_all([("job.outputs", b"key", b"late")] * 2)
     assert run(5) == [1, 2, 3, 4, 5]
 
 
-def _expire(site: KafkaSite, topic: str) -> None:
+def _expire(tenant: KafkaTenant, topic: str) -> None:
     """What retention does: every record so far goes."""
-    admin = AdminClient(dict(site.connection("admin")))
-    name = to_kafka_name(site.tenant, topic)
+    admin = AdminClient(dict(tenant.connection("admin")))
+    name = to_kafka_name(tenant.tenant, topic)
     for answer in admin.delete_records([TopicPartition(name, at, -1) for at in range(3)]).values():
         answer.result()
 

@@ -94,7 +94,7 @@ def test_a_restart_reads_only_what_is_new(log: Log) -> None:
         closed = view.get("r2")
         assert (sink.count, list(view.open_requests)) == (2, ["r1", "r3", "r4"])
         assert closed is not None
-        assert (closed.asked, closed.ended) == (approval_request("r2"), resolved("r2"))
+        assert (closed.request, closed.resolved) == (approval_request("r2"), resolved("r2"))
 
 
 def test_a_stored_request_expires_by_age_unless_it_is_open(log: Log) -> None:

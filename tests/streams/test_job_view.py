@@ -14,7 +14,7 @@ from test_trust import LEAK, OUTPUTS
 from world import World, policy_files
 
 from sluicegate.api.models import State
-from sluicegate.processors.gate.state import Job, state_of
+from sluicegate.processors.gate.state import Job, get_job_state
 from sluicegate.processors.outputs.state import Attempt
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Closed, Decision, Event, Grant
@@ -71,9 +71,9 @@ def entry_of(world: World, step: str) -> bytes | None:
     return next((state.get("job/j") for state in world.log.group(APPLICATIONS[step]).state.values()), None)
 
 
-def check(world: World, chance: random.Random) -> None:
+def check(world: World, rng: random.Random) -> None:
     job = get_decoder(Job).decode(entry_of(world, "gate") or b"")
-    expected: str = state_of(job)
+    expected: str = get_job_state(job)
     gate_events = world.events("job.decisions", Event)
     assert reduce(apply, gate_events, JobView()).state == expected
     if job.phase == "granted":
@@ -83,7 +83,7 @@ def check(world: World, chance: random.Random) -> None:
     events = [event for topic in TOPICS for event in world.events(topic, Event)]
     view = reduce(apply, events, JobView())
     assert (view.state, view.submission_seq) == (expected, job.submission_seq)
-    assert reduce(apply, chance.sample(events * 2, 2 * len(events)), JobView()) == view
+    assert reduce(apply, rng.sample(events * 2, 2 * len(events)), JobView()) == view
     first = next(event for event in gate_events if getattr(event, "submission_seq", 0) == job.submission_seq)
     assert getattr(first, "seq", 0) == job.submission_seq
 
@@ -96,11 +96,11 @@ def check(world: World, chance: random.Random) -> None:
 )
 def test_the_view_agrees_with_the_steps_after_every_action(topic: str, is_paused: bool, actions: list[str]) -> None:
     """From the gate's journal alone and from all topics; also if events come twice and in any order."""
-    world, chance = World(FILES, idempotency_window_sec=WINDOW_SEC), random.Random(0)
+    world, rng = World(FILES, idempotency_window_sec=WINDOW_SEC), random.Random(0)
     for action in (*["pause"] * is_paused, "submit", *["resume"] * is_paused, *actions):
         act(world, topic, action)
         if entry_of(world, "gate"):
-            check(world, chance)
+            check(world, rng)
 
 
 @pytest.mark.parametrize(

@@ -60,13 +60,13 @@ def seeds_in(path: Path) -> set[bytes]:
 
 def on_disk(path: Path) -> bytes:
     """Every byte of the folder's files."""
-    return b"".join(each.read_bytes() for each in sorted(path.parent.iterdir()))
+    return b"".join(path.read_bytes() for path in sorted(path.parent.iterdir()))
 
 
-def run(program: str, path: Path, *words: str) -> str:
+def run(program: str, path: Path, *args: str) -> str:
     """What a program of another process prints; it has the store as `store`."""
     done = subprocess.run(
-        [sys.executable, "-c", HEAD + program, str(path), *words],
+        [sys.executable, "-c", HEAD + program, str(path), *args],
         capture_output=True,
         text=True,
         timeout=60,
@@ -78,7 +78,7 @@ def run(program: str, path: Path, *words: str) -> str:
 def test_the_file_is_for_its_owner_only(store: KeyStore, path: Path) -> None:
     """File, journal and folder; a file that others may read is refused."""
     store.leaf(key_of("j"), create=True)
-    assert {stat.S_IMODE(each.stat().st_mode) for each in path.parent.iterdir()} == {0o600}
+    assert {stat.S_IMODE(path.stat().st_mode) for path in path.parent.iterdir()} == {0o600}
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
     path.chmod(0o640)
     with pytest.raises(BadInput, match="can be read by other users"):
@@ -118,13 +118,13 @@ def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
 @pytest.mark.parametrize("seed", range(4))
 def test_an_erased_job_is_gone_and_every_other_key_is_unchanged(store: KeyStore, seed: int) -> None:
     """Whatever is erased, in whatever order: its keys of both classes, nobody else's."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     jobs = [f"job-{number}" for number in range(60)]
     keys = {job: (store.leaf(key_of(job), create=True), store.leaf(held_of(job))) for job in jobs}
-    gone = chance.sample(jobs, 20)
+    gone = rng.sample(jobs, 20)
     for job in gone:
         assert store.erase_job("t", "support", job, *WHY) == (ErasedUnit("support", "2026-11", before=False),)
-    for name in [each(job) for job in gone for each in (key_of, held_of)]:
+    for name in [item(job) for job in gone for item in (key_of, held_of)]:
         with pytest.raises(KeyErased):
             store.leaf(name)
     left = {job: (store.leaf(key_of(job)), store.leaf(held_of(job))) for job in jobs if job not in gone}
@@ -135,8 +135,8 @@ def test_what_was_erased_says_when_by_whom_and_why(store: KeyStore) -> None:
     """Whoever meets it must not take it for a fault."""
     store.leaf(key_of("j"), create=True)
     store.erase_job("t", "support", "j", *WHY)
-    said = r"was erased at 20\d\d-\d\d-\d\dT[0-9:]{8}\+00:00 by `operator/omar`: asked to by the customer"
-    with pytest.raises(KeyErased, match=said):
+    expected = r"was erased at 20\d\d-\d\d-\d\dT[0-9:]{8}\+00:00 by `operator/omar`: asked to by the customer"
+    with pytest.raises(KeyErased, match=expected):
         store.leaf(key_of("j"))
 
 
@@ -225,13 +225,13 @@ def test_what_cannot_be_erased_is_named(store: KeyStore, monkeypatch: pytest.Mon
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in (1, 2)]])
 def test_erased_bytes_are_not_on_the_disk(store: KeyStore, path: Path, seed: int) -> None:
     """No file of the folder holds a seed that is in no table any more, whatever was made and erased before."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     agents = [f"agent-{number}" for number in range(6)]
     for agent in agents:
         store.leaf(key_of("j", agent), create=True)
     ever = seeds_in(path)
     for _ in range(40):
-        store.erase_job("t", chance.choice(agents), f"job-{chance.randrange(10**6)}", *WHY)
+        store.erase_job("t", rng.choice(agents), f"job-{rng.randrange(10**6)}", *WHY)
         ever |= seeds_in(path)
     store.erase_agent("t", "agent-3", *WHY)
     gone, disk = ever - seeds_in(path), on_disk(path)
@@ -286,12 +286,12 @@ def path_seeds(root: bytes, digits: str) -> set[bytes]:
 @pytest.mark.parametrize("seed", [0, 1, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(2, 150)]])
 def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore, path: Path, seed: int) -> None:
     """What was erased stays so and is not on the disk; what was not is unchanged; the file is whole."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     jobs = [f"job-{number}" for number in range(40)]
     keys = {job: store.leaf(key_of(job), create=True) for job in jobs}
     roots, erased = seeds_in(path), set[str]()
     while len(erased) < 20:
-        done = set(list_until_killed(path, [job for job in jobs if job not in erased], chance))
+        done = set(list_until_killed(path, [job for job in jobs if job not in erased], rng))
         for job in jobs:
             try:
                 assert store.leaf(key_of(job)) == keys[job]
@@ -304,18 +304,18 @@ def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore
             assert not any(bytes_ in disk for root in roots for bytes_ in path_seeds(root, job_digits(job)))
 
 
-def list_until_killed(path: Path, jobs: list[str], chance: random.Random) -> list[str]:
+def list_until_killed(path: Path, jobs: list[str], rng: random.Random) -> list[str]:
     """The jobs that a process said it had erased, one by one, until it was killed at some moment."""
     command = [sys.executable, "-c", f"{HEAD}{ERASING}", str(path), *jobs]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        said = [process.stdout.readline() for _ in range(chance.randint(1, 6))]
-        until = time.perf_counter() + chance.random() * 0.006  # the time that one erasure takes, or so
+        lines = [process.stdout.readline() for _ in range(rng.randint(1, 6))]
+        until = time.perf_counter() + rng.random() * 0.006  # the time that one erasure takes, or so
         while time.perf_counter() < until:
             pass
         process.kill()
-        said += process.stdout.readlines()
-    return [line.strip() for line in said if line.endswith("\n")]
+        lines += process.stdout.readlines()
+    return [line.strip() for line in lines if line.endswith("\n")]
 
 
 def test_an_erasure_is_seen_by_other_processes_at_their_next_call(store: KeyStore, path: Path) -> None:
@@ -332,37 +332,37 @@ def test_an_erasure_is_seen_by_other_processes_at_their_next_call(store: KeyStor
 def test_processes_that_begin_at_once_agree_on_a_key(path: Path) -> None:
     """One of them makes file and unit, all get the same key: two seeds of one unit would lose what one sealed."""
     program = "print(store.leaf(sys.argv[2], create=True).hex())"
-    found: list[str] = []
-    threads = [threading.Thread(target=lambda: found.append(run(program, path, key_of("j")))) for _ in range(4)]
+    actual: list[str] = []
+    threads = [threading.Thread(target=lambda: actual.append(run(program, path, key_of("j")))) for _ in range(4)]
     for thread in threads:
         thread.start()
-    for each in threads:
-        each.join()
-    assert len(found) == 4
-    assert len(set(found)) == 1
+    for item in threads:
+        item.join()
+    assert len(actual) == 4
+    assert len(set(actual)) == 1
 
 
 def test_threads_share_a_store(store: KeyStore) -> None:
     """Readers and erasers in one process: each key is whole or erased, nothing else is raised."""
     store.leaf(key_of("keep"), create=True)
-    found: list[bytes] = []
+    actual: list[bytes] = []
     raised: list[Exception] = []
 
     def work(number: int) -> None:
         try:
-            for each in range(20):
-                store.erase_job("t", "support", f"{number}-{each}", *WHY)
-                found.append(store.leaf(key_of("keep")))
+            for item in range(20):
+                store.erase_job("t", "support", f"{number}-{item}", *WHY)
+                actual.append(store.leaf(key_of("keep")))
         except Exception as error:  # noqa: BLE001  # whatever it is, the test shows it
             raised.append(error)
 
     threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
     for thread in threads:
         thread.start()
-    for each in threads:
-        each.join()
+    for item in threads:
+        item.join()
     assert raised == []
-    assert set(found) == {store.leaf(key_of("keep"))}
+    assert set(actual) == {store.leaf(key_of("keep"))}
 
 
 def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
@@ -371,9 +371,9 @@ def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
-        found = store.leaf(key_of("j"))
+        actual = store.leaf(key_of("j"))
         own = store._file._pid_and_connection is not None and store._file._pid_and_connection[0] == os.getpid()
-        os.write(writing, found if own else b"the parent's connection")
+        os.write(writing, actual if own else b"the parent's connection")
         os._exit(0)
     os.waitpid(child, 0)
     assert os.read(reading, 100) == first

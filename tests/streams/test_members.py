@@ -44,21 +44,21 @@ class Hosts(World):
 
     trusted: Mapping[str, Ed25519Verifier] = {**OPERATORS, ROOT.key_id: Ed25519Verifier(ROOT.public())}
 
-    def say(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
+    def send_command(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
         """Write a command; the code of its refusal."""
         self.log.advance(1)
         event = cls(command_id=self.number("command"), by=strip_member(by.key_id), **fields)
         self.signed(by, COMMANDS, fields.get("scope", "member"), event)
-        last = self.state().last
+        last = self.state().last_result
         assert last is not None
         return last.code
 
-    def enrol(self, role: str, subject: str = "", member: str = "h", by: Any = ROOT, **more: Any) -> str | None:
-        fields = {"name": "host", "public_key": public(host("", member)), "consent": b"", **more}
-        return self.say(by, MemberEnrolled, member_id=member, role=role, subject=subject, **fields)
+    def enrol(self, role: str, subject: str = "", member: str = "h", by: Any = ROOT, **overrides: Any) -> str | None:
+        fields = {"name": "host", "public_key": public(host("", member)), "consent": b"", **overrides}
+        return self.send_command(by, MemberEnrolled, member_id=member, role=role, subject=subject, **fields)
 
     def revoke(self, by: Ed25519Signer = OPERATOR) -> str | None:
-        return self.say(by, MemberRevoked, member_id="h")
+        return self.send_command(by, MemberRevoked, member_id="h")
 
     def ask(self, job_id: str, member: str = "h") -> None:
         self.signed(host("agent/deployer", member), "job.intents", "deployer", self.intent(job_id, "job.a.read"))
@@ -100,7 +100,7 @@ def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, all
     """An agent API signs only for agents with a token; a reviewer's host needs that person's consent."""
     world = Hosts()
     assert world.enrol(role, subject) is None
-    world.say(OPERATOR, TokenChanged, scope="agent:reader", token_sha256="0" * 64)
+    world.send_command(OPERATOR, TokenChanged, scope="agent:reader", token_sha256="0" * 64)
     tried = "agent/deployer agent/reader agent/stranger agent/workflow/x agent/* pool/default pool/agent-itself"
     names = f"{tried} gate/gate desk/desk person/ken operator/operator oversight/oversight notify/notify".split()
     assert [name for name in names if Control(world.state(), TENANT, None, {}).get_verifier(f"{name}#h")] == allowed
@@ -118,9 +118,13 @@ def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(a
     world.signed(own, "approval.verdicts", verdict.desk, verdict)
     world.run()
     assert len(world.grants("j")) == (agreed == "ken")
-    found = collect_evidence(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
-    assert found is not None
-    keys = {each.kind: each.signature.public_key for each in found.of("Verdict", "MemberEnrolled") if each.signature}
+    job_evidence = collect_evidence(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
+    assert job_evidence is not None
+    keys = {
+        evidence_record.kind: evidence_record.signature.public_key
+        for evidence_record in job_evidence.of("Verdict", "MemberEnrolled")
+        if evidence_record.signature
+    }
     assert keys == {"Verdict": public(own), "MemberEnrolled": public(ROOT)}
 
 
@@ -163,14 +167,14 @@ def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
     """Only the first operator enrols; a revoked one gives no more commands."""
     world, own = Hosts(), host("operator/ida")
     assert world.enrol("operator", "ida") is None
-    assert world.say(own, Command, kind="pause", scope="everything") is None
+    assert world.send_command(own, Command, kind="pause", scope="everything") is None
     assert [world.enrol("gate", member="g", by=by) for by in (own, OPERATOR)] == ["wrong_signer"] * 2
-    assert world.say(own, TokenChanged, scope="agent:reader") is None
-    assert world.say(own, TokenChanged, scope="agent:reader", token_sha256="0" * 64) == "wrong_signer"
+    assert world.send_command(own, TokenChanged, scope="agent:reader") is None
+    assert world.send_command(own, TokenChanged, scope="agent:reader", token_sha256="0" * 64) == "wrong_signer"
     for kind in ("set_level", "activate"):
-        assert world.say(own, Command, kind=kind, scope="agent:reader", level=3, reason="x") == "wrong_signer"
+        assert world.send_command(own, Command, kind=kind, scope="agent:reader", level=3, reason="x") == "wrong_signer"
     assert world.revoke(own) is None
-    assert world.say(own, Command, kind="resume", scope="everything") == "unknown_key"
+    assert world.send_command(own, Command, kind="resume", scope="everything") == "unknown_key"
 
 
 def test_no_other_member_gives_commands() -> None:
@@ -179,14 +183,14 @@ def test_no_other_member_gives_commands() -> None:
     world.enrol("oversight")
     world.enrol("gate", member="g")
     assert world.revoke(host("oversight/oversight")) == "wrong_signer"
-    assert world.say(host("gate/gate", "g"), Command, kind="pause", scope="everything") == "unknown_key"
+    assert world.send_command(host("gate/gate", "g"), Command, kind="pause", scope="everything") == "unknown_key"
 
 
 def test_bad_and_repeated_enrolments_are_refused() -> None:
     """A copy of an enrolment does not undo its revocation."""
     world = Hosts()
     bad = [("agent", "*"), ("operator", "operator"), ("king", "")]
-    assert {world.enrol(*each) for each in bad} | {world.enrol("gate", public_key="x")} == {"bad_member"}
+    assert {world.enrol(*item) for item in bad} | {world.enrol("gate", public_key="x")} == {"bad_member"}
     assert [world.enrol("gate"), world.enrol("gate", member="other")] == [None, "name_used"]
     assert [world.revoke(), world.revoke(), world.enrol("gate")] == [None, "unknown_member", "name_used"]
 

@@ -33,18 +33,18 @@ def test_a_step_takes_over_older_state_but_never_newer(monkeypatch: pytest.Monke
 def after_unknown(signer: Ed25519Signer) -> ControlLog:
     log = ControlLog()
     headers = sign_record(signer, COMMANDS, "record", log.now_ms, b"everything", UNKNOWN)
-    log.again(Record(COMMANDS, 0, 0, b"everything", UNKNOWN, headers, log.now_ms))
+    log.append_copy(Record(COMMANDS, 0, 0, b"everything", UNKNOWN, headers, log.now_ms))
     return log
 
 
 def test_an_unknown_command_holds_until_an_operator_says_to_ignore_it() -> None:
     """For workers too. An everyday `resume` is not enough."""
     log = after_unknown(OLGA)
-    log.say("resume")
+    log.send_command("resume")
     for state in (log.state, log.blind):
         with pytest.raises(NewerVersion, match="command at offset 0"):
             state.check_understood()
-    log.say("resume", reason=IGNORE_UNKNOWN)
+    log.send_command("resume", reason=IGNORE_UNKNOWN)
     assert log.state.check_understood()
 
 

@@ -32,7 +32,7 @@ def load(folder: Path, **document: Any) -> NotifyDocument:
 
 
 @pytest.mark.parametrize(
-    ("document", "said"),
+    ("document", "expected"),
     [
         ({"channels": {}}, ":1:11: error: `channels` is empty"),
         ({"chanels": {}}, "did you mean `channels`"),
@@ -46,11 +46,11 @@ def load(folder: Path, **document: Any) -> NotifyDocument:
         ({"slack": {"token": {}}, "channels": {"ops": {"slack": "C1", "tell": TELL}}}, "never the secret itself"),
     ],
 )
-def test_a_fault_is_named_with_its_place(tmp_path: Path, document: dict[str, Any], said: str) -> None:
+def test_a_fault_is_named_with_its_place(tmp_path: Path, document: dict[str, Any], expected: str) -> None:
     """Whoever writes the file reads where it is wrong and what to write."""
     with pytest.raises(BadInput) as caught:
         load(tmp_path, **document)
-    assert said in str(caught.value)
+    assert expected in str(caught.value)
 
 
 def test_a_secret_in_the_file_is_refused_and_not_repeated(tmp_path: Path) -> None:

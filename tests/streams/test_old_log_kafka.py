@@ -8,8 +8,8 @@ from contextlib import closing, contextmanager
 from typing import Any, cast
 
 import pytest
-from clients_events import closed, decision, place, request_opened, resolved
-from clients_world import WAIT_SEC, Hand, now_ms
+from clients_events import closed, decision, make_cause, request_opened, resolved
+from clients_world import WAIT_SEC, RawClient, now_ms
 from fixtures_clickhouse import sample
 from fixtures_kafka import TenantFactory
 from prometheus_client import CollectorRegistry
@@ -51,7 +51,7 @@ def test_a_job_is_read_from_its_first_event_on(settings: Settings) -> None:
     """Not from that of an earlier job with its id, and not from the beginning of the log."""
     keys.make_master(settings)
     keys.create_agent_key(settings, "a")
-    gate, first_offset = Hand(settings, "gate"), 0
+    gate, first_offset = RawClient(settings, "gate"), 0
     for seq in (1, 5):
         event = decision(seq=seq)
         event.submission_seq = seq
@@ -67,7 +67,7 @@ def test_a_job_is_read_from_its_first_event_on(settings: Settings) -> None:
 
 def test_a_run_is_read_from_its_latest_start_on(settings: Settings) -> None:
     """What an earlier run with its id did is not told."""
-    workflows = Hand(settings, "workflows")
+    workflows = RawClient(settings, "workflows")
     for seq, name in enumerate(["RunStarted", "RunEnded", "RunStarted", "StepChanged", "StepChanged", "RunEnded"]):
         workflows.write(RUNS, "r1", sample(name, run_id="r1", seq=seq))
     for timeout_sec in (WAIT_SEC, None):
@@ -76,7 +76,7 @@ def test_a_run_is_read_from_its_latest_start_on(settings: Settings) -> None:
 
 def test_a_stop_that_does_not_wait_still_knows_all_running_jobs(settings: Settings) -> None:
     """A start that was not read yet must not pass for a job that has ended."""
-    worker = Hand(settings, "worker.default")
+    worker = RawClient(settings, "worker.default")
     for number in range(5):
         worker.write(STARTS, "a", sample("Started", agent_id="a", grant_id=f"g{number}"))
     with closing(StopListener(settings, lease_sec=3_600)) as listener:
@@ -89,12 +89,12 @@ def test_notify_knows_the_messages_of_an_old_request(
 ) -> None:
     """Also if it has ended while notify was down. Its channel still starts with new events after so long."""
     monkeypatch.setattr(request_sink, "CLOCK_SKEW_MS_MAX", 0)
-    desk, other_end, end = Hand(settings, "desk"), resolved("other"), resolved("old")
+    desk, other_end, end = RawClient(settings, "desk"), resolved("other"), resolved("old")
     other_end.open_since_ms = desk.write(APPROVAL_EVENTS, "desk", request_opened("old")).timestamp_ms
     desk.write(APPROVAL_EVENTS, "desk", other_end)
     sent: dict[str, Any] = {"notice_id": "n", "channel": "ops", "subject": "opened", "word": "sent", "attempt": 1}
-    notice = Notice(**sent, cause=place(APPROVAL_EVENTS, 0), request_id="old", ref="C/1")
-    later_ms = Hand(settings, "notify").write(NOTICES, "ops", notice).timestamp_ms + 1
+    notice = Notice(**sent, cause=make_cause(APPROVAL_EVENTS, 0), request_id="old", ref="C/1")
+    later_ms = RawClient(settings, "notify").write(NOTICES, "ops", notice).timestamp_ms + 1
     until(lambda: now_ms() >= later_ms)
     if has_ended:
         end.open_since_ms = later_ms
@@ -103,7 +103,7 @@ def test_notify_knows_the_messages_of_an_old_request(
     deliveries, builder = DeliveryState(3), NotificationBuilder()
     notify.restore_state(settings, CODEC, deliveries, builder)
     assert (deliveries.get_message_refs("ops", "old"), deliveries.get_next_offset("ops", 0)) == (("C/1",), None)
-    assert getattr(builder.build(end, place()), "topic", None) == request_opened().topic
+    assert getattr(builder.build(end, make_cause()), "topic", None) == request_opened().topic
 
 
 def test_timers_wake_for_a_command_that_they_skip_or_cannot_read(
@@ -111,7 +111,7 @@ def test_timers_wake_for_a_command_that_they_skip_or_cannot_read(
 ) -> None:
     """And for one that ends a pause, but for no other."""
     monkeypatch.setattr(commands, "LOOK_BACK", 1)
-    operator, sink = Hand(settings, "operator"), commands.CommandsSink()
+    operator, sink = RawClient(settings, "operator"), commands.CommandsSink()
     skipped, _ = (operator.write(COMMANDS, "all", sample("Command", kind="pause")) for _ in range(2))
     with Follower(settings, "timers", sink).start() as follower:
         assert follower.wait_until_current(WAIT_SEC)
@@ -128,11 +128,11 @@ def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
 ) -> None:
     """Nothing of the past is read here. What has ended meanwhile is no longer open."""
     monkeypatch.setattr(telemetry, "LOOK_BACK", {})
-    gate = Hand(settings, "gate")
+    gate = RawClient(settings, "gate")
 
     def write(name: str, job_id: str, seq: int, submission_seq: int, **fields: Any) -> None:
         ids = {"agent_id": "a", "job_id": job_id, "seq": seq, "submission_seq": submission_seq}
-        gate.write(DECISIONS, "a", sample(name, **ids, cause=place("timer.fired.gate"), **fields))
+        gate.write(DECISIONS, "a", sample(name, **ids, cause=make_cause("timer.fired.gate"), **fields))
 
     @contextmanager
     def list_waiting_pools() -> Iterator[Callable[[], set[str]]]:

@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 from clients_events import approval_request, request_opened, resolved
-from desk_machine import DeskMachine, tried
-from desk_world import CONTRACT, Desk, changed
+from desk_machine import DeskMachine, machine_settings
+from desk_world import CONTRACT, Desk, contract_with
 from hypothesis.stateful import invariant, run_state_machine_as_test
 from world import CODEC
 
@@ -34,7 +34,7 @@ def events_since(desk: Desk, since_ms: int, topics: tuple[str, ...] = TOPICS) ->
 
 def fold(events: Iterator[Event], view: RequestsView) -> RequestsView:
     for event in events:
-        view.see(event)
+        view.apply(event)
     return view
 
 
@@ -53,9 +53,9 @@ def compare(state: RequestState, entry: RequestEntry, now_ms: int) -> None:
     assert (state.of_request_id, len(state.inquiries)) == (entry.of_request_id, entry.questions)
     assert state.held_by(now_ms) == list(entry.get_holders(now_ms))
     if entry.outcome is None:
-        assert (state.escalates_at_ms or 0, state.second_look) == (entry.escalates_at_ms, entry.second_look)
+        assert (state.escalates_at_ms or 0, state.in_second_review) == (entry.escalates_at_ms, entry.in_second_review)
         assert state.voters == tuple(vote.ref.approver_id for vote in entry.votes)
-    ended = state.ended
+    ended = state.resolved
     assert (ended and (ended.outcome, ended.by)) == (entry.outcome and (entry.outcome, entry.by))
 
 
@@ -103,13 +103,13 @@ class ComparedDesk(DeskMachine):
 def test_the_view_agrees_with_the_desk_whatever_people_do() -> None:
     """Queues, deadlines, claims, verdicts, second reviews, breaks and delegations."""
     assert CLOSED_KEPT_MS == RESOLVED_RETENTION_MS
-    run_state_machine_as_test(ComparedDesk, settings=tried(15, 30))
+    run_state_machine_as_test(ComparedDesk, settings=machine_settings(15, 30))
 
 
 @pytest.mark.campaign
 def test_the_same_for_long() -> None:
     """Many more runs."""
-    run_state_machine_as_test(ComparedDesk, settings=tried(300, 60))
+    run_state_machine_as_test(ComparedDesk, settings=machine_settings(300, 60))
 
 
 def test_a_request_at_the_top_of_the_ladder_escalates_no_more() -> None:
@@ -124,19 +124,19 @@ def open_since_after_a_request(desk: Desk) -> int:
     """Let two days pass; then how many days back the desk sends a new reader."""
     desk.log.advance(2 * DAY_MS)
     request_id = desk.ask(desk.number("request")).request_id
-    assert desk.judge(request_id, "deny", "ann") is None
+    assert desk.send_verdict(request_id, "deny", "ann") is None
     return desk.log.clock_ms // DAY_MS - desk.last("approval.events", Resolved).open_since_ms // DAY_MS
 
 
 def test_the_desk_journals_where_its_oldest_open_request_is() -> None:
     """A second review needs the first request, and a delegation counts as long as it lasts."""
-    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0))
+    desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     desk.ask("old", due_sec=30 * 86_400)
     assert open_since_after_a_request(desk) == 2
-    assert desk.judge("old", "approve", "bob") is None
+    assert desk.send_verdict("old", "approve", "bob") is None
     assert open_since_after_a_request(desk) == 4
     (second,) = fold(events_since(desk, 0), RequestsView()).open_requests
-    assert desk.judge(second, "approve", "cleo") is None
+    assert desk.send_verdict(second, "approve", "cleo") is None
     assert open_since_after_a_request(desk) == 0
     assert desk.duty("delegate", "bob", to="dan", until_ms=desk.log.clock_ms + 3 * DAY_MS) is None
     assert [open_since_after_a_request(desk) for _ in range(2)] == [2, 0]
@@ -144,11 +144,11 @@ def test_the_desk_journals_where_its_oldest_open_request_is() -> None:
 
 def test_what_is_open_stays_and_what_is_closed_expires() -> None:
     """The request of an open second review counts as open, and stays hidden from the second reviewer."""
-    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0))
+    desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     for request_id in ("open", "reviewed", "denied"):
         desk.ask(request_id)
-    desk.judge("reviewed", "approve", "ann")
-    desk.judge("denied", "deny", "ann")
+    desk.send_verdict("reviewed", "approve", "ann")
+    desk.send_verdict("denied", "deny", "ann")
     view = fold(events_since(desk, 0), RequestsView())
     view.expire(desk.log.clock_ms - 60_000)
     assert view.get("denied") is not None
@@ -159,11 +159,11 @@ def test_what_is_open_stays_and_what_is_closed_expires() -> None:
 
 def test_no_number_of_newer_requests_pushes_an_open_one_out() -> None:
     """Notify forgot it after 20,000."""
-    newsroom, newer = NotificationBuilder(), request_opened()
-    newsroom.remember(request_opened("first"))
+    builder, newer = NotificationBuilder(), request_opened()
+    builder.remember(request_opened("first"))
     for number in range(20_001):
-        newsroom.remember(msgspec.structs.replace(newer, request_id=f"r{number}"))
-    news = newsroom.build(resolved("first"), Cause(topic="approval.events", partition=0, offset=0))
+        builder.remember(msgspec.structs.replace(newer, request_id=f"r{number}"))
+    news = builder.build(resolved("first"), Cause(topic="approval.events", partition=0, offset=0))
     assert news is not None
     assert news.topic == "job.deploy.prod"
 
@@ -179,9 +179,9 @@ def test_an_id_that_the_desk_has_forgotten_names_a_new_request(topics: tuple[str
     """Also for a view that has not expired the old one yet."""
     desk = Desk()
     desk.ask("r1")
-    desk.judge("r1", "deny", "ann")
+    desk.send_verdict("r1", "deny", "ann")
     view = fold(events_since(desk, 0), RequestsView())
     desk.log.advance(RESOLVED_RETENTION_MS + 1_000)
     since_ms, request = desk.log.clock_ms, desk.ask("r1")
     state = fold(events_since(desk, since_ms, topics), view).open_requests["r1"]
-    assert (state.asked, state.votes, view.closed_requests) == (request, [], {})
+    assert (state.request, state.votes, view.closed_requests) == (request, [], {})

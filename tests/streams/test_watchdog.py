@@ -48,20 +48,20 @@ def test_a_process_that_waits_in_a_call_ends_after_a_signal() -> None:
     """It does not answer SIGTERM; the watchdog says what it waited for, and ends it."""
     with program(HANDLED + READY + WAITS_IN_A_CALL) as process:
         process.send_signal(signal.SIGTERM)
-        _, said = process.communicate(timeout=30)
+        _, expected = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
-    assert "did not stop within 0.2 s after a signal" in said
-    assert 'File "<string>"' in said
+    assert "did not stop within 0.2 s after a signal" in expected
+    assert 'File "<string>"' in expected
 
 
 def test_a_process_whose_turn_does_not_end_is_ended() -> None:
     """Nobody needs to ask it to."""
     with program(
-        READY + "began = time.monotonic()\ndog.turn_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
+        READY + "began = time.monotonic()\ndog.iteration_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
     ) as process:
-        _, said = process.communicate(timeout=30)
+        _, expected = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
-    assert "its work has not moved on for 0.2 s" in said
+    assert "its work has not moved on for 0.2 s" in expected
 
 
 IN_A_LOOP = """

@@ -56,7 +56,7 @@ class Event(msgspec.Struct, order=True):
     episode: int = 0
 
 
-class Played(msgspec.Struct):
+class WorkloadResult(msgspec.Struct):
     """What one run of a workload gave: ordinary events and alarms among them, by the sketch that was asked."""
 
     ordinary: Counter[str] = msgspec.field(default_factory=Counter)
@@ -188,14 +188,14 @@ WORKLOADS: Final = (
 )
 
 
-def _chance(seed: str) -> random.Random:
+def _make_rng(seed: str) -> random.Random:
     return random.Random(seed)
 
 
 def events_of(workload: Workload, seed: int, *, injected: bool) -> list[Event]:
     """The traffic in the order of time; with and without anomalies the ordinary part of a seed is the same."""
-    rng = _chance(f"{workload.name}/{seed}")
-    found: list[Event] = []
+    rng = _make_rng(f"{workload.name}/{seed}")
+    events: list[Event] = []
     at, end = float(_BEGIN), _BEGIN + workload.days * _DAY
     # The rates only grow, or stand at every hour that a batch moves to.
     quarters = range(0, _DAY, 15 * _MINUTE)
@@ -203,10 +203,10 @@ def events_of(workload: Workload, seed: int, *, injected: bool) -> list[Event]:
     while (at := at + rng.expovariate(rate_max) * _HOUR) < end:
         # Thinning (Lewis and Shedler, 1979): candidates at the highest rate, kept with the share of the present one.
         if rng.random() < workload.events_an_hour(int(at)) / rate_max:
-            found.append(workload.ordinary(rng, int(at), len(found)))
+            events.append(workload.ordinary(rng, int(at), len(events)))
     if injected:
-        found += _anomalies(workload, _chance(f"{workload.name}/{seed}/anomalies"), found)
-    return sorted(found)
+        events += _anomalies(workload, _make_rng(f"{workload.name}/{seed}/anomalies"), events)
+    return sorted(events)
 
 
 def _anomalies(workload: Workload, rng: random.Random, ordinary: list[Event]) -> Iterator[Event]:
@@ -219,11 +219,11 @@ def _anomalies(workload: Workload, rng: random.Random, ordinary: list[Event]) ->
         for number in range(_BURST_EVENTS if kind == "burst" else 1):
             event = workload.ordinary(rng, at + number * 3_000, len(ordinary) + episode * 1_000 + number)
             event.kind, event.episode = kind, episode
-            _disfigure(event, kind, workload.odd_hour, rng)
+            _make_anomalous(event, kind, workload.odd_hour, rng)
             yield event
 
 
-def _disfigure(event: Event, kind: str, odd_hour: int, rng: random.Random) -> None:
+def _make_anomalous(event: Event, kind: str, odd_hour: int, rng: random.Random) -> None:
     if kind == "amount x10" and event.amount_usd is not None:
         event.amount_usd *= 10
     elif kind == "payload x10":
@@ -238,10 +238,10 @@ def _disfigure(event: Event, kind: str, odd_hour: int, rng: random.Random) -> No
         event.at_ms = event.at_ms // _DAY * _DAY + int((odd_hour + 2 * rng.random()) * _HOUR)
 
 
-def play(events: list[Event], seed: int, pooled: Sketch | None = None) -> Played:
+def run_workload(events: list[Event], seed: int, pooled: Sketch | None = None) -> WorkloadResult:
     """Judge each event by what was learned until then."""
-    rng = _chance(f"people/{seed}")
-    sketch, played = Sketch(), Played()
+    rng = _make_rng(f"people/{seed}")
+    sketch, played = Sketch(), WorkloadResult()
     recent: deque[int] = deque()
     waiting: list[tuple[int, int, Bins]] = []
     for event in events:
@@ -251,9 +251,9 @@ def play(events: list[Event], seed: int, pooled: Sketch | None = None) -> Played
         while recent[0] <= event.at_ms - _RECENT:
             recent.popleft()
         bins = compute_bins(sketch, _observed(event, len(recent)))
-        found = compute_anomaly_score(sketch, pooled, bins)
-        alarm = found.value > ALARM_ABOVE
-        _count(played, event, found.source, alarm)
+        anomaly_score = compute_anomaly_score(sketch, pooled, bins)
+        alarm = anomaly_score.value > ALARM_ABOVE
+        _count(played, event, anomaly_score.source, alarm)
         played.bins.append((event.at_ms, bins))
         allowed = not alarm or not event.kind or rng.random() < _ALLOWED_SHARE
         if allowed:
@@ -274,7 +274,7 @@ def _observed(event: Event, recent_count: int) -> Observation:
     )
 
 
-def _count(played: Played, event: Event, source: str, alarm: bool) -> None:
+def _count(played: WorkloadResult, event: Event, source: str, alarm: bool) -> None:
     if not event.kind:
         played.ordinary[source] += 1
         played.alarms[source] += alarm

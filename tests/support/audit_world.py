@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import yaml
 from test_audits import ACTIONS, AUDIT, RULES, begin_epoch, find, run
-from test_control_world import GLASS, say
+from test_control_world import GLASS, send_command
 from world import CODEC, OPERATORS, PEOPLE, TENANT, World, policy_files
 
 from sluicegate.processors.reports.audit import AuditReport, build_audit_report
@@ -43,7 +43,7 @@ def audit_world(**extra: str) -> World:
     return world
 
 
-def lived(jobs: int = 90) -> World:
+def build_audited_world(jobs: int = 90) -> World:
     """Three agents on five topics: most samples judged, some wrong, some waiting and overdue, two jobs under glass."""
     world = audit_world()
     taken = []
@@ -68,13 +68,13 @@ def lived(jobs: int = 90) -> World:
             )
     world.advance(61)
     world.advance(61)
-    broken(world)
+    use_break_glass(world)
     return world
 
 
-def broken(world: World) -> None:
+def use_break_glass(world: World) -> None:
     """Rosa breaks the glass over `job.ask.*`; two jobs run, and one is found wrong to have run."""
-    say(world, "rosa", "break_glass", "topic:job.ask.*", reason="fire", until_ms=world.log.clock_ms + 60_000)
+    send_command(world, "rosa", "break_glass", "topic:job.ask.*", reason="fire", until_ms=world.log.clock_ms + 60_000)
     for name in ("g1", "g2"):
         world.submit(name, "job.ask.now")
         (grant,) = world.grants(name)
@@ -106,16 +106,16 @@ def with_time_out(records: list[Record], approvers: tuple[str, ...] = ()) -> lis
     return [*records, msgspec.structs.replace(place, value=CODEC.encode(timed), offset=place.offset + 1_000)]
 
 
-def replaced(records: list[Record], place: int, **changes: Any) -> list[Record]:
+def replace_event_fields(records: list[Record], index: int, **changes: Any) -> list[Record]:
     """The records, the fields of one event changed: a log need not be true to be told of."""
-    event = msgspec.structs.replace(CODEC.decode(records[place].value), **changes)
-    found = msgspec.structs.replace(records[place], value=CODEC.encode(event))
-    return [*records[:place], found, *records[place + 1 :]]
+    event = msgspec.structs.replace(CODEC.decode(records[index].value), **changes)
+    record = msgspec.structs.replace(records[index], value=CODEC.encode(event))
+    return [*records[:index], record, *records[index + 1 :]]
 
 
-def place_of(records: list[Record], cls: type[Event]) -> int:
+def find_event_index(records: list[Record], cls: type[Event]) -> int:
     """Where the first event of a class stands."""
-    return next(at for at, each in enumerate(records) if isinstance(CODEC.decode_or_none(each.value), cls))
+    return next(at for at, record in enumerate(records) if isinstance(CODEC.decode_or_none(record.value), cls))
 
 
 def of_log(records: list[Record], begins: int = 0, ends: int | None = None, agent: str | None = None) -> AuditReport:
@@ -127,5 +127,5 @@ def of_log(records: list[Record], begins: int = 0, ends: int | None = None, agen
 
 def drawn_in(records: list[Record]) -> list[AuditDrawn]:
     """Every draw of the records."""
-    found = [CODEC.decode_or_none(record.value) for record in records if record.topic == "agent.audits"]
-    return [each for each in found if isinstance(each, AuditDrawn)]
+    events = [CODEC.decode_or_none(record.value) for record in records if record.topic == "agent.audits"]
+    return [event for event in events if isinstance(event, AuditDrawn)]

@@ -26,19 +26,19 @@ NO_ROWS: Final = "*No rows.*\n"
 QUESTION: Final = re.compile(r"(?P<asked>```sql\n(?P<sql>.*?)\n```\n\n)(?:(?:\|[^\n]*\n)+|\*No rows\.\*\n)", re.DOTALL)
 
 
-def answered_by(copy: Path, room: AuditStore) -> str:
-    """The web UI, each query of it followed by what the log in ``copy`` says to it; ``room`` is empty and prepared."""
+def answered_by(copy: Path, audit_store: AuditStore) -> str:
+    """The document, each query followed by its result on the log in ``copy``; ``audit_store`` is empty and prepared."""
     records = list(read_records(copy))
-    project(room, records)
+    project(audit_store, records)
     ends = {(record.topic, record.partition): record.offset + 1 for record in records}
-    told = [(topic, partition, end, end, 0) for (topic, partition), end in ends.items()]
+    messages = [(topic, partition, end, end, 0) for (topic, partition), end in ends.items()]
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
-    room.insert("log_ends", names, list(zip(*told, strict=True)))
-    return _answered(PAGE.read_text("utf-8"), AuditQueries(room).query)
+    audit_store.insert("log_ends", names, list(zip(*messages, strict=True)))
+    return _answered(PAGE.read_text("utf-8"), AuditQueries(audit_store).query)
 
 
 def _answered(page: str, ask: Callable[[str], QueryResult]) -> str:
-    return QUESTION.sub(lambda found: found["asked"] + _table(ask(found["sql"])), page)
+    return QUESTION.sub(lambda match: match["asked"] + _table(ask(match["sql"])), page)
 
 
 def _table(answer: QueryResult) -> str:
@@ -57,10 +57,10 @@ def _cell(value: Any) -> str:
 def main(copy: str) -> None:
     """Write the web UI anew."""
     with tempfile.TemporaryDirectory() as folder:
-        room = AuditStore(f"chdb://{folder}", "sluicegate")
-        room.prepare(build_ddl("sluicegate"))
-        PAGE.write_text(answered_by(Path(copy), room), "utf-8")
-        room.close()
+        audit_store = AuditStore(f"chdb://{folder}", "sluicegate")
+        audit_store.prepare(build_ddl("sluicegate"))
+        PAGE.write_text(answered_by(Path(copy), audit_store), "utf-8")
+        audit_store.close()
 
 
 if __name__ == "__main__":

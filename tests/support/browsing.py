@@ -1,4 +1,4 @@
-"""The web UI in Chromium: on a real `make play` (`enter`), or on constructed events (`world` and `shown`)."""
+"""The web UI in Chromium: on a real `make play` (`log_in`), or on constructed events (`world` and `log_in_offline`)."""
 
 from __future__ import annotations
 
@@ -46,10 +46,10 @@ def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
     command = [sys.executable, "-u", str(ROOT / "examples" / "play.py"), "--run-dir", str(folder)]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        said = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
+        output = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
         try:
-            assert f"{OPEN_REQUESTS} requests wait" in said, said
-            assert said.count("/login?code=") == 2
+            assert f"{OPEN_REQUESTS} requests wait" in output, output
+            assert output.count("/login?code=") == 2
             yield Settings(run_dir=folder, pools=("default", "deploy"))
         finally:
             process.send_signal(signal.SIGINT)
@@ -75,11 +75,11 @@ def chromium() -> Iterator[Browser]:
         browser.close()
 
 
-Enter = Callable[..., Page]
+LogIn = Callable[..., Page]
 
 
 @pytest.fixture
-def new_tab(chromium: Browser) -> Iterator[Enter]:
+def new_tab(chromium: Browser) -> Iterator[LogIn]:
     """Opens a browser of its own, with options of Playwright's contexts. No script may fail or break the CSP."""
     opened: list[BrowserContext] = []
     errors: list[str] = []
@@ -92,7 +92,9 @@ def new_tab(chromium: Browser) -> Iterator[Enter]:
         opened.append(context)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
-        page.on("console", lambda said: errors.append(said.text) if "Content Security Policy" in said.text else None)
+        page.on(
+            "console", lambda worker: errors.append(worker.text) if "Content Security Policy" in worker.text else None
+        )
         return page
 
     yield open_one
@@ -108,7 +110,7 @@ def logged_in(page: Page) -> Page:
 
 
 @pytest.fixture
-def enter(play: Settings, new_tab: Enter) -> Enter:
+def log_in(play: Settings, new_tab: LogIn) -> LogIn:
     """Logs a person in to `make play`."""
 
     def let_in(person: str, **how: Any) -> Page:
@@ -120,20 +122,20 @@ def enter(play: Settings, new_tab: Enter) -> Enter:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[web_world.Page]:
+def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
     """A page that is served without Kafka; the test says what has happened."""
-    found = web_world.Page(tmp_path)
+    web_ui = web_world.WebUi(tmp_path)
     with (
         listen(tmp_path / ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
-        serve_in_thread(found.app, port),
-        closing(found),
+        serve_in_thread(web_ui.app, port),
+        closing(web_ui),
     ):
-        found.world.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
-        yield found
+        web_ui.world.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
+        yield web_ui
 
 
 @pytest.fixture
-def shown(world: web_world.Page, new_tab: Enter) -> Enter:
+def log_in_offline(world: web_world.WebUi, new_tab: LogIn) -> LogIn:
     """Logs a person in to `world`."""
 
     def let_in(person: str, **how: Any) -> Page:
@@ -163,11 +165,11 @@ def address(page: Page) -> str:
     return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
 
 
-def faults_of(shown: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
+def find_accessibility_faults(log_in_offline: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
     """What axe-core finds on these screens, light and dark, and whether one is wider than a phone."""
     folder = Path(os.environ.get(PICTURES) or tmp_path)
-    found: list[tuple[str, ...]] = []
-    for who, path in shown:
+    faults: list[tuple[str, ...]] = []
+    for who, path in log_in_offline:
         who.goto(address(who) + path)
         name = "-".join([who.evaluate("document.documentElement.lang"), *re.findall(r"\w+", path)])[:60]
         who.evaluate(AXE)
@@ -175,14 +177,17 @@ def faults_of(shown: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, 
             who.emulate_media(color_scheme=scheme)
             if PICTURES in os.environ:
                 who.screenshot(path=folder / f"{name}-{scheme}.png", full_page=True, caret="initial")
-            said = who.evaluate("rules => axe.run(document, rules)", rules)
-            found += [(path, scheme, each["id"], each["nodes"][0]["html"][:200]) for each in said["violations"]]
+            reply = who.evaluate("rules => axe.run(document, rules)", rules)
+            faults += [
+                (path, scheme, violation["id"], violation["nodes"][0]["html"][:200])
+                for violation in reply["violations"]
+            ]
         who.emulate_media(color_scheme="light")
         who.set_viewport_size({"width": 390, "height": 800})
         if PICTURES in os.environ:
             who.screenshot(path=folder / f"{name}-phone.png", full_page=True, caret="initial")
         who.set_viewport_size({"width": 320, "height": 800})  # WCAG 1.4.10: a desktop at 400 % zoom
         if who.evaluate("document.documentElement.scrollWidth > innerWidth"):
-            found.append((path, "phone", "wider than the window", ""))
+            faults.append((path, "phone", "wider than the window", ""))
         who.set_viewport_size({"width": 1280, "height": 900})
-    return found
+    return faults

@@ -16,7 +16,7 @@ from sluicegate.clients.jobs.outcomes import Judged
 JUDGED_SEC_MAX: Final = 60.0
 
 
-class Said(NamedTuple):
+class CliResult(NamedTuple):
     """What a verb answered."""
 
     code: int
@@ -34,12 +34,12 @@ class Cli:
     def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
         self._capsys = capsys
 
-    def __call__(self, *words: str) -> Said:
+    def __call__(self, *args: str) -> CliResult:
         self._capsys.readouterr()
-        code = run(words)
-        return Said(code, *self._capsys.readouterr())
+        code = run(args)
+        return CliResult(code, *self._capsys.readouterr())
 
-    def awaited(self, agent: str, job: str, *states: str) -> dict[str, Any]:
+    def await_job(self, agent: str, job: str, *states: str) -> dict[str, Any]:
         """The job as `job status` shows it, as soon as it has one of the states."""
         deadline = time.monotonic() + JUDGED_SEC_MAX
         while True:
@@ -48,13 +48,13 @@ class Cli:
                 return found
             assert time.monotonic() < deadline, f"`{job}` is still {found['state']}"
 
-    def submitted(self, agent: str, *words: str) -> dict[str, Any]:
+    def submit_job(self, agent: str, *args: str) -> dict[str, Any]:
         """Submit a job that nobody runs; what is known when the gate has decided."""
-        said = self("job", "submit", *words, "--as", agent, "--wait", "0.1", "--json")
-        assert said.code == 4, said
-        return self.awaited(agent, said.json()["job_id"], "queued", "running", "waiting", "paused")
+        cli_result = self("job", "submit", *args, "--as", agent, "--wait", "0.1", "--json")
+        assert cli_result.code == 4, cli_result
+        return self.await_job(agent, cli_result.json()["job_id"], "queued", "running", "waiting", "paused")
 
-    def held(self) -> tuple[str, str]:
+    def submit_held_job(self) -> tuple[str, str]:
         """Submit a job that waits for a person; its id and its request's id."""
         with Agent(load_settings(), "deployer") as agent:
             judged = agent.submit("job.deploy.staging", {}).decision(JUDGED_SEC_MAX)

@@ -13,7 +13,7 @@ TOOLS: Final = ROOT / ".venv/tools"
 COMPOSE: Final = (str(TOOLS / "helm/bin/docker-compose"), "--file", str(ROOT / "infra/deploy/compose/compose.yaml"))
 
 
-def rendered(**values: Any) -> list[dict[str, Any]]:
+def render_chart(**values: Any) -> list[dict[str, Any]]:
     """The objects of the release `sluicegate`. Raises ValueError with what helm says against the values."""
     command = [str(TOOLS / "helm/bin/helm"), "template", "sluicegate", str(ROOT / "infra/deploy/helm"), "--values", "-"]
     given = json.dumps({"image": "sluicegate", **values})
@@ -26,14 +26,14 @@ def rendered(**values: Any) -> list[dict[str, Any]]:
 def specs(objects: list[dict[str, Any]], kind: str) -> dict[str, Any]:
     """The `spec` of each object of a kind, by role."""
     return {
-        each["metadata"]["name"].removeprefix("sluicegate-"): each["spec"] for each in objects if each["kind"] == kind
+        item["metadata"]["name"].removeprefix("sluicegate-"): item["spec"] for item in objects if item["kind"] == kind
     }
 
 
 def first_pod(stateful_set: dict[str, Any]) -> tuple[list[str], dict[str, str]]:
     """The command and the environment that Kubernetes gives to pod 0, without values from Secrets."""
     (container,) = stateful_set["template"]["spec"]["containers"]
-    environment = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    environment = {item["name"]: item["value"] for item in container["env"] if "value" in item}
     assert {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}} in container["env"]
     name = f"{stateful_set['serviceName']}-0"
     return [word.replace("$(POD_NAME)", name) for word in container["command"]], environment

@@ -34,7 +34,12 @@ class ScriptedModel(HTTPServer):
 
     def events(self, request: Any) -> Iterator[dict[str, Any]]:
         self.read += json.dumps(request)
-        parts = [part for each in request["messages"] if isinstance(each["content"], list) for part in each["content"]]
+        parts = [
+            part
+            for message in request["messages"]
+            if isinstance(message["content"], list)
+            for part in message["content"]
+        ]
         self.result_blocks = [part for part in parts if part["type"] == "tool_result"]
         self.results = [str(part["content"]) for part in self.result_blocks]
         uses = self._next() if request.get("tools") else []

@@ -37,7 +37,7 @@ CONFIG: Final = """<clickhouse>
 def config(path: Path, plan: str = "", role: str = "") -> str:
     """The engine's configuration, with what the plan gives to the role."""
     mine = "\n".join([line for line in plan.splitlines() if f"`{role}`" in line])
-    grants = "".join([f"<query>{each}</query>" for each in re.findall(r"^(GRANT .* ON .*) TO ", mine, re.MULTILINE)])
+    grants = "".join([f"<query>{item}</query>" for item in re.findall(r"^(GRANT .* ON .*) TO ", mine, re.MULTILINE)])
     limits = re.findall(r"(\w+) = (\d+) CONST", mine)
     quota = re.findall(r"(\w+) = (\d+)", "".join(re.findall(r"1 hour MAX .*", mine)))
     return CONFIG.format(

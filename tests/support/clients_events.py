@@ -29,21 +29,21 @@ SIGNER = HmacKey("agent/a", b"k" * 32)
 PAYLOAD_BYTES_MAX = 262_144
 
 
-def place(topic: str = "job.intents", offset: int = 7, partition: int = 0) -> Cause:
+def make_cause(topic: str = "job.intents", offset: int = 7, partition: int = 0) -> Cause:
     return Cause(topic=topic, partition=partition, offset=offset)
 
 
 def journal(cause: Cause | None = None, seq: int = 1) -> dict[str, Any]:
-    return {"cause": cause or place(), "at_ms": 1_000, "seq": seq, "control_offset": 0, "logic_version": 1}
+    return {"cause": cause or make_cause(), "at_ms": 1_000, "seq": seq, "control_offset": 0, "logic_version": 1}
 
 
-def intent(payload: Any = None, job_id: str = "j1", topic: str = "job.read", **more: Any) -> Intent:
+def intent(payload: Any = None, job_id: str = "j1", topic: str = "job.read", **overrides: Any) -> Intent:
     given = {"n": 1} if payload is None else payload
-    limit = more.pop("payload_bytes_max", PAYLOAD_BYTES_MAX)
-    return build_intent(SIGNER, "default", "a", "1", topic, given, payload_bytes_max=limit, job_id=job_id, **more)
+    limit = overrides.pop("payload_bytes_max", PAYLOAD_BYTES_MAX)
+    return build_intent(SIGNER, "default", "a", "1", topic, given, payload_bytes_max=limit, job_id=job_id, **overrides)
 
 
-def decision(word: Any = "ALLOW", *, cause: Cause | None = None, seq: int = 1, **more: Any) -> Decision:
+def decision(word: Any = "ALLOW", *, cause: Cause | None = None, seq: int = 1, **overrides: Any) -> Decision:
     values: dict[str, Any] = {
         "job_id": "j1",
         "agent_id": "a",
@@ -58,10 +58,10 @@ def decision(word: Any = "ALLOW", *, cause: Cause | None = None, seq: int = 1, *
         "retry_safe": False,
         "mode": "enforce",
     }
-    return Decision(**journal(cause, seq), decision=word, **{**values, **more})
+    return Decision(**journal(cause, seq), decision=word, **{**values, **overrides})
 
 
-def refused(*, cause: Cause | None = None, authenticated: bool = True, **more: Any) -> Refused:
+def refused(*, cause: Cause | None = None, authenticated: bool = True, **overrides: Any) -> Refused:
     values: dict[str, Any] = {
         "job_id": "j1",
         "agent_id": "a",
@@ -70,7 +70,7 @@ def refused(*, cause: Cause | None = None, authenticated: bool = True, **more: A
         "message": "other content under a used id",
         "incident": True,
     }
-    return Refused(**journal(cause), authenticated=authenticated, **{**values, **more})
+    return Refused(**journal(cause), authenticated=authenticated, **{**values, **overrides})
 
 
 def repeated(outcome: Any = None, *, cause: Cause | None = None) -> Repeated:
@@ -85,7 +85,7 @@ def closed(outcome: Any, *, cause: Cause | None = None, reason: str | None = Non
 
 def questioned(question_id: str = "q1", seq: int = 2) -> Questioned:
     """What the gate passes on when a reviewer asks."""
-    known = journal(place("approval.resolutions"), seq)
+    known = journal(make_cause("approval.resolutions"), seq)
     return Questioned(**known, job_id="j1", agent_id="a", request_id="r1", question_id=question_id, text="why now?")
 
 
@@ -95,7 +95,7 @@ def answered(question_id: str, seq: int = 3) -> Answered:
 
 def result(content: bytes | None = b'{"rows":3}', *, succeeded: bool = True, safety: Any = "ALLOW") -> Result:
     return Result(
-        **journal(place("job.outputs")),
+        **journal(make_cause("job.outputs")),
         job_id="j1",
         agent_id="a",
         grant_id="g1",
@@ -113,7 +113,7 @@ def result(content: bytes | None = b'{"rows":3}', *, succeeded: bool = True, saf
     )
 
 
-def grant(content: bytes = b'{"n":1}', grant_id: str = "g1", **more: Any) -> Grant:
+def grant(content: bytes = b'{"n":1}', grant_id: str = "g1", **overrides: Any) -> Grant:
     made = intent(content)
     values: dict[str, Any] = {
         "job_id": "j1",
@@ -130,7 +130,7 @@ def grant(content: bytes = b'{"n":1}', grant_id: str = "g1", **more: Any) -> Gra
         "control_offset": 0,
         "policy_snapshot": "v1:abcdef",
     }
-    return Grant(**{**values, **more})
+    return Grant(**{**values, **overrides})
 
 
 def approval_request(request_id: str = "r1", queue: str = "ops", payload: bytes = b'{"n":1}') -> ApprovalRequest:
@@ -157,9 +157,9 @@ def approval_request(request_id: str = "r1", queue: str = "ops", payload: bytes 
     )
 
 
-def request_opened(request_id: str = "r1", queue: str = "ops", **more: Any) -> RequestOpened:
+def request_opened(request_id: str = "r1", queue: str = "ops", **overrides: Any) -> RequestOpened:
     return RequestOpened(
-        **journal(place("approval.requests")),
+        **journal(make_cause("approval.requests")),
         request_id=request_id,
         kind="intent",
         queue=queue,
@@ -167,13 +167,13 @@ def request_opened(request_id: str = "r1", queue: str = "ops", **more: Any) -> R
         agent_id="a",
         topic="job.deploy.prod",
         reason="prod needs a person",
-        **{"expires_at_ms": 9, **more},
+        **{"expires_at_ms": 9, **overrides},
     )
 
 
 def resolved(request_id: str = "r1", outcome: Any = "approved") -> Resolved:
     return Resolved(
-        **journal(place("approval.verdicts")),
+        **journal(make_cause("approval.verdicts")),
         request_id=request_id,
         job_id="j1",
         agent_id="a",

@@ -39,7 +39,7 @@ class Control:
         self.state = ControlState(pauses=pauses)
 
 
-class Hand:
+class RawClient:
     """Writes and reads events under one login."""
 
     def __init__(self, settings: Settings, user: str) -> None:
@@ -51,10 +51,10 @@ class Hand:
         headers = build_event_headers(event, self._user, derive_id("test", time.time_ns()))
         return self._publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
 
-    def grant(self, grant_id: str, *, agent_id: str = "a", start_by_ms: int | None = None, **more: Any) -> Grant:
-        """Write a sound grant under its job's id; ``more`` alters it."""
+    def grant(self, grant_id: str, *, agent_id: str = "a", start_by_ms: int | None = None, **overrides: Any) -> Grant:
+        """Write a sound grant under its job's id; ``overrides`` alters it."""
         due = now_ms() + 60_000 if start_by_ms is None else start_by_ms
-        made = grant(grant_id=grant_id, start_by_ms=due, tenant=self._settings.tenant, agent_id=agent_id, **more)
+        made = grant(grant_id=grant_id, start_by_ms=due, tenant=self._settings.tenant, agent_id=agent_id, **overrides)
         key, value, topic = made.job_id.encode(), self._codec.encode(made), "job.grants.default"
         where = to_kafka_name(self._settings.tenant, topic)
         record_id = derive_id("test", time.time_ns())
@@ -67,15 +67,15 @@ class Hand:
     def read_until(self, topics: tuple[str, ...], enough: Callable[[list[Event]], bool]) -> list[Event]:
         """Everything of these topics from the beginning on, until it is enough; fails after 30 s."""
         tail = Tail(self._settings, self._user, topics, start="beginning")
-        found: list[Event] = []
+        events: list[Event] = []
         deadline = time.monotonic() + WAIT_SEC
         try:
-            while not enough(found):
-                assert time.monotonic() < deadline, f"not enough: {[type(event).__name__ for event in found]}"
-                found += [self._codec.decode(record.value) for record in tail.poll(0.05)]
+            while not enough(events):
+                assert time.monotonic() < deadline, f"not enough: {[type(event).__name__ for event in events]}"
+                events += [self._codec.decode(record.value) for record in tail.poll(0.05)]
         finally:
             tail.close()
-        return found
+        return events
 
 
 def of_grant(events: list[Event], grant_id: str) -> list[str]:
@@ -83,7 +83,7 @@ def of_grant(events: list[Event], grant_id: str) -> list[str]:
     return [type(event).__name__ for event in events if getattr(event, "grant_id", "") == grant_id]
 
 
-class Release:
+class HandlerLatch:
     """Lets handlers go on that wait, in whatever process."""
 
     def __init__(self, file: Path) -> None:
@@ -96,13 +96,13 @@ class Release:
         return self._file.exists()
 
 
-class Calls:
+class RecordingHandler:
     """A handler that remembers its calls, in a folder, and can be made to wait."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "jobs"
         self._file.touch()
-        self.release = Release(folder / "release")
+        self.release = HandlerLatch(folder / "release")
 
     @property
     def jobs(self) -> list[str]:

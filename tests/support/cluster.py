@@ -138,7 +138,7 @@ class Cluster:
         try:
             with ThreadPoolExecutor() as threads:
                 list(threads.map(Node.start, self.nodes))
-            self.await_whole()
+            self.await_in_sync()
         except BaseException:
             self.__exit__()
             raise
@@ -160,16 +160,16 @@ class Cluster:
             f"{PREFIX}SSL_CA_LOCATION": str(self.ca),
         }
 
-    def settings(self, run_dir: Path, *, admin: bool = True, **more: Any) -> Settings:
+    def settings(self, run_dir: Path, *, admin: bool = True, **overrides: Any) -> Settings:
         """The same as settings."""
         found = self.environment(run_dir, admin=admin)
-        return Settings(**{name.removeprefix(PREFIX).lower(): value for name, value in found.items()}, **more)
+        return Settings(**{name.removeprefix(PREFIX).lower(): value for name, value in found.items()}, **overrides)
 
     def admin(self) -> AdminClient:
         """A new client of the admin."""
         return AdminClient(self.connection, logger=LOGGER)
 
-    def await_whole(self) -> None:
+    def await_in_sync(self) -> None:
         """Wait until every broker serves and every replica is in sync."""
         client = self.admin()
 
@@ -177,9 +177,9 @@ class Cluster:
             for node in self.nodes:
                 assert node.running, node._read_log_tail()
             with suppress(KafkaException):
-                found = client.list_topics(timeout=2)
-                parts = [part for topic in found.topics.values() for part in topic.partitions.values()]
-                return len(found.brokers) == len(self.nodes) and all(len(p.isrs) == len(p.replicas) for p in parts)
+                topics = client.list_topics(timeout=2)
+                parts = [part for topic in topics.topics.values() for part in topic.partitions.values()]
+                return len(topics.brokers) == len(self.nodes) and all(len(p.isrs) == len(p.replicas) for p in parts)
             return False
 
         until(whole, lambda: [node._read_log_tail() for node in self.nodes], WHOLE_SEC_MAX)

@@ -36,7 +36,7 @@ class Call(NamedTuple):
     tool: str = "echo"
 
 
-class Seen(NamedTuple):
+class CallResult(NamedTuple):
     """What the tool got (None if it did not run) and what the model read, in full.
 
     They are texts that show types and the order of keys, and have no ids or times that differ between two runs. An
@@ -49,7 +49,7 @@ class Seen(NamedTuple):
 
 
 def describe_content(content: bytes) -> str:
-    """Stands for the bytes of an attachment in `Seen`."""
+    """Stands for the bytes of an attachment in `CallResult`."""
     return f"<{len(content)} bytes {hashlib.sha256(content).hexdigest()[:16]}>"
 
 

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from claude_code import claude
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 
 SCHEMA = {"type": "object", "properties": {"value": {}}}
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     group, variables = "plain" if gate is None else gate.group, {"MAX_MCP_OUTPUT_TOKENS": "100000000"}
     (folder / "calls").write_bytes(pickle.dumps(calls))
     server = {"command": sys.executable, "args": [__file__]}
@@ -31,9 +31,11 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
     uses = [(f"mcp__{group}__{call.tool}", {"value": call.argument}) for call in calls]
     flags = f"go --allowedTools=mcp__{group} --mcp-config=mcp.json"
     model, _ = claude(folder, variables, *uses, flags=flags)
-    got = (folder / "got").read_text().splitlines()
+    lines = (folder / "got").read_text().splitlines()
     read = [_describe(result, folder, group) for result in model.result_blocks]
-    return [Seen(*pair) for pair in zip(got, read + ["the turn has ended"] * (len(got) - len(read)), strict=True)]
+    return [
+        CallResult(*pair) for pair in zip(lines, read + ["the turn has ended"] * (len(lines) - len(read)), strict=True)
+    ]
 
 
 def _describe(result: Any, folder: Path, group: str) -> str:
@@ -69,8 +71,8 @@ def _serve() -> None:
     answers = {"initialize": greeting | {"protocolVersion": "2025-11-25"}, "tools/list": {"tools": tools}}
     for request in map(json.loads, sys.stdin):
         if request.get("method") == "tools/call":
-            with Path("got").open("a") as got:
-                got.write(ascii(request["params"]["arguments"]) + "\n")
+            with Path("got").open("a") as text_iowrapper:
+                text_iowrapper.write(ascii(request["params"]["arguments"]) + "\n")
             answers["tools/call"] = _result(calls.pop(0))
         if "id" in request:
             known = request["method"] in answers

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 
 from sluicegate.adapters import Client, gated
 
@@ -22,11 +22,11 @@ class Attachment:
         return f"Attachment({self.media_type}, {describe_content(self.content)})"
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     return [_run_one(call, gate) for call in calls]
 
 
-def _run_one(call: Call, gate: Gate | None) -> Seen:
+def _run_one(call: Call, gate: Gate | None) -> CallResult:
     got = []
 
     def tool(value: Any) -> Any:
@@ -43,4 +43,4 @@ def _run_one(call: Call, gate: Gate | None) -> Seen:
     else:
         with Client(gate.url, gate.token) as api:
             read = gated(f"job.{gate.group}.{call.tool}", client=api)(tool)(call.argument).output
-    return Seen(next(iter(got), None), ascii(read))
+    return CallResult(next(iter(got), None), ascii(read))

@@ -6,7 +6,7 @@ import base64
 from pathlib import Path
 from typing import Any
 
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 from langchain.agents import create_agent
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage
@@ -14,7 +14,7 @@ from langchain_core.outputs import ChatGeneration, ChatResult
 from langchain_core.tools import StructuredTool, ToolException
 
 
-class Planned(BaseChatModel):
+class PlannedModel(BaseChatModel):
     """It makes the ``calls`` (name and arguments) one after another, and then says the last thing that it has read."""
 
     calls: list[Any]
@@ -34,7 +34,7 @@ class Planned(BaseChatModel):
         return ChatResult(generations=[ChatGeneration(message=message)])
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     if gate is None:
         return [_run_one(call, []) for call in calls]
     from sluicegate.adapters.langchain import Sluicegate
@@ -44,7 +44,7 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
         return [_run_one(call, [middleware]) for call in calls]
 
 
-def _run_one(call: Call, middleware: list[Any]) -> Seen:
+def _run_one(call: Call, middleware: list[Any]) -> CallResult:
     got = []
 
     def answer(value: Any) -> Any:
@@ -59,10 +59,12 @@ def _run_one(call: Call, middleware: list[Any]) -> Seen:
         return [{"type": "text", "text": call.output}, block]
 
     tool = StructuredTool.from_function(answer, name=call.tool, description="Answer.", handle_tool_error=True)
-    agent: Any = create_agent(Planned(calls=[(call.tool, {"value": call.argument})]), [tool], middleware=middleware)
+    agent: Any = create_agent(
+        PlannedModel(calls=[(call.tool, {"value": call.argument})]), [tool], middleware=middleware
+    )
     message = agent.invoke({"messages": "go"})["messages"][2]
-    content = message.content if isinstance(message.content, str) else [_shorten(each) for each in message.content]
-    return Seen(next(iter(got), None), ascii((message.name, message.status, content, message.artifact)))
+    content = message.content if isinstance(message.content, str) else [_shorten(item) for item in message.content]
+    return CallResult(next(iter(got), None), ascii((message.name, message.status, content, message.artifact)))
 
 
 def _shorten(block: Any) -> Any:

@@ -10,10 +10,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     command, variables = [sys.executable, __file__, str(folder)], {"XDG_STATE_HOME": str(folder)}
     if gate is not None:
         command = [str(Path(sys.executable).with_name("sluicegate")), "mcp", "--name", gate.group, "--", *command]
@@ -29,16 +29,16 @@ def _ask(server: Any, method: str, **params: Any) -> Any:
     return json.loads(server.stdout.readline())
 
 
-def _run_one(server: Any, call: Call, folder: Path) -> Seen:
-    got = folder / "got"
-    got.unlink(missing_ok=True)
+def _run_one(server: Any, call: Call, folder: Path) -> CallResult:
+    path = folder / "got"
+    path.unlink(missing_ok=True)
     (folder / "result").write_text(json.dumps(_result_of(call)))
     response = _ask(server, "tools/call", name=call.tool, arguments={"value": call.argument})
     for block in response.get("result", {}).get("content", []):
         for holder, key in ((block, "data"), (block.get("resource", {}), "blob")):
             if key in holder:
                 holder[key] = describe_content(base64.b64decode(holder[key], validate=True))
-    return Seen(got.read_text() if got.exists() else None, ascii(response))
+    return CallResult(path.read_text() if path.exists() else None, ascii(response))
 
 
 def _result_of(call: Call) -> dict[str, Any]:

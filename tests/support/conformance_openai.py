@@ -10,21 +10,21 @@ from pathlib import Path
 from typing import Any
 
 from agents import Agent, Runner, ToolOutputFileContent, ToolOutputImage, ToolOutputText, function_tool
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 from scripted_openai import Caller
 
 from sluicegate.adapters.openai_agents import Sluicegate
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
-    async def run_all() -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
+    async def run_all() -> list[CallResult]:
         adapter = Sluicegate(gate.group, url=gate.url, token=gate.token) if gate else None
         return [await _run_one(call, adapter) for call in calls]
 
     return asyncio.run(run_all())
 
 
-async def _run_one(call: Call, gate: Sluicegate | None) -> Seen:
+async def _run_one(call: Call, gate: Sluicegate | None) -> CallResult:
     got = []
 
     @function_tool(name_override=call.tool, strict_mode=False, failure_error_function=lambda _, error: str(error))
@@ -46,4 +46,4 @@ async def _run_one(call: Call, gate: Sluicegate | None) -> Seen:
     except Exception as error:  # noqa: BLE001
         model.read.append(type(error).__name__)
     read = re.sub(r"(?<=;base64,)[\w+/=]+", lambda data: describe_content(base64.b64decode(data[0])), ascii(model.read))
-    return Seen(next(iter(got), None), read)
+    return CallResult(next(iter(got), None), read)

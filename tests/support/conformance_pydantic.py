@@ -6,15 +6,15 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from conformance import Call, Gate, Seen, describe_content
+from conformance import Call, CallResult, Gate, describe_content
 from pydantic_ai import Agent, BinaryContent, ModelResponse, ModelRetry, TextPart, Tool, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
 
 from sluicegate.adapters.pydantic_ai import Sluicegate
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
-    async def run_all() -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
+    async def run_all() -> list[CallResult]:
         capabilities = [Sluicegate(gate.group, url=gate.url, token=gate.token)] if gate else []
         return [await _run_one(call, capabilities) for call in calls]
 
@@ -27,7 +27,7 @@ def _show(content: Any) -> str:
     return f"[{', '.join(map(_show, content))}]" if isinstance(content, list) else ascii(content)
 
 
-async def _run_one(call: Call, capabilities: list[Sluicegate]) -> Seen:
+async def _run_one(call: Call, capabilities: list[Sluicegate]) -> CallResult:
     got, read = list[str](), list[str]()
 
     def tool(value: Any) -> Any:
@@ -48,4 +48,4 @@ async def _run_one(call: Call, capabilities: list[Sluicegate]) -> Seen:
         await Agent(FunctionModel(answer), tools=[Tool(tool, name=call.tool)], capabilities=capabilities).run("go")
     except Exception as error:  # noqa: BLE001
         read = read or [type(error).__name__]
-    return Seen(next(iter(got), None), "\n".join(read))
+    return CallResult(next(iter(got), None), "\n".join(read))

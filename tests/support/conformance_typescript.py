@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 from claude_code import NODE_MODULES
-from conformance import Call, Gate, Seen
+from conformance import Call, CallResult, Gate
 from house import ROOT
 
 
@@ -35,10 +35,10 @@ def make_project(folder: Path) -> None:
     subprocess.run([NODE_MODULES / ".bin/tsc"], cwd=folder, check=True, timeout=120)
 
 
-def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[Seen]:
+def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     make_project(folder)
     script = {"calls": [call._asdict() for call in calls], "gate": gate and gate._asdict()}
     text = json.dumps(script, default=lambda content: base64.b64encode(content).decode())
     text = re.sub(r'(?<=": )NaN\b', '"not a number"', text)
     printed = subprocess.check_output(["node", "conformance.js"], input=text, cwd=folder, text=True, timeout=900)
-    return [Seen(*load) for load in json.loads(printed)]
+    return [CallResult(*load) for load in json.loads(printed)]

@@ -22,7 +22,7 @@ TENANT = "default"
 OLGA = Ed25519Signer("operator/olga", b"o" * 32)
 REX = Ed25519Signer("operator/rex", b"x" * 32)
 PEOPLE = {name: Ed25519Signer(f"person/{name}", name[0].encode() * 32) for name in ("olga", "ken", "rosa", "mia")}
-OPERATORS = {each.key_id: Ed25519Verifier(each.public()) for each in (OLGA, REX)}
+OPERATORS = {signer.key_id: Ed25519Verifier(signer.public()) for signer in (OLGA, REX)}
 JOB = ("deployer", "job.deploy.prod", ("prod",), "j1")
 """Agent, topic, tags and id of the job that the tests ask about."""
 BEGAN_MS = 1_700_000_000_000
@@ -64,14 +64,14 @@ class ControlLog:
         for name in terms:
             self.publish(name)
 
-    def publish(self, name: str, /, **more: Any) -> None:
+    def publish(self, name: str, /, **overrides: Any) -> None:
         """Write a snapshot."""
         given: dict[str, Any] = {
             "name": snapshot_name(name),
             "digest": digest_of(name),
             "documents": documents_of(name),
         }
-        published = SnapshotPublished(**{**given, **more}, publisher=OLGA.key_id, git_dirty=False)
+        published = SnapshotPublished(**{**given, **overrides}, publisher=OLGA.key_id, git_dirty=False)
         self.write(OLGA, SNAPSHOTS, published.digest, published)
 
     def write(self, signer: Signer, topic: str, key: str, event: Event, issued_ms: int | None = None) -> Record:
@@ -90,39 +90,44 @@ class ControlLog:
         self.blind = self.blind_fold(self.blind, record)
         return record
 
-    def again(self, record: Record) -> None:
+    def append_copy(self, record: Record) -> None:
         """Append a copy of a record."""
         place = {"offset": self._offsets[record.topic], "timestamp_ms": self.now_ms}
         self._offsets[record.topic] += 1
         self.append(msgspec.structs.replace(record, **place))
 
-    def say(self, kind: Any, scope: str = "everything", signer: Ed25519Signer = OLGA, **more: Any) -> str:
+    def send_command(self, kind: Any, scope: str = "everything", signer: Ed25519Signer = OLGA, **overrides: Any) -> str:
         """Write a command; its id."""
-        given: dict[str, Any] = {"command_id": f"c{self._offsets[COMMANDS]}", "by": signer.key_id, **more}
+        given: dict[str, Any] = {"command_id": f"c{self._offsets[COMMANDS]}", "by": signer.key_id, **overrides}
         command = Command(kind=kind, scope=scope, **given)
         self.write(signer, COMMANDS, scope, command)
         return command.command_id
 
-    def activate(self, name: str, **more: Any) -> str:
+    def activate(self, name: str, **overrides: Any) -> str:
         """Write the activation of a snapshot; its id."""
         active = None if self.state.active is None else self.state.active.name
-        given = {"policy_snapshot": snapshot_name(name), "policy_digest": digest_of(name), "previous": active, **more}
-        return self.say("activate", **given)
+        given = {
+            "policy_snapshot": snapshot_name(name),
+            "policy_digest": digest_of(name),
+            "previous": active,
+            **overrides,
+        }
+        return self.send_command("activate", **given)
 
-    def agree(self, person: str, command_id: str, name: str, **more: Any) -> str:
+    def sign_off(self, person: str, command_id: str, name: str, **overrides: Any) -> str:
         """Write a person's sign-off of an activation."""
-        given = {"ref": command_id, "policy_digest": digest_of(name), **more}
-        return self.say("sign_off", signer=PEOPLE[person], **given)
+        given = {"ref": command_id, "policy_digest": digest_of(name), **overrides}
+        return self.send_command("sign_off", signer=PEOPLE[person], **given)
 
-    def later(self, hours: float) -> None:
+    def advance(self, hours: float) -> None:
         """Let time pass."""
         self.now_ms += int(hours * 3_600_000)
 
     @property
     def last(self) -> FoldResult:
         """What became of the last command."""
-        assert self.state.last is not None
-        return self.state.last
+        assert self.state.last_result is not None
+        return self.state.last_result
 
     @property
     def active(self) -> str | None:

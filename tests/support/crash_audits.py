@@ -15,7 +15,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Final
 
-from crash_findings import Expect
+from crash_findings import ViolationCollector
 from crash_load import AMOUNT_MAX, RATE, TOPICS, WEIGHTS, amount_of, finding_of
 
 from sluicegate.schemas.codec import Codec
@@ -38,7 +38,7 @@ TOLD_AFTER_MS: Final = 90_000
 """An epoch that has been over for so long at the end of the log has told its key, though oversight was away."""
 
 
-class _Book:
+class _LogIndex:
     """The events of one log about audit. Epochs are (offset, appended at, command), in the order of the log."""
 
     def __init__(self, records: Iterable[Record]) -> None:
@@ -54,7 +54,7 @@ class _Book:
         self.findings: dict[str, list[Finding]] = defaultdict(list)
         self.results: dict[str, list[Result]] = defaultdict(list)
         self.last_ms = 0
-        for record in sorted(records, key=lambda each: (each.topic, each.partition, each.offset)):
+        for record in sorted(records, key=lambda record: (record.topic, record.partition, record.offset)):
             self.last_ms = max(self.last_ms, record.timestamp_ms)
             try:
                 self._put(record, codec.decode(record.value))
@@ -108,46 +108,56 @@ def audit_findings(
     records: Iterable[Record], numbers: Mapping[str, int], master: bytes
 ) -> tuple[dict[str, int], dict[str, list[str]]]:
     """What was counted, and every broken promise. ``numbers`` says which job is which of the load."""
-    book, expect = _Book(records), Expect()
-    draws = [event for found in book.drawn.values() for event in found]
-    _expect_draws(book, expect)
-    across = _expect_sample(book, expect, numbers, master)
-    _expect_epochs(book, expect, master)
-    _expect_findings(book, expect)
-    said = Counter(event.finding for found in book.findings.values() for event in found)
+    log_index, expect = _LogIndex(records), ViolationCollector()
+    draws = [event for audit_draws in log_index.drawn.values() for event in audit_draws]
+    _expect_draws(log_index, expect)
+    across = _expect_sample(log_index, expect, numbers, master)
+    _expect_epochs(log_index, expect, master)
+    _expect_findings(log_index, expect)
+    reply = Counter(event.finding for findings in log_index.findings.values() for event in findings)
     epochs = Counter(event.epoch for event in draws if event.drawn)
     counts = {
         "finished jobs": len(draws),
         "drawn because they must be": sum(event.mandatory for event in draws),
         "drawn across epochs": across,
-        "epochs told": len(book.told),
+        "epochs told": len(log_index.told),
         **{f"drawn in epoch {number}": count for number, count in epochs.items()},
-        **{f"findings {word}": count for word, count in said.items()},
+        **{f"findings {word}": count for word, count in reply.items()},
     }
     return dict(sorted(counts.items())), expect.broken
 
 
-def _expect_draws(book: _Book, expect: Expect) -> None:
+def _expect_draws(log_index: _LogIndex, expect: ViolationCollector) -> None:
     """A job that has ended is drawn once or not, in the turn that ended it; no other job is."""
-    ended = {job: found for job, found in book.closed.items() if any(each.outcome in FINISHED for each in found)}
-    expect("a finished job has no draw", ended.keys() - book.drawn.keys())
-    expect("a job was drawn twice", [job for job, found in book.drawn.items() if len(found) > 1])
-    expect("an unfinished job has a draw", book.drawn.keys() - ended.keys())
-    places = {(each.job_id, each.outcome, str(each.cause)) for found in ended.values() for each in found}
-    said = {(each.job_id, each.outcome, str(each.cause)) for found in book.drawn.values() for each in found}
-    expect("a draw is not of what ended the job", said - places)
+    ended = {
+        job: closed_events
+        for job, closed_events in log_index.closed.items()
+        if any(closed.outcome in FINISHED for closed in closed_events)
+    }
+    expect("a finished job has no draw", ended.keys() - log_index.drawn.keys())
+    expect("a job was drawn twice", [job for job, audit_draws in log_index.drawn.items() if len(audit_draws) > 1])
+    expect("an unfinished job has a draw", log_index.drawn.keys() - ended.keys())
+    places = {
+        (closed.job_id, closed.outcome, str(closed.cause))
+        for closed_events in ended.values()
+        for closed in closed_events
+    }
+    reply = {
+        (draw.job_id, draw.outcome, str(draw.cause)) for audit_draws in log_index.drawn.values() for draw in audit_draws
+    }
+    expect("a draw is not of what ended the job", reply - places)
     expect("a number of audits has a gap", [
-        agent for agent, found in book.numbers.items() if found != list(range(1, len(found) + 1))
+        agent for agent, found in log_index.numbers.items() if found != list(range(1, len(found) + 1))
     ])  # fmt: skip
 
 
-def _expect_sample(book: _Book, expect: Expect, numbers: Mapping[str, int], master: bytes) -> int:
+def _expect_sample(log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], master: bytes) -> int:
     """Each job is as likely as when it was judged, and drawn under the key of when it ended; how many of two epochs."""
     other_epoch, other_chance, other_draw, across = [], [], [], 0
-    for job, found in book.drawn.items():
-        event, judged = found[0], book.decisions[job][-1]
-        number, _ = book.epoch_at(event.control_offset)
-        before, scale = book.epoch_at(judged.control_offset)
+    for job, audit_draws in log_index.drawn.items():
+        event, judged = audit_draws[0], log_index.decisions[job][-1]
+        number, _ = log_index.epoch_at(event.control_offset)
+        before, scale = log_index.epoch_at(judged.control_offset)
         across += 0 < before < number
         stratum = "egress" if TOPICS[numbers[job] % len(TOPICS)] == "call" else "read"
         mandatory = amount_of(numbers[job]) > AMOUNT_MAX
@@ -166,51 +176,56 @@ def _expect_sample(book: _Book, expect: Expect, numbers: Mapping[str, int], mast
     return across
 
 
-def _expect_epochs(book: _Book, expect: Expect, master: bytes) -> None:
+def _expect_epochs(log_index: _LogIndex, expect: ViolationCollector, master: bytes) -> None:
     """One epoch after another, each committed to; its key is told once, when it is over."""
-    begun = [command.epoch or 0 for _, _, command in book.epochs]
-    told = [command.epoch or 0 for command in book.told]
+    begun = [command.epoch or 0 for _, _, command in log_index.epochs]
+    messages = [command.epoch or 0 for command in log_index.told]
     expect("epochs were not begun one after another", [begun] if begun != list(range(1, len(begun) + 1)) else [])
-    keys = {number: key_of(master, number) for number in {*begun, *told}}
+    keys = {number: key_of(master, number) for number in {*begun, *messages}}
     expect("an epoch is committed to another key", [
         command.epoch
-        for _, _, command in book.epochs
+        for _, _, command in log_index.epochs
         if command.commitment != hashlib.sha256(keys[command.epoch or 0]).hexdigest()
     ])  # fmt: skip
-    expect("an epoch told another key", [each for each in book.told if each.revealed != keys[each.epoch or 0].hex()])
-    expect("a key was told twice", [number for number, count in Counter(told).items() if count > 1])
+    expect(
+        "an epoch told another key",
+        [command for command in log_index.told if command.revealed != keys[command.epoch or 0].hex()],
+    )
+    expect("a key was told twice", [number for number, count in Counter(messages).items() if count > 1])
     over = {
         command.epoch
-        for (_, _, command), (_, ended_ms, _) in zip(book.epochs, book.epochs[1:], strict=False)
-        if book.last_ms - ended_ms > TOLD_AFTER_MS
+        for (_, _, command), (_, ended_ms, _) in zip(log_index.epochs, log_index.epochs[1:], strict=False)
+        if log_index.last_ms - ended_ms > TOLD_AFTER_MS
     }
-    expect("a key was not told", over - set(told))
-    expect("a key was told while its epoch went on", [number for number in told if number == begun[-1]])
+    expect("a key was not told", over - set(messages))
+    expect("a key was told while its epoch went on", [number for number in messages if number == begun[-1]])
 
 
-def _expect_findings(book: _Book, expect: Expect) -> None:
+def _expect_findings(log_index: _LogIndex, expect: ViolationCollector) -> None:
     """A drawn job is asked about once, with what its caller got, and found once: what people said."""
-    drawn = {event.request_id: event for found in book.drawn.values() for event in found if event.drawn}
-    expect("a request of nothing drawn", (book.asked.keys() ^ drawn.keys()) - drawn.keys())
-    expect("a drawn job has not one request", [each for each in drawn if len(book.asked[each or ""]) != 1])
-    expect("a sample has not one resolution", [each for each in drawn if len(book.resolutions[each or ""]) != 1])
+    drawn = {
+        event.request_id: event for audit_draws in log_index.drawn.values() for event in audit_draws if event.drawn
+    }
+    expect("a request of nothing drawn", (log_index.asked.keys() ^ drawn.keys()) - drawn.keys())
+    expect("a drawn job has not one request", [item for item in drawn if len(log_index.asked[item or ""]) != 1])
+    expect("a sample has not one resolution", [item for item in drawn if len(log_index.resolutions[item or ""]) != 1])
     expect("a resolved sample has not one finding", [
-        key for key in book.resolutions if len(book.findings[key]) != len(book.resolutions[key][:1])
+        key for key in log_index.resolutions if len(log_index.findings[key]) != len(log_index.resolutions[key][:1])
     ])  # fmt: skip
-    expect("a finding of nothing resolved", [each for each, found in book.findings.items() if found and (
-        not book.resolutions[each]
+    expect("a finding of nothing resolved", [item for item, findings in log_index.findings.items() if findings and (
+        not log_index.resolutions[item]
     )])  # fmt: skip
     expect("a finding is not what was said", [
         (event.job_id, event.finding)
-        for found in book.findings.values()
-        for event in found
+        for findings in log_index.findings.values()
+        for event in findings
         if event.finding != finding_of(event.job_id)
         or event.request_id not in drawn
         or event.job_id != drawn[event.request_id].job_id
     ])  # fmt: skip
     expect("a request shows another result", [
         request.job_id
-        for found in book.asked.values()
-        for request in found
-        if request.output not in [result.output for result in book.results[request.job_id]]
+        for approval_requests in log_index.asked.values()
+        for request in approval_requests
+        if request.output not in [result.output for result in log_index.results[request.job_id]]
     ])  # fmt: skip

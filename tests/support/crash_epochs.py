@@ -44,7 +44,7 @@ class Epochs:
     def _next_moment(self) -> None:
         self._from_ms = self._random.uniform(*MOMENT_MS)
 
-    def see(self, record: Record, event: Event) -> None:
+    def apply(self, record: Record, event: Event) -> None:
         """Take up a command of the log, or a draw."""
         if isinstance(event, AuditDrawn) and event.epoch == self._number:
             self._drawn += event.drawn

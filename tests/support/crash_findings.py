@@ -44,19 +44,19 @@ class Findings(msgspec.Struct):
         return set(self.broken)
 
 
-class Expect:
+class ViolationCollector:
     """Collects the promises that were broken, with some examples."""
 
     def __init__(self) -> None:
         self.broken: dict[str, list[str]] = {}
 
     def __call__(self, name: str, faulty: Iterable[Any]) -> None:
-        shown = [str(each) for each in faulty]
+        shown = [str(item) for item in faulty]
         if shown:
             self.broken[name] = [f"{len(shown)} in all", *shown[:SHOWN]]
 
 
-class _Book:
+class _LogIndex:
     """The events of one log, sorted by what the promises are about."""
 
     def __init__(self, records: Iterable[Record]) -> None:
@@ -72,7 +72,7 @@ class _Book:
         self.lost: Counter[Key] = Counter()
         self.seqs: dict[tuple[str, bytes], list[int]] = defaultdict(list)
         self.counts: Counter[str] = Counter()
-        for record in sorted(records, key=lambda each: (each.topic, each.partition, each.offset)):
+        for record in sorted(records, key=lambda record: (record.topic, record.partition, record.offset)):
             try:
                 event = codec.decode(record.value)
             except Undecodable:
@@ -111,12 +111,12 @@ class _Book:
 
 def effects_of(folder: Path) -> Counter[Key]:
     """How often each attempt of each job took effect in the world."""
-    found: Counter[Key] = Counter()
+    effects: Counter[Key] = Counter()
     for file in sorted(folder.glob("*")) if folder.exists() else ():
         for line in file.read_text().splitlines():
             job_id, attempt = line.split(" ")
-            found[job_id, int(attempt)] += 1
-    return found
+            effects[job_id, int(attempt)] += 1
+    return effects
 
 
 def findings(
@@ -126,29 +126,31 @@ def findings(
 
     ``submitted`` says of each job whether policy permits it; without ``to_the_end`` nobody worked on the grants.
     """
-    book, expect = _Book(records), Expect()
+    log_index, expect = _LogIndex(records), ViolationCollector()
     permitted = {job for job, allowed in submitted.items() if allowed}
-    expect("an intent is not in the log", submitted.keys() - {intent.job_id for intent in book.intents.values()})
-    expect("an intent has no decision", submitted.keys() - book.decisions.keys())
-    expect("an intent has two decisions", [job for job, found in book.decisions.items() if len(found) > 1])
-    expect("an intent has no answer", book.intents.keys() - book.answers.keys())
-    expect("an intent was answered twice", [at for at, count in book.answers.items() if count > 1])
-    said = {job for job, found in book.decisions.items() if found[0].decision in PERMITS}
-    expect("a decision is wrong", said ^ (permitted & book.decisions.keys()))
-    expect("a grant is missing", [job for job in said if not book.granted[job, 1] or not book.grants[job, 1]])
-    expect("a grant is doubled", [key for key, count in (book.granted + book.grants).items() if count > 2])
-    expect("a grant was not journalled so", book.granted.keys() ^ book.grants.keys())
-    expect("a denied job was granted", [key for key in book.granted if key[0] not in permitted])
-    expect("a seq has a gap", [at for at, seqs in book.seqs.items() if seqs != list(range(1, len(seqs) + 1))])
-    expect("an attempt started twice", [key for key, count in book.starts.items() if count > 1])
-    expect("an attempt started without a grant", book.starts.keys() - book.grants.keys())
+    expect("an intent is not in the log", submitted.keys() - {intent.job_id for intent in log_index.intents.values()})
+    expect("an intent has no decision", submitted.keys() - log_index.decisions.keys())
+    expect("an intent has two decisions", [job for job, decisions in log_index.decisions.items() if len(decisions) > 1])
+    expect("an intent has no answer", log_index.intents.keys() - log_index.answers.keys())
+    expect("an intent was answered twice", [at for at, count in log_index.answers.items() if count > 1])
+    reply = {job for job, decisions in log_index.decisions.items() if decisions[0].decision in PERMITS}
+    expect("a decision is wrong", reply ^ (permitted & log_index.decisions.keys()))
+    expect(
+        "a grant is missing", [job for job in reply if not log_index.granted[job, 1] or not log_index.grants[job, 1]]
+    )
+    expect("a grant is doubled", [key for key, count in (log_index.granted + log_index.grants).items() if count > 2])
+    expect("a grant was not journalled so", log_index.granted.keys() ^ log_index.grants.keys())
+    expect("a denied job was granted", [key for key in log_index.granted if key[0] not in permitted])
+    expect("a seq has a gap", [at for at, seqs in log_index.seqs.items() if seqs != list(range(1, len(seqs) + 1))])
+    expect("an attempt started twice", [key for key, count in log_index.starts.items() if count > 1])
+    expect("an attempt started without a grant", log_index.starts.keys() - log_index.grants.keys())
     expect("an attempt took effect twice", [key for key, count in effects.items() if count > 1])
-    expect("an effect without a start", effects.keys() - book.starts.keys())
-    expect("a job has two results", [job for job, count in book.results.items() if count > 1])
+    expect("an effect without a start", effects.keys() - log_index.starts.keys())
+    expect("a job has two results", [job for job, count in log_index.results.items() if count > 1])
     if to_the_end:
-        expect("a job has no result", permitted - book.results.keys())
-        expect("a result without an effect", book.results.keys() - {job for job, _ in effects})
-        ends = {job: [each.outcome for each in found] for job, found in book.closed.items()}
+        expect("a job has no result", permitted - log_index.results.keys())
+        expect("a result without an effect", log_index.results.keys() - {job for job, _ in effects})
+        ends = {job: [closed.outcome for closed in closed_events] for job, closed_events in log_index.closed.items()}
         expect("a job was not closed once, succeeded", [job for job in permitted if ends.get(job) != ["succeeded"]])
-    counts = {**book.counts, "lost attempts": len(book.lost), "effects": sum(effects.values())}
+    counts = {**log_index.counts, "lost attempts": len(log_index.lost), "effects": sum(effects.values())}
     return Findings(dict(sorted(counts.items())), expect.broken)

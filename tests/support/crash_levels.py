@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
-from crash_findings import Expect
+from crash_findings import ViolationCollector
 from crash_load import AUTONOMY, first_levels
 from crash_review import Entry, Place
 
@@ -49,11 +49,11 @@ BEYOND: Final = ("overran", "exceeded")
 """Ends of an attempt that break a constraint."""
 
 
-def _place(cause: Cause) -> Place:
+def _get_position(cause: Cause) -> Place:
     return cause.topic, cause.partition, cause.offset
 
 
-class _Book:
+class _LogIndex:
     """Each agent's journal, and what its events were caused by."""
 
     def __init__(self, records: Iterable[Record]) -> None:
@@ -62,7 +62,7 @@ class _Book:
         self.inputs: dict[Place, Any] = {}
         self.findings: dict[Place, Finding] = {}
         self.changes: dict[str, list[LevelChanged]] = defaultdict(list)
-        for record in sorted(records, key=lambda each: (each.topic, each.partition, each.offset)):
+        for record in sorted(records, key=lambda record: (record.topic, record.partition, record.offset)):
             try:
                 event: Any = codec.decode(record.value)
             except Undecodable:
@@ -72,7 +72,7 @@ class _Book:
             elif isinstance(event, (Result, AttemptEnded, Quarantined, Resolution)):
                 self.inputs[record.topic, record.partition, record.offset] = event
             elif isinstance(event, Finding):
-                self.findings[_place(event.cause)] = event
+                self.findings[_get_position(event.cause)] = event
             elif isinstance(event, LevelChanged):
                 self.changes[event.agent_id].append(event)
 
@@ -80,9 +80,9 @@ class _Book:
 class _Replay:
     """One agent's history, counted once more."""
 
-    def __init__(self, book: _Book, agent: str, terms: AutonomyTerms) -> None:
-        self._book, self._terms = book, terms
-        self._said = book.changes[agent]
+    def __init__(self, log_index: _LogIndex, agent: str, terms: AutonomyTerms) -> None:
+        self._book, self._terms = log_index, terms
+        self._said = log_index.changes[agent]
         self._jobs: dict[str, ScoredJob] = defaultdict(ScoredJob)
         self._violated: set[str] = set()
         self._moves: dict[str, int] = {}
@@ -93,13 +93,13 @@ class _Replay:
         self.changes: list[LevelTransition] = []
         self.found = 0
         self.other_levels: list[tuple[str, int | None, int]] = []
-        for event in book.journal[agent]:
+        for event in log_index.journal[agent]:
             if isinstance(event, Decision) and event.level != self.score.level:
                 self.other_levels.append((event.job_id, event.level, self.score.level))
             for word, job_id in self._words(event):
                 self._happened(event.at_ms, word, job_id)
             if isinstance(event, Closed):
-                self._moves[event.job_id] = self.score.moves
+                self._moves[event.job_id] = self.score.level_changes
 
     def _happened(self, at_ms: int, word: TrustEventKind, job_id: str | None) -> None:
         job = None if job_id is None else self._jobs[job_id]
@@ -111,7 +111,7 @@ class _Replay:
 
     def _words(self, event: Decision | Closed | Noted | BreachRecorded) -> Iterator[tuple[TrustEventKind, str | None]]:
         """What an event of the journal says of the agent: by what caused it, not by what the gate made of that."""
-        cause = self._book.inputs.get(_place(event.cause))
+        cause = self._book.inputs.get(_get_position(event.cause))
         if isinstance(event, Closed) and isinstance(cause, Result):
             yield from self._result(cause)
         elif isinstance(event, Closed) and isinstance(cause, AttemptEnded) and cause.outcome in BEYOND:
@@ -120,10 +120,10 @@ class _Replay:
             self._violated.add(cause.job_id)
             yield "policy_violation", cause.job_id
         elif isinstance(event, Noted) and event.kind == "finding" and isinstance(cause, Resolution):
-            if _place(event.cause) in self._book.findings:
+            if _get_position(event.cause) in self._book.findings:
                 self.found += 1
                 words: dict[str | None, TrustEventKind] = {"correct": "found_correct", "wrong": "found_wrong"}
-                if cause.choice != "correct" or self._moves.get(cause.job_id) == self.score.moves:
+                if cause.choice != "correct" or self._moves.get(cause.job_id) == self.score.level_changes:
                     yield words.get(cause.choice, "found_harmful"), cause.job_id
         elif isinstance(event, Noted) and isinstance(cause, Resolution) and cause.kind == "level":
             is_open = cause.request_id == self._open
@@ -142,54 +142,61 @@ class _Replay:
 
 def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[dict[str, int], dict[str, list[str]]]:
     """What was counted, and every broken promise. ``gates`` are the entries that the gate has left in its state."""
-    book, expect = _Book(records), Expect()
+    log_index, expect = _LogIndex(records), ViolationCollector()
     terms = AutonomyTerms(AutonomyDocument.model_validate(AUTONOMY))
     left = {key: msgspec.msgpack.decode(value, type=Trust) for key, name, value in gates if name == ENTRY}
-    agents = {agent for agent, found in book.journal.items() if any(isinstance(each, Decision) for each in found)}
-    replays = {agent: _Replay(book, agent, terms) for agent in sorted(agents)}
+    agents = {agent for agent, found in log_index.journal.items() if any(isinstance(item, Decision) for item in found)}
+    replays = {agent: _Replay(log_index, agent, terms) for agent in sorted(agents)}
     expect("an agent's level moved otherwise", [
-        (agent, *_first_difference(replay, book.changes[agent]))
+        (agent, *_first_difference(replay, log_index.changes[agent]))
         for agent, replay in replays.items()
-        if [_moved(change) for change in replay.changes] != [_said(each) for each in book.changes[agent]]
+        if [_computed_change(change) for change in replay.changes]
+        != [_recorded_change(event) for event in log_index.changes[agent]]
     ])  # fmt: skip
     expect("a number of levels has a gap", [
-        agent for agent, found in book.changes.items() if [each.number for each in found] != [*range(1, len(found) + 1)]
+        agent for agent, events in log_index.changes.items()
+        if [event.number for event in events] != [*range(1, len(events) + 1)]
     ])  # fmt: skip
-    expect("a level moved of nobody's agent", book.changes.keys() - agents)
+    expect("a level moved of nobody's agent", log_index.changes.keys() - agents)
     expect(
         "a decision was taken at another level", [level for replay in replays.values() for level in replay.other_levels]
     )
     found = sum(replay.found for replay in replays.values())
-    expect("a finding did not count once", [(len(book.findings), found)] if len(book.findings) != found else [])
+    expect(
+        "a finding did not count once", [(len(log_index.findings), found)] if len(log_index.findings) != found else []
+    )
     expect("agents have no trust, or nobody has", agents ^ left.keys())
     expect("an agent's score is another", [
         (agent, _score(left[agent]), _score(replay.score))
         for agent, replay in replays.items()
         if agent in left and _score(left[agent]) != _score(replay.score)
     ])  # fmt: skip
-    words = Counter(event.change for found in book.changes.values() for event in found)
+    words = Counter(event.change for events in log_index.changes.values() for event in events)
     refused = [
         event
-        for event in book.inputs.values()
+        for event in log_index.inputs.values()
         if isinstance(event, Resolution) and event.kind == "level" and event.outcome == "denied"
     ]
     ends = {"promotions refused": len(refused)} if refused else {}
     return {**{f"levels {word}": count for word, count in sorted(words.items())}, **ends}, expect.broken
 
 
-def _moved(change: LevelTransition) -> tuple[Any, ...]:
+def _computed_change(change: LevelTransition) -> tuple[Any, ...]:
     before = change.before
     return change.change, before.level, change.level, before.successes, before.errors, before.right, before.wrong
 
 
-def _said(event: LevelChanged) -> tuple[Any, ...]:
+def _recorded_change(event: LevelChanged) -> tuple[Any, ...]:
     counted = (event.successes_count, event.errors_count, event.labelled_correct_count, event.labelled_wrong_count)
     return event.change, event.level_before, event.level, *counted
 
 
-def _first_difference(replay: _Replay, said: list[LevelChanged]) -> tuple[Any, ...]:
+def _first_difference(replay: _Replay, events: list[LevelChanged]) -> tuple[Any, ...]:
     """Where the two part: which change, as counted here and as the log has it."""
-    here, there = [_moved(change) for change in replay.changes], [_said(each) for each in said]
+    here, there = (
+        [_computed_change(change) for change in replay.changes],
+        [_recorded_change(event) for event in events],
+    )
     at = next((at for at, (one, other) in enumerate(zip(here, there, strict=False)) if one != other), None)
     at = min(len(here), len(there)) if at is None else at
     return at + 1, here[at : at + 1], there[at : at + 1]
@@ -197,4 +204,10 @@ def _first_difference(replay: _Replay, said: list[LevelChanged]) -> tuple[Any, .
 
 def _score(score: TrustScore) -> tuple[Any, ...]:
     """What of a score does not depend on how finely time is sliced."""
-    return *msgspec.structs.astuple(get_counts(score)), score.asked, score.drift, score.begun, score.moves
+    return (
+        *msgspec.structs.astuple(get_counts(score)),
+        score.requested_level,
+        score.drift,
+        score.period_number,
+        score.level_changes,
+    )

@@ -15,7 +15,7 @@ from confluent_kafka import KafkaError, Message, Producer
 from sluicegate.admin.prepare import PreparedTenant, prepare
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import FindingWord
+from sluicegate.schemas.events import FindingKind
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.partitioner import choose_partition
@@ -139,7 +139,7 @@ WORKFLOW: Final = {
 }
 
 
-def returns_of(number: int) -> str:
+def get_output_kind(number: int) -> str:
     """What the handler of a job returns: `clean`, `redact` (a person's number), `hold` (a key), or `breach`.
 
     The last is clean, too, but the handler has tried to spend more than it may.
@@ -154,7 +154,7 @@ def amount_of(number: int) -> int:
     return number % 50
 
 
-def finding_of(job_id: str) -> FindingWord:
+def finding_of(job_id: str) -> FindingKind:
     """What people find a sampled job to be, whoever looks at it and whenever."""
     chance = hashlib.sha256(job_id.encode()).digest()[0]
     return "correct" if chance < 205 else "wrong" if chance < 235 else "harmful"
@@ -165,9 +165,9 @@ def is_signed_off(request_id: str) -> bool:
     return hashlib.sha256(request_id.encode()).digest()[0] < 205
 
 
-def fate_of(number: int, intents: int) -> str | None:
+def get_review_choice(number: int, intents: int) -> str | None:
     """What people do with the output of a job that is held; nothing is left to expire at the end of the load."""
-    if returns_of(number) not in ("hold", "breach"):
+    if get_output_kind(number) not in ("hold", "breach"):
         return None
     turns = FATES if number * 2 < intents else FATES[:-1]
     return turns[number // 40 % len(turns)]
@@ -190,7 +190,7 @@ def first_levels() -> dict[str, int]:
     return {name: number % 2 for number, name in enumerate(agent_names())}
 
 
-def said_of(kind: str, request_id: str, job_id: str) -> dict[str, Any]:
+def build_verdict_fields(kind: str, request_id: str, job_id: str) -> dict[str, Any]:
     """What people say of a sample or a promotion: the fields of their verdict that do not follow from the request."""
     finding = finding_of(job_id) if kind == "audit" else None
     good = is_signed_off(request_id) if finding is None else finding == "correct"
@@ -223,12 +223,12 @@ def payload_of(number: int, intents: int) -> dict[str, Any]:
     return {
         "number": number,
         "amount": amount_of(number),
-        "returns": returns_of(number),
-        "fate": fate_of(number, intents),
+        "returns": get_output_kind(number),
+        "fate": get_review_choice(number, intents),
     }
 
 
-def prepared(settings: Settings, folder: Path) -> PreparedTenant:
+def prepare_crash_tenant(settings: Settings, folder: Path) -> PreparedTenant:
     """The tenant with the crash test's policy and agents; with an embedded broker where the settings name none."""
     folder.mkdir(parents=True)
     for name, document in documents().items():
@@ -266,8 +266,8 @@ class Load:
         for _ in range(len(self._agents)):
             agent = self._agents[0]
             self._agents.rotate(-1)
-            room = min(OPEN_MAX - self.open[agent], up_to - len(self.submitted), 20)
-            for _ in range(room):
+            capacity = min(OPEN_MAX - self.open[agent], up_to - len(self.submitted), 20)
+            for _ in range(capacity):
                 self._write_next(agent)
             self._producers[agent].poll(0)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from crash_load import TOPICS, TRIGGER, Load, agent_names, payload_of, returns_of
+from crash_load import TOPICS, TRIGGER, Load, agent_names, get_output_kind, payload_of
 
 from sluicegate.clients.runs import Runs
 from sluicegate.streams.settings import Settings
@@ -13,14 +13,16 @@ STEPS: Final = ("first", "second", "third")
 """The actions of a run that asks nobody."""
 
 
-class Mixed:
+class WorkflowLoad:
     """Begins runs as the load goes on; each payload is that of a job of the load that reads, with a clean output."""
 
     def __init__(self, settings: Settings, count: int, load: Load) -> None:
         self.count, self.begun, self.ended = count, 0, 0
         self._load = load
         kinds = {number: TOPICS[number % len(TOPICS)] for number in range(load.intents)}
-        self._numbers = [number for number, kind in kinds.items() if (kind, returns_of(number)) == ("read", "clean")]
+        self._numbers = [
+            number for number, kind in kinds.items() if (kind, get_output_kind(number)) == ("read", "clean")
+        ]
         self._client = Runs(settings, agent_names()[0]) if count else None
 
     @property

@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from confluent_kafka import Producer
-from crash_load import PEOPLE, said_of
+from crash_load import PEOPLE, build_verdict_fields
 
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
@@ -44,7 +44,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Verdict
 from sluicegate.schemas.ids import derive_id
-from sluicegate.streams.contract.engine import Headers, Out
+from sluicegate.streams.contract.engine import Headers, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import VERDICTS, to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
@@ -96,7 +96,7 @@ def suspend(file: Path) -> None:
         file.unlink()
 
 
-class Rest:
+class CrashWindow:
     """A moment between two things that belong together."""
 
     def __init__(self, file: Path) -> None:
@@ -120,7 +120,7 @@ def make_patient(rest: Callable[[], None]) -> None:
     quix_application._Producer = Patient  # type: ignore[misc]  # the test's engine takes the place of the sound one
 
 
-def make_offsets_apart(rest: Rest) -> None:
+def make_offsets_apart(rest: CrashWindow) -> None:
     """The consumer commits what was read; what was written follows in a transaction of its own."""
     from sluicegate.streams.engines import quix_application
 
@@ -133,7 +133,7 @@ def make_offsets_apart(rest: Rest) -> None:
     quix_application._Producer = Apart  # type: ignore[misc]  # as above
 
 
-def make_at_least_once(rest: Rest) -> None:
+def make_at_least_once(rest: CrashWindow) -> None:
     """Outputs are committed by themselves; state and offsets come later."""
     from sluicegate.streams.engines import quix_application
 
@@ -148,7 +148,7 @@ def make_at_least_once(rest: Rest) -> None:
     quix_application._Producer = Plain  # type: ignore[misc]  # as above
 
 
-VARIANTS: Final[dict[str, Callable[[Rest], None]]] = {
+VARIANTS: Final[dict[str, Callable[[CrashWindow], None]]] = {
     "patient": make_patient,
     "at_least_once": make_at_least_once,
     "offsets_apart": make_offsets_apart,
@@ -166,7 +166,7 @@ def run_worker(settings: Settings, instance: str) -> int:
         effects = os.open(file, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
         os.write(effects, f"{call.job_id} {call.attempt}\n".encode())
         time.sleep(WORK_SEC)
-        return returned(call)
+        return build_handler_output(call)
 
     worker = Worker(settings, POOL, instance=instance)
     worker.handles("*", spends=(BUDGET,))(handle)
@@ -180,7 +180,7 @@ def run_worker(settings: Settings, instance: str) -> int:
     return 0
 
 
-def returned(call: Call) -> dict[str, Any]:
+def build_handler_output(call: Call) -> dict[str, Any]:
     """What the handler returns, as the payload says."""
     number, kind = call.payload["number"], call.payload["returns"]
     output = {"number": number, "attempt": call.attempt, "mark": mark_of(number), "fate": call.payload["fate"]}
@@ -197,7 +197,7 @@ def returned(call: Call) -> dict[str, Any]:
 def written_again(output: Any) -> Any:
     """The worker's outputs, some of which are written a second time, byte for byte."""
 
-    def outputs(self: WorkerEvents, done: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[Out]:
+    def outputs(self: WorkerEvents, done: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[OutputRecord]:
         out, *more = output(self, done, headers, broken)
         last = done.grant.job_id.rpartition("-")[2]
         again = (int(last) if last.isdigit() else zlib.crc32(last.encode())) % TWICE_EVERY == 0
@@ -244,8 +244,8 @@ class Verdicts:
         """
         share = PEOPLE[int(hashlib.sha256(request.request_id.encode()).hexdigest(), 16) % len(PEOPLE)]
         old = time.time_ns() // 1_000_000 - request.created_at_ms > ANSWER_SEC_MAX * 1_000
-        said = self._written.get(request.request_id)
-        return (share == self._person or old) and (said is None or time.monotonic() - said > ANSWER_SEC_MAX)
+        reply = self._written.get(request.request_id)
+        return (share == self._person or old) and (reply is None or time.monotonic() - reply > ANSWER_SEC_MAX)
 
     def write(self, request: Request) -> None:
         """Say what the request is fated to."""
@@ -258,7 +258,7 @@ class Verdicts:
             policy_snapshot=request.policy_snapshot,
             job_hash=request.job_hash,
             decision_ts_ms=now_ms,
-            **said_of(request.kind, request.request_id, request.job_id),
+            **build_verdict_fields(request.kind, request.request_id, request.job_id),
         )
         key, value = DEFAULT_DESK.encode(), self._codec.encode(verdict)
         headers = build_signed_headers(self._signer, self._topic, verdict, verdict.verdict_id, now_ms, key, value)
@@ -288,7 +288,7 @@ def main() -> None:
     if options.kind == "deadly":
         make_patient(lambda: suspend(victim_file(settings.run_dir)))
     else:
-        VARIANTS[options.kind](Rest(resting_file(settings, options.instance)))
+        VARIANTS[options.kind](CrashWindow(resting_file(settings, options.instance)))
     sys.exit(run_processor("gate", settings, options.instance))
 
 

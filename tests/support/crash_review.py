@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
-from crash_findings import Expect
-from crash_load import fate_of, returns_of
+from crash_findings import ViolationCollector
+from crash_load import get_output_kind, get_review_choice
 from crash_process import SSN, mark_of, secret_of
 
 from sluicegate.processors.base.context import STATE_ENTRY
@@ -60,7 +60,7 @@ Entry = tuple[str, str, bytes]
 """Key, name and value of something that an application remembers."""
 
 
-class _Book:
+class _LogIndex:
     """The events about outputs, sorted by what the promises are about."""
 
     def __init__(self, records: Iterable[Record]) -> None:
@@ -91,13 +91,13 @@ class _Book:
                 self.others.append(record)
 
     def _put(self, record: Record, event: Any) -> None:
-        place = (record.topic, record.partition, record.offset)
+        position = (record.topic, record.partition, record.offset)
         if record.topic not in UNREVIEWED and not isinstance(event, Result):
             self.others.append(record)
         if record.topic == "job.results" and hasattr(event, "cause"):
             self._put_result(record, event)
         elif isinstance(event, Output):
-            self.outputs[event.grant_id].append(place)
+            self.outputs[event.grant_id].append(position)
             self.jobs[event.grant_id] = event.job_id
         elif isinstance(event, ApprovalRequest) and event.kind == "output":
             self.asked[event.request_id] += 1
@@ -108,7 +108,7 @@ class _Book:
         elif isinstance(event, Resolved):
             self.resolved[event.request_id] += 1
         elif isinstance(event, Resolution):
-            self.resolutions[event.request_id].append((place, event))
+            self.resolutions[event.request_id].append((position, event))
         elif isinstance(event, Refused) and record.topic == "approval.events":
             self.late[event.code] += 1
 
@@ -141,81 +141,90 @@ def review_findings(
 
     ``numbers`` says which job is which of the load's ``intents``; ``keys`` open results that are sealed.
     """
-    book, expect = _Book(records), Expect()
-    _expect_reviews(book, expect, numbers)
-    _expect_requests(book, expect)
-    _expect_effects(book, expect, numbers, intents)
-    _expect_nothing_out(book, expect, numbers, NoKeyring() if keys is None else keys)
-    words = Counter(event.output_safety_decision for event, _ in book.results())
-    ends = Counter(str(event.choice or event.outcome) for found in book.resolutions.values() for _, event in found)
+    log_index, expect = _LogIndex(records), ViolationCollector()
+    _expect_reviews(log_index, expect, numbers)
+    _expect_requests(log_index, expect)
+    _expect_effects(log_index, expect, numbers, intents)
+    _expect_nothing_out(log_index, expect, numbers, NoKeyring() if keys is None else keys)
+    words = Counter(event.output_safety_decision for event, _ in log_index.results())
+    ends = Counter(
+        str(event.choice or event.outcome) for resolution in log_index.resolutions.values() for _, event in resolution
+    )
     counts = {
-        "outputs": sum(map(len, book.outputs.values())),
-        "outputs refused": book.refused.total(),
-        "held": len(book.held),
-        "verdicts after another": book.late["already_resolved"],
+        "outputs": sum(map(len, log_index.outputs.values())),
+        "outputs refused": log_index.refused.total(),
+        "held": len(log_index.held),
+        "verdicts after another": log_index.late["already_resolved"],
         **{f"results {word}": count for word, count in words.items()},
         **{f"requests ended by {word}": count for word, count in ends.items()},
     }
     return dict(sorted(counts.items())), expect.broken
 
 
-def _expect_reviews(book: _Book, expect: Expect, numbers: Mapping[str, int]) -> None:
+def _expect_reviews(log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int]) -> None:
     """Each output once: reviewed, or refused because its attempt is over."""
     last: dict[tuple[str, int], int] = {}
-    for topic, partition, offset in book.answers:
+    for topic, partition, offset in log_index.answers:
         last[topic, partition] = max(offset, last.get((topic, partition), -1))
-    written = [place for places in book.outputs.values() for place in places]
-    expect("an output has no answer", [at for at in written if at not in book.answers and at[2] < last.get(at[:2], -1)])
-    expect("an output was answered twice", [at for at, count in book.answers.items() if count > 1])
-    expect("an output was reviewed twice", [grant for grant, found in book.reviews.items() if len(found) > 1])
-    expect("a review without an output", book.reviews.keys() - book.outputs.keys())
-    answered = {grant for grant, places in book.outputs.items() if all(at in book.answers for at in places)}
-    expect("an output was not reviewed", answered - book.reviews.keys() - book.over)
+    written = [position for places in log_index.outputs.values() for position in places]
+    expect(
+        "an output has no answer",
+        [at for at in written if at not in log_index.answers and at[2] < last.get(at[:2], -1)],
+    )
+    expect("an output was answered twice", [at for at, count in log_index.answers.items() if count > 1])
+    expect("an output was reviewed twice", [grant for grant, found in log_index.reviews.items() if len(found) > 1])
+    expect("a review without an output", log_index.reviews.keys() - log_index.outputs.keys())
+    answered = {grant for grant, places in log_index.outputs.items() if all(at in log_index.answers for at in places)}
+    expect("an output was not reviewed", answered - log_index.reviews.keys() - log_index.over)
     expect(
         "an output is neither reviewed nor refused",
-        [grant for grant in answered if len(book.outputs[grant]) != len(book.reviews[grant]) + book.refused[grant]],
+        [
+            grant
+            for grant in answered
+            if len(log_index.outputs[grant]) != len(log_index.reviews[grant]) + log_index.refused[grant]
+        ],
     )
-    said = [event for found in book.reviews.values() for event in found]
+    messages = [event for review in log_index.reviews.values() for event in review]
     expect(
         "a review came out wrong",
-        [event for event in said if event.output_safety_decision != SEEN[returns_of(numbers[event.job_id])]],
+        [event for event in messages if event.output_safety_decision != SEEN[get_output_kind(numbers[event.job_id])]],
     )
 
 
-def _expect_requests(book: _Book, expect: Expect) -> None:
+def _expect_requests(log_index: _LogIndex, expect: ViolationCollector) -> None:
     """A held output is asked about once, survives until somebody has said a word, and that word is said once."""
-    held = book.held.keys()
-    expect("a held output has not one request", [each for each in held if book.asked[each] != 1])
-    expect("a request of nothing held", book.asked.keys() - held)
-    expect("a request was not opened once", [each for each in held if book.opened[each] != 1])
-    expect("a request was not resolved once", [each for each in held if book.resolved[each] != 1])
-    expect("a request has not one resolution", [each for each in held if len(book.resolutions[each]) != 1])
-    expect("a held output has not one result", [each for each in held if len(book.released[each]) != 1])
-    expect("a result of a request that nobody asked", book.released.keys() - held)
+    held = log_index.held.keys()
+    expect("a held output has not one request", [item for item in held if log_index.asked[item] != 1])
+    expect("a request of nothing held", log_index.asked.keys() - held)
+    expect("a request was not opened once", [item for item in held if log_index.opened[item] != 1])
+    expect("a request was not resolved once", [item for item in held if log_index.resolved[item] != 1])
+    expect("a request has not one resolution", [item for item in held if len(log_index.resolutions[item]) != 1])
+    expect("a held output has not one result", [item for item in held if len(log_index.released[item]) != 1])
+    expect("a result of a request that nobody asked", log_index.released.keys() - held)
     expect("a result beside a hold", [
-        grant for grant, found in book.reviews.items() if len({type(event) for event in found}) > 1
+        grant for grant, found in log_index.reviews.items() if len({type(event) for event in found}) > 1
     ])  # fmt: skip
 
 
-def _expect_effects(book: _Book, expect: Expect, numbers: Mapping[str, int], intents: int) -> None:
+def _expect_effects(log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], intents: int) -> None:
     """What people said is what became of it: not before they said it, not otherwise, and not twice."""
     early, other, unsaid, changed = [], [], [], []
-    for request_id, found in book.released.items():
-        places = [place for place, _ in book.resolutions[request_id]]
+    for request_id, found in log_index.released.items():
+        places = [position for position, _ in log_index.resolutions[request_id]]
         for _, event in found:
             if (event.cause.topic, event.cause.partition, event.cause.offset) not in places:
                 early.append(request_id)
-        for _, resolution in book.resolutions[request_id][:1]:
+        for _, resolution in log_index.resolutions[request_id][:1]:
             word = WORDS.get((resolution.outcome, resolution.choice))
             for _, event in found:
                 if (event.output_safety_decision, event.choice) != (word, resolution.choice) or (
                     (event.output is None) != (word == "QUARANTINE")
                 ):
                     other.append((request_id, resolution.outcome, resolution.choice, event.output_safety_decision))
-            accepted = [verdict.choice for verdict in book.verdicts[request_id]]
+            accepted = [verdict.choice for verdict in log_index.verdicts[request_id]]
             if accepted != ([] if resolution.choice is None else [resolution.choice]):
                 unsaid.append((request_id, accepted, resolution.choice))
-            if resolution.choice not in (None, fate_of(numbers[resolution.job_id], intents)):
+            if resolution.choice not in (None, get_review_choice(numbers[resolution.job_id], intents)):
                 changed.append((request_id, resolution.choice))
     expect("a held output ended before its resolution", early)
     expect("a resolution had another effect", other)
@@ -223,20 +232,22 @@ def _expect_effects(book: _Book, expect: Expect, numbers: Mapping[str, int], int
     expect("a resolution is not what was decided", changed)
 
 
-def _expect_nothing_out(book: _Book, expect: Expect, numbers: Mapping[str, int], keys: Keyring) -> None:
+def _expect_nothing_out(
+    log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], keys: Keyring
+) -> None:
     """What is held stands nowhere; what is released is the job's own, and as the result's word says."""
     expect(
         "what was not reviewed stands elsewhere",
-        [(other.topic, other.partition, other.offset) for other in book.others if LEAKS.search(other.value)],
+        [(other.topic, other.partition, other.offset) for other in log_index.others if LEAKS.search(other.value)],
     )
     leaks, alien, altered = [], [], []
-    for event, choice in book.results():
+    for event, choice in log_index.results():
         if event.output is None:
             continue
         content = keys.open(event.output)[0]
         number = numbers[event.job_id]
         secrets = secret_of(number).encode() in content, SSN.encode() in content
-        kind = returns_of(number)
+        kind = get_output_kind(number)
         if secrets != ((kind == "hold" and choice == "release",) * 2):
             leaks.append((event.job_id, choice))
         found = {int(mark or key) for mark, key in LEAKS.findall(content) if mark or key}
@@ -281,25 +292,25 @@ def entries(settings: Settings, application: str) -> Iterator[Entry]:
 
 def state_findings(settings: Settings, gates: Sequence[Entry]) -> dict[str, list[str]]:
     """What the applications still count as open, though every job is closed. ``gates`` are the gate's entries."""
-    expect = Expect()
+    expect = ViolationCollector()
     gate = [msgspec.msgpack.decode(value, type=GateState) for _, name, value in gates if name == STATE_ENTRY]
     samples = [(key, name) for key, name, _ in gates if name.startswith("audit/")]
     expect("a sample is still open", samples)
     expect("no gate left a card", [] if gate else ["none"])
-    expect("jobs are in flight", [card for card in gate if card.in_flight or card.open_requests])
+    expect("jobs are in flight", [state for state in gate if state.in_flight or state.open_requests])
     desk = [
         msgspec.msgpack.decode(value, type=DeskState)
         for _, name, value in entries(settings, "desk")
         if name == STATE_ENTRY
     ]
     expect("no desk left a card", [] if desk else ["none"])
-    expect("requests are open", [card for card in desk if card.open])
+    expect("requests are open", [state for state in desk if state.open])
     outputs = list(entries(settings, "outputs"))
     cards = [msgspec.msgpack.decode(value, type=OutputsState) for _, name, value in outputs if name == STATE_ENTRY]
-    expect("events are parked", [card for card in cards if card.parked])
+    expect("events are parked", [state for state in cards if state.parked])
     kept = ("kept/", "raw/", "redacted/", "parked/")
     expect("an output is still kept", [(key, name) for key, name, _ in outputs if name.startswith(kept)])
     live = [msgspec.msgpack.decode(value) for _, name, value in outputs if name.startswith("job/")]
     expect("no attempt was kept", [] if live else ["none"])
-    expect("an attempt is still live", [each for each in live if each["phase"] != "ended"])
+    expect("an attempt is still live", [item for item in live if item["phase"] != "ended"])
     return expect.broken

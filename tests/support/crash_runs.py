@@ -31,10 +31,10 @@ ASKED_EVERY: Final = 5
 """Each so-manieth run has a step that people approve or deny."""
 
 
-def prepared(settings: Settings, folder: Path) -> PreparedTenant:
+def prepare_workflow_tenant(settings: Settings, folder: Path) -> PreparedTenant:
     """The tenant of the crash tests with a workflow; without samples and levels, which another test is about."""
     folder.mkdir(parents=True)
-    found = {name: each for name, each in documents().items() if name not in ("audit-policy.yaml", "autonomy.yaml")}
+    found = {name: item for name, item in documents().items() if name not in ("audit-policy.yaml", "autonomy.yaml")}
     for name, document in found.items():
         (folder / name).write_text(json.dumps(document))
     return prepare(settings, folder)
@@ -81,7 +81,7 @@ class RunsWorld:
             self._begin()
             for record in self._tail.poll(0.05):
                 self.ended += isinstance(self._codec.decode(record.value), RunEnded)
-            self._tend(time.monotonic())
+            self._restart_due_processes(time.monotonic())
             if self._faults and self.ended >= self._faults[0].decided:
                 self._kill(self._faults.popleft())
             assert time.monotonic() - began < timeout_sec, self._stuck()
@@ -103,7 +103,7 @@ class RunsWorld:
             next(process for process in self.processes if process.name == fault.name).kill(fault.down_sec)
         self.kills[fault.name] += 1
 
-    def _tend(self, now: float) -> None:
+    def _restart_due_processes(self, now: float) -> None:
         for process in self.processes:
             running = process.process
             if running is None or running.exit_code is None:
@@ -114,10 +114,10 @@ class RunsWorld:
                 process.start()
 
     def _stuck(self) -> str:
-        said = [f"begun {self.begun}, ended {self.ended} of {self.runs}, kills {dict(self.kills)}"]
+        lines = [f"begun {self.begun}, ended {self.ended} of {self.runs}, kills {dict(self.kills)}"]
         for process in self.processes:
-            said += [f"{process.label}:", *read_last_lines(process.log, 4)]
-        return "\n".join(said)
+            lines += [f"{process.label}:", *read_last_lines(process.log, 4)]
+        return "\n".join(lines)
 
     def effects(self) -> Counter[str]:
         """How often each attempt of each job had its effect in the world."""
@@ -160,10 +160,10 @@ def run_findings(records: Iterable[Record], runs: int, effects: Counter[str]) ->
 
     broke("a run began other than once", [run for run in map("run-{}".format, range(runs)) if started[run] != 1])
     broke("a run ended other than once", [run for run in started if len(ended[run]) != 1])
-    broke("something happened twice in one attempt", [each for each, count in steps.items() if count > 1])
+    broke("something happened twice in one attempt", [item for item, count in steps.items() if count > 1])
     broke("an intent was written twice", [job for job, count in intents.items() if count > 1])
     broke("a request was resolved twice", [request for request, count in resolved.items() if count > 1])
-    broke("an attempt took effect twice", [each for each, count in effects.items() if count > 1])
+    broke("an attempt took effect twice", [item for item, count in effects.items() if count > 1])
     for run, ends in ended.items():
         denied = ("look", "denied") in words[run]
         if ends[0].outcome != ("denied" if denied else "completed"):

@@ -23,7 +23,7 @@ from typing import Any, Final, Self
 import msgspec
 from crash_epochs import Epochs
 from crash_load import PEOPLE, Load
-from crash_mixed import Mixed
+from crash_mixed import WorkflowLoad
 from crash_process import effects_dir, resting_file
 
 from sluicegate.admin.prepare import PreparedTenant
@@ -99,13 +99,13 @@ class Process:
         self.health, self.journal_before, self.killed = {}, None, False
         self.process = ForkedProcess(self._module, self._arguments, self._environment, self.log)
 
-    def look(self) -> None:
+    def poll_health(self) -> None:
         """Ask for its health, if it has said where."""
         self.health = {}
         with suppress(OSError, ValueError):
-            found = json.loads(self._ready_file.read_bytes())
-            if self.process is not None and found["pid"] == self.process.pid and found["ready"]:
-                url = f"http://127.0.0.1:{found['health_port']}/health"
+            document = json.loads(self._ready_file.read_bytes())
+            if self.process is not None and document["pid"] == self.process.pid and document["ready"]:
+                url = f"http://127.0.0.1:{document['health_port']}/health"
                 with urllib.request.urlopen(url, timeout=1) as answer:
                     self.health = json.load(answer)
 
@@ -157,20 +157,20 @@ def plan(intents: int, away_sec: float, **counts: int) -> list[Fault]:
     That is longer than the session lasts, so that the other gate takes its partitions over. `frozen` are processes of
     output review that are stopped for as long in place of killed.
     """
-    found = [
+    faults = [
         Fault(int(0.9 * intents * (number + offset) / count), name)
         for offset, (name, count) in zip(
             (0.5, 0.3, 0.4, 0.6, 0.7, 0.2, 0.8, 0.45, 0.35, 0.55), counts.items(), strict=False
         )
         for number in range(count)
     ]
-    gates = [fault for fault in found if fault.name == "gate"]
+    gates = [fault for fault in faults if fault.name == "gate"]
     for fault in gates[1::2]:
         fault.down_sec = away_sec
-    for fault in found:
+    for fault in faults:
         if fault.name == "frozen":
             fault.name, fault.down_sec, fault.freeze = "outputs", away_sec, True
-    return sorted(found, key=lambda fault: fault.decided)
+    return sorted(faults, key=lambda fault: fault.decided)
 
 
 class World:
@@ -221,7 +221,7 @@ class World:
         if runs:
             others.append(Process(self.settings, "workflows", "0"))
         self.processes = gates[:1] if variant else [*gates, *others]
-        self.runs = Mixed(self.settings, runs, self.load)
+        self.runs = WorkflowLoad(self.settings, runs, self.load)
         self._came_at = 0.0
         self._tail = Tail(self.settings, "auditor", FOLLOWED, start="beginning")
 
@@ -255,7 +255,7 @@ class World:
         """
         began = time.monotonic()
         while not self._done():
-            self._turn()
+            self._iterate()
             if time.monotonic() - began > timeout_sec:
                 raise AssertionError(self._stuck())
         took_sec = time.monotonic() - began
@@ -267,7 +267,7 @@ class World:
         """Until all is written and killed, and then nothing more comes: for a gate that may never answer all of it."""
         deadline, last, since = time.monotonic() + timeout_sec, -1, 0.0
         while self._faults or len(self.load.submitted) < self.load.intents or time.monotonic() - since < quiet_sec:
-            self._turn()
+            self._iterate()
             assert time.monotonic() < deadline, self._stuck()
             ready = all(process.journal_before is not None for process in self.processes)
             if self._journal.total() != last or not ready:
@@ -283,15 +283,15 @@ class World:
         over = self.closed >= permitted and not self.sampled and not self.asked and self.runs.over
         return over and time.monotonic() - self._came_at > QUIET_SEC
 
-    def _turn(self) -> None:
+    def _iterate(self) -> None:
         now = time.monotonic()
         self.load.write(self._may_write(now))
         self.runs.begin(self.decided / self.load.intents)
         self._follow()
-        self._tend(now)
+        self._restart_due_processes(now)
         if now - self._looked_at > LOOK_SEC:
             self._looked_at = now
-            self._look()
+            self._poll_health()
         if self._faults and self.decided >= self._faults[0].decided and now >= self._due_since:
             self._kill()
 
@@ -322,15 +322,15 @@ class World:
                 self.held -= event.request_id is not None
             elif isinstance(event, (AuditDrawn, Finding)):
                 self.sampled += event.drawn if isinstance(event, AuditDrawn) else -1
-                self.epochs.see(record, event)
+                self.epochs.apply(record, event)
             elif isinstance(event, LevelChanged):
                 self.asked += event.change == "requested"
             elif isinstance(event, Noted) and event.kind == "level":
                 self.asked -= 1
             elif isinstance(event, Command):
-                self.epochs.see(record, event)
+                self.epochs.apply(record, event)
 
-    def _tend(self, now: float) -> None:
+    def _restart_due_processes(self, now: float) -> None:
         for process in self.processes:
             running = process.process
             if process.frozen and now >= process.start_at:
@@ -343,11 +343,11 @@ class World:
             if now >= process.start_at:
                 process.start()
 
-    def _look(self) -> None:
+    def _poll_health(self) -> None:
         for process in self.processes:
             if process.name != "gate":
                 continue
-            process.look()
+            process.poll_health()
             if process.health.get("ready") and process.journal_before is None:
                 process.journal_before = Counter(self._journal)
             for partition in process.partitions():
@@ -392,10 +392,10 @@ class World:
         self._due_since = 0.0
 
     def _victim(self, name: str) -> Process | None:
-        found = [
+        process = [
             process for process in self.processes if process.name == name and not (process.killed or process.frozen)
         ]
-        found = [each for each in found if name != "gate" or self._productive(each)]
+        process = [process for process in process if name != "gate" or self._productive(process)]
         if name == "worker" and self.permitted - self.closed < RUNNING_MIN:
             return None
         if name in WHILE_HELD and self.held < 1:
@@ -403,18 +403,18 @@ class World:
         if name == "oversight" and not self.epochs.is_moment():
             return None
         turn = self.kills[name] % 2
-        return found[turn % len(found)] if found else None
+        return process[turn % len(process)] if process else None
 
     def _stuck(self) -> str:
         permitted = sum(self.load.submitted.values())
-        said = [f"decided {self.decided} of {len(self.load.submitted)}"]
-        said += [f"closed {self.closed} of {permitted}, held {self.held}"]
-        said += [f"samples without a finding {self.sampled}, promotions without a word {self.asked}"]
-        said += [f"runs begun {self.runs.begun}, ended {self.runs.ended} of {self.runs.count}"]
-        said += [f"kills {dict(self.kills)}, still to come {len(self._faults)}, ended {self.ended[-5:]}"]
+        lines = [f"decided {self.decided} of {len(self.load.submitted)}"]
+        lines += [f"closed {self.closed} of {permitted}, held {self.held}"]
+        lines += [f"samples without a finding {self.sampled}, promotions without a word {self.asked}"]
+        lines += [f"runs begun {self.runs.begun}, ended {self.runs.ended} of {self.runs.count}"]
+        lines += [f"kills {dict(self.kills)}, still to come {len(self._faults)}, ended {self.ended[-5:]}"]
         for process in self.processes:
-            said += [f"{process.label}:", *read_last_lines(process.log, 4)]
-        return "\n".join(said)
+            lines += [f"{process.label}:", *read_last_lines(process.log, 4)]
+        return "\n".join(lines)
 
     def effects_dir(self) -> Path:
         """Where the workers' effects stand."""

@@ -37,10 +37,10 @@ BEGAN_MS = int(datetime.datetime(2026, 1, 5, 10, tzinfo=datetime.UTC).timestamp(
 OFFICE = {"zone": "UTC", "from": "09:00", "until": "17:00"}
 
 
-def person(name: str, **more: Any) -> dict[str, Any]:
+def person(name: str, **overrides: Any) -> dict[str, Any]:
     """An entry of `people`."""
     public = base64.b64encode(Ed25519Signer(f"person/{name}", name.encode().ljust(32)).public()).decode()
-    return {"id": name, "name": name.title(), "public_key": public, **more}
+    return {"id": name, "name": name.title(), "public_key": public, **overrides}
 
 
 PEOPLE = [person("fay", skills=["money"]), person("fin", skills=["money"]), person("ole"), person("oda", hours=OFFICE)]
@@ -60,7 +60,7 @@ def terms(people: Any = None, queues: Any = None, **contract: Any) -> DeskTerms:
     )
 
 
-class Day:
+class DeskJournal:
     """Writes events of the desk and folds them."""
 
     def __init__(self, desk: DeskTerms | None = None) -> None:
@@ -69,14 +69,14 @@ class Day:
         self.events: list[Event] = []
         self.now_ms = BEGAN_MS
 
-    def later(self, sec: float) -> None:
+    def advance(self, sec: float) -> None:
         """Let time pass."""
         self.now_ms += int(sec * 1000)
 
-    def write(self, cls: Any, place: int | None = None, **fields: Any) -> None:
-        """Append an event of the journal; ``place`` is the offset of the verdict or word that it answers."""
-        topic = "approval.requests" if place is None else "approval.verdicts"
-        cause = Cause(topic=topic, partition=0, offset=len(self.events) if place is None else place)
+    def write(self, cls: Any, index: int | None = None, **fields: Any) -> None:
+        """Append an event of the journal; ``index`` is the offset of the verdict or word that it answers."""
+        topic = "approval.requests" if index is None else "approval.verdicts"
+        cause = Cause(topic=topic, partition=0, offset=len(self.events) if index is None else index)
         seq = len(self.events) + 1
         event = cls(cause=cause, at_ms=self.now_ms, seq=seq, control_offset=0, logic_version=1, **fields)
         self.events.append(event)
@@ -99,9 +99,9 @@ class Day:
             expires_at_ms=self.now_ms + lasts_sec * 1000,
         )
 
-    def handle(self, name: str, word: str, by: str, for_sec: int = 300, **more: Any) -> None:
+    def handle(self, name: str, word: str, by: str, for_sec: int = 300, **overrides: Any) -> None:
         """Somebody does something with a request short of deciding it."""
-        fields = {"until_ms": self.now_ms + for_sec * 1000, "queue": self.levels.open[name].queue, **more}
+        fields = {"until_ms": self.now_ms + for_sec * 1000, "queue": self.levels.open[name].queue, **overrides}
         self.write(Handled, request_id=name, job_id="", handling_id="", word=word, by=by, **fields)
 
     def escalate(self, name: str, queue: str) -> None:
@@ -109,33 +109,33 @@ class Day:
         fields: dict[str, Any] = {"kind": "intent", "job_id": "", "agent_id": "", "queue_before": "", "number": 1}
         self.write(RequestEscalated, request_id=name, queue=queue, expires_at_ms=self.now_ms + 3_600_000, **fields)
 
-    def hear(self, name: str, who: str) -> None:
+    def accept_verdict(self, name: str, who: str) -> None:
         """A verdict counts, and the request stays open."""
         fields: dict[str, Any] = {"job_id": "", "verdict_id": "", "verdict": "approve"}
         self.write(VerdictAccepted, request_id=name, approver_id=who, **fields)
 
-    def end(self, name: str, waited_sec: float = 0, by: str | None = "ole", **more: Any) -> None:
+    def end(self, name: str, waited_sec: float = 0, by: str | None = "ole", **overrides: Any) -> None:
         """A request ends."""
-        fields = {"outcome": "approved", "kind": "intent", "queue": "ops", "job_id": f"job-{name}", **more}
+        fields = {"outcome": "approved", "kind": "intent", "queue": "ops", "job_id": f"job-{name}", **overrides}
         self.write(Resolved, request_id=name, agent_id="deployer", by=by, waited_ms=int(waited_sec * 1000), **fields)
 
-    def duty(self, word: str, who: str, for_sec: int = 900, by: str | None = "person/x", **more: Any) -> None:
+    def duty(self, word: str, who: str, for_sec: int = 900, by: str | None = "person/x", **overrides: Any) -> None:
         """Somebody rests, is back or has another one act for them."""
         until_ms = self.now_ms + for_sec * 1000
-        self.write(DutyChanged, duty_id="", word=word, person=who, until_ms=until_ms, by=by, **more)
+        self.write(DutyChanged, duty_id="", word=word, person=who, until_ms=until_ms, by=by, **overrides)
 
-    def answer(self, event: Alarm | Handling, place: int, refused: str | None = None) -> None:
+    def answer(self, event: Alarm | Handling, index: int, refused: str | None = None) -> None:
         """What the desk journals when oversight speaks."""
         if refused is not None:
             subject, ref = ("alarm", event.alarm_id) if isinstance(event, Alarm) else ("move", event.handling_id)
             fields = {"job_id": "", "agent_id": "", "message": "", "incident": False, "authenticated": True}
-            self.write(Refused, place, subject=subject, code=refused, ref=ref, **fields)
+            self.write(Refused, index, subject=subject, code=refused, ref=ref, **fields)
         elif isinstance(event, Alarm):
             names = ("code", "message", "queue", "measured_sec", "target_sec")
-            self.write(Alarmed, place, **{name: getattr(event, name) for name in names})
+            self.write(Alarmed, index, **{name: getattr(event, name) for name in names})
         else:
             fields = {"request_id": event.request_id, "handling_id": event.handling_id, "word": "move", "to": event.to}
-            self.write(Handled, place, job_id="", by="oversight/oversight", queue=event.to, **fields)
+            self.write(Handled, index, job_id="", by="oversight/oversight", queue=event.to, **fields)
 
     @property
     def staff(self) -> Staff:

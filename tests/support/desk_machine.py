@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from desk_world import CONTRACT, NAMES, OVERSIGHT, RULE, Desk, changed, people
+from desk_world import CONTRACT, NAMES, OVERSIGHT, RULE, Desk, contract_with, people
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -39,7 +39,7 @@ PERSON = st.sampled_from(["ann", "ann", "bob", "bob", "cleo", "dan", "eva"])
 PICK = st.integers(0, 30)
 
 
-class Account:
+class ReferenceModel:
     """What the journal says, held against the rules."""
 
     def __init__(self, desk: Desk) -> None:
@@ -101,13 +101,17 @@ class Account:
     def _accepted(self, event: VerdictAccepted) -> None:
         asked = self.desk.asked.get(event.request_id)
         appended = self.desk.log.records("approval.verdicts")
-        verdict = next(each for each in appended if (each.partition, each.offset) == place(event))
+        verdict = next(record for record in appended if (record.partition, record.offset) == get_cause_position(event))
         if asked is not None:
             late = verdict.timestamp_ms >= self.deadline[event.request_id]
             spared = event.verdict == "deny" and asked.on_timeout == "approve"  # silence would let it run
             assert not late or spared or asked.on_timeout == "escalate", "a verdict counts before the deadline"
             assert event.approver_id not in (asked.agent_owner, asked.on_behalf_of, *asked.excluded)
-        members = {name for said in self.said[event.request_id] for name in (said.approver_id, said.acting_for)}
+        members = {
+            name
+            for verdict_accepted in self.said[event.request_id]
+            for name in (verdict_accepted.approver_id, verdict_accepted.acting_for)
+        }
         assert event.approver_id not in members, "nobody counts twice"
         held = self.holds[event.approver_id].pop(event.request_id, 0) > event.at_ms
         if event.verdict == "approve":
@@ -115,23 +119,27 @@ class Account:
         self.said[event.request_id].append(event)
 
     def _resolved(self, event: Resolved) -> None:
-        said = self.said[event.request_id]
-        approvers = {each.acting_for or each.approver_id for each in said if each.verdict == "approve"}
+        verdict_accepted_events = self.said[event.request_id]
+        approvers = {
+            verdict_accepted.acting_for or verdict_accepted.approver_id
+            for verdict_accepted in verdict_accepted_events
+            if verdict_accepted.verdict == "approve"
+        }
         asked = self.desk.asked.get(event.request_id)
         if event.outcome == "approved" and (event.by or "").startswith("policy:"):
             assert asked is not None
             assert asked.on_timeout == "approve"
-            assert (said, event.at_ms >= self.deadline[event.request_id]) == ([], True)
+            assert (verdict_accepted_events, event.at_ms >= self.deadline[event.request_id]) == ([], True)
         elif event.outcome == "approved":
-            needed = max([way.approve for way in asked.thresholds] if asked else [], default=1)
+            needed = max([threshold.approve for threshold in asked.thresholds] if asked else [], default=1)
             assert len(approvers) >= needed + (event.request_id in self.second), "enough different people agree"
         elif event.outcome == "denied":
-            assert said[-1].verdict == "deny"
+            assert verdict_accepted_events[-1].verdict == "deny"
         elif event.outcome == "expired":
             assert event.at_ms >= self.deadline[event.request_id], "nothing expires early"
 
 
-def place(event: Any) -> tuple[int, int]:
+def get_cause_position(event: Any) -> tuple[int, int]:
     """Where the cause of an event stands."""
     return event.cause.partition, event.cause.offset
 
@@ -142,7 +150,7 @@ class DeskMachine(RuleBasedStateMachine):
     @initialize(rate=st.sampled_from([0.0, 0.5, 1.0]), balanced=st.booleans())
     def begin(self, rate: float, balanced: bool) -> None:
         """A desk whose limits are reached soon."""
-        contract = changed(
+        contract = contract_with(
             CONTRACT,
             max_open_requests_per_reviewer=LIMIT,
             cooldown_after_approvals=TIRED_AFTER,
@@ -151,7 +159,7 @@ class DeskMachine(RuleBasedStateMachine):
             auto_rebalance=balanced,
         )
         self.desk = Desk(contract, people())
-        self.account = Account(self.desk)
+        self.account = ReferenceModel(self.desk)
         self.ids: list[str] = []
         for number in range(10):
             ways, silence = WAYS[number % 5 == 4], (None, "escalate", "approve")[number % 3]
@@ -160,7 +168,7 @@ class DeskMachine(RuleBasedStateMachine):
     def _one(self, pick: int) -> str:
         """Mostly a request that is open; now and then one that is not."""
         opened = [event.request_id for event in self.desk.events("approval.events", RequestOpened)]
-        still = [each for each in opened if each not in self.account.ended]
+        still = [item for item in opened if item not in self.account.ended]
         ids = still if still and pick % 8 else opened
         return ids[pick % len(ids)]
 
@@ -192,14 +200,14 @@ class DeskMachine(RuleBasedStateMachine):
     def decide(self, picks: list[int], person: str, word: str) -> None:
         """Somebody decides a few."""
         for pick in picks:
-            self.desk.judge(self._one(pick), word, person)
+            self.desk.send_verdict(self._one(pick), word, person)
             self.account.check()
 
     @rule(picks=st.lists(PICK, min_size=1, max_size=4), person=PERSON)
     def claim(self, picks: list[int], person: str) -> None:
         """Somebody takes a few."""
         for pick in picks:
-            self.desk.do("claim", self._one(pick), person)
+            self.desk.send_handling("claim", self._one(pick), person)
 
     @rule(
         pick=PICK,
@@ -213,7 +221,7 @@ class DeskMachine(RuleBasedStateMachine):
         request_id = self._one(pick)
         to = other if word == "hand_over" else None
         until_ms = self.desk.log.clock_ms + later_sec * 1000 if word in ("snooze", "extend") else None
-        self.desk.do(word, request_id, person, to=to, until_ms=until_ms, note="so")
+        self.desk.send_handling(word, request_id, person, to=to, until_ms=until_ms, note="so")
 
     @rule(person=PERSON, other=PERSON, word=st.sampled_from(["rest", "back", "delegate", "undelegate"]))
     def duty(self, person: str, other: str, word: Any) -> None:
@@ -224,7 +232,7 @@ class DeskMachine(RuleBasedStateMachine):
     @rule(pick=PICK, queue=st.sampled_from(QUEUES))
     def move(self, pick: int, queue: str) -> None:
         """Oversight balances."""
-        self.desk.program(OVERSIGHT, "move", self._one(pick), to=queue)
+        self.desk.send_program_handling(OVERSIGHT, "move", self._one(pick), to=queue)
 
     @rule(sec=st.sampled_from([1, 20, 20, 60, 60, 300, 900]), watched=st.sampled_from([True, True, False]))
     def wait(self, sec: int, watched: bool) -> None:
@@ -252,7 +260,7 @@ class DeskMachine(RuleBasedStateMachine):
         assert sorted(opened) == sorted(resolutions)
 
 
-def tried(examples: int, steps: int) -> settings:
+def machine_settings(examples: int, steps: int) -> settings:
     """How long the machine tries; seeded, so that a failure comes again."""
     return settings(
         max_examples=examples,

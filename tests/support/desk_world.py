@@ -14,10 +14,10 @@ from sluicegate.schemas.events import (
     Alarm,
     ApprovalRequest,
     Duty,
-    DutyWord,
+    DutyAction,
     Event,
     Handling,
-    HandlingWord,
+    HandlingAction,
     Refused,
     Resolution,
     RuleRef,
@@ -59,16 +59,16 @@ def people(**changes: Mapping[str, Any]) -> dict[str, Any]:
     return {"people": entries, "queues": queues}
 
 
-def changed(contract: dict[str, Any], **changes: Any) -> dict[str, Any]:
+def contract_with(contract: dict[str, Any], **changes: Any) -> dict[str, Any]:
     """The contract with other values, None for a line that is left out; names are unique in it."""
-    found: dict[str, Any] = json.loads(json.dumps(contract))
+    document: dict[str, Any] = json.loads(json.dumps(contract))
     for name, value in changes.items():
-        section = next((each for each in found.values() if name in each), found["fatigue_controls"])
+        section = next((item for item in document.values() if name in item), document["fatigue_controls"])
         if value is None:
             del section[name]
         else:
             section[name] = value
-    return found
+    return document
 
 
 class Desk(World):
@@ -76,7 +76,7 @@ class Desk(World):
 
     trusted: Mapping[str, Ed25519Verifier] = {
         **OPERATORS,
-        **{each.key_id: Ed25519Verifier(each.public()) for each in (OVERSIGHT, MONITOR)},
+        **{signer.key_id: Ed25519Verifier(signer.public()) for signer in (OVERSIGHT, MONITOR)},
     }
 
     def __init__(self, contract: dict[str, Any] | None = None, reviewers: dict[str, Any] | None = None) -> None:
@@ -119,7 +119,7 @@ class Desk(World):
             **known,
         )
         self.asked[request_id] = request
-        self.plain("approval.requests", "desk", request)
+        self.write_unsigned("approval.requests", "desk", request)
         self.run()
         return request
 
@@ -127,11 +127,11 @@ class Desk(World):
         """What a person signs with."""
         return SIGNERS[person]
 
-    def say(self, signer: Ed25519Signer, event: Event) -> None:
+    def send(self, signer: Ed25519Signer, event: Event) -> None:
         """Write what somebody says to the desk."""
         self.signed(signer, "approval.verdicts", "desk", event)
 
-    def judge(self, request_id: str, word: Any, person: str, **changes: Any) -> str | None:
+    def send_verdict(self, request_id: str, word: Any, person: str, **changes: Any) -> str | None:
         """A verdict with whole evidence; the code of its refusal, None when it counts."""
         asked = self.asked.get(request_id) or next(iter(self.asked.values()))
         fields: dict[str, Any] = {
@@ -145,21 +145,23 @@ class Desk(World):
         verdict = Verdict(verdict_id=self.number("verdict"), request_id=request_id, desk="desk", verdict=word, **fields)
         return self._answer(self.signer(person), verdict)
 
-    def do(self, word: HandlingWord, request_id: str, person: str, **fields: Any) -> str | None:
+    def send_handling(self, word: HandlingAction, request_id: str, person: str, **fields: Any) -> str | None:
         """Handling by a person; the code of its refusal, None when it is taken up."""
         handling = Handling(
             handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
         )
         return self._answer(self.signer(person), handling)
 
-    def program(self, signer: Ed25519Signer, word: HandlingWord, request_id: str, **fields: Any) -> str | None:
+    def send_program_handling(
+        self, signer: Ed25519Signer, word: HandlingAction, request_id: str, **fields: Any
+    ) -> str | None:
         """Handling by oversight or a monitor."""
         handling = Handling(
             handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
         )
         return self._answer(signer, handling)
 
-    def duty(self, word: DutyWord, person: str, by: str | None = None, **fields: Any) -> str | None:
+    def duty(self, word: DutyAction, person: str, by: str | None = None, **fields: Any) -> str | None:
         """A word on somebody's duty."""
         event = Duty(duty_id=self.number("duty"), desk="desk", word=word, person=person, **fields)
         return self._answer(self.signer(by or person), event)
@@ -176,18 +178,20 @@ class Desk(World):
 
     def _answer(self, signer: Ed25519Signer, event: Event) -> str | None:
         before = len(self.events("approval.events", Refused))
-        self.say(signer, event)
+        self.send(signer, event)
         self.run()
         refused = self.events("approval.events", Refused)[before:]
         return refused[0].code if refused else None
 
     def ended(self, request_id: str = "r1") -> Resolution | None:
         """How a request ended; None while it is open."""
-        found = [event for event in self.events("approval.resolutions", Resolution) if event.request_id == request_id]
-        assert len(found) <= 1, f"{request_id} ended {len(found)} times"
-        return found[0] if found else None
+        resolutions = [
+            event for event in self.events("approval.resolutions", Resolution) if event.request_id == request_id
+        ]
+        assert len(resolutions) <= 1, f"{request_id} ended {len(resolutions)} times"
+        return resolutions[0] if resolutions else None
 
     def outcome(self, request_id: str = "r1") -> str | None:
         """The word for that."""
-        found = self.ended(request_id)
-        return None if found is None else found.outcome
+        resolution = self.ended(request_id)
+        return None if resolution is None else resolution.outcome

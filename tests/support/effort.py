@@ -12,11 +12,11 @@ whole = False
 """Whether the long tests were asked for; set from the option --campaign before any test is collected."""
 
 
-def some(cases: Iterable[T]) -> list[T]:
+def sample_cases(cases: Iterable[T]) -> list[T]:
     """All cases, or every sixth in the short run."""
     return list(cases)[:: 1 if whole else SHARE]
 
 
-def tries(count: int) -> int:
+def scale_tries(count: int) -> int:
     """How many of ``count`` random cases are tried in this run. They are seeded: the short run tries the first ones."""
     return count if whole else count // SHARE

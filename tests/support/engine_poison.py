@@ -12,9 +12,9 @@ from collections.abc import Mapping
 
 def produce_poison(connection: Mapping[str, str], topic: str, key: str, value: str) -> None:
     """From a process of its own: aiokafka must be imported without its extensions, which take only real text."""
-    told = json.dumps({"connection": dict(connection), "topic": topic, "key": key, "value": value})
+    output = json.dumps({"connection": dict(connection), "topic": topic, "key": key, "value": value})
     environment = {**os.environ, "AIOKAFKA_NO_EXTENSIONS": "1"}
-    subprocess.run([sys.executable, __file__], input=told, text=True, check=True, env=environment)
+    subprocess.run([sys.executable, __file__], input=output, text=True, check=True, env=environment)
 
 
 class _NoText(str):
@@ -27,8 +27,8 @@ class _NoText(str):
 async def _main() -> None:
     from aiokafka import AIOKafkaProducer  # type: ignore[import-untyped]  # published without types
 
-    told = json.loads(sys.stdin.read())
-    login = told["connection"]
+    document = json.loads(sys.stdin.read())
+    login = document["connection"]
     producer = AIOKafkaProducer(
         bootstrap_servers=login["bootstrap.servers"],
         security_protocol=login["security.protocol"],
@@ -38,7 +38,9 @@ async def _main() -> None:
     )
     await producer.start()
     headers = [("good", b"1"), (_NoText(), b"2")]
-    await producer.send_and_wait(told["topic"], told["value"].encode(), told["key"].encode(), headers=headers)
+    await producer.send_and_wait(
+        document["topic"], document["value"].encode(), document["key"].encode(), headers=headers
+    )
     await producer.stop()
 
 

@@ -18,7 +18,7 @@ READY = "ready"
 _LOOK_SEC = 0.02
 
 
-def main(config: EngineConfig, said: Connection) -> None:
+def main(config: EngineConfig, connection: Connection) -> None:
     """Runs until a signal (exit code 0) or an error (1)."""
     logging.basicConfig(level=logging.WARNING)
     engine = QuixEngine(config, counting_step, NoControl())
@@ -27,12 +27,12 @@ def main(config: EngineConfig, said: Connection) -> None:
     def look() -> None:
         while not looking.wait(_LOOK_SEC):
             if engine.status.ready:
-                said.send(READY)
+                connection.send(READY)
                 return
 
     threading.Thread(target=look, daemon=True).start()
     try:
         engine.run()
     except Exception as exc:  # noqa: BLE001  # it is told
-        said.send(f"{type(exc).__name__}: {exc}")
+        connection.send(f"{type(exc).__name__}: {exc}")
         sys.exit(1)

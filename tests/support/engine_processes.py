@@ -32,12 +32,12 @@ class EngineProcess:
 
     def __init__(self, config: EngineConfig) -> None:
         context = multiprocessing.get_context("forkserver")
-        self._said, said = context.Pipe(duplex=False)
-        self._process = context.Process(target=engine_process.main, args=(config, said), daemon=True)
+        self._said, connection = context.Pipe(duplex=False)
+        self._process = context.Process(target=engine_process.main, args=(config, connection), daemon=True)
         self._process.start()
-        said.close()
+        connection.close()
 
-    def said(self) -> str | None:
+    def read_message(self) -> str | None:
         """The next thing it says; None at its end."""
         assert self._said.poll(WAIT_SEC_MAX)
         try:

@@ -14,7 +14,7 @@ import msgspec
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from memory_faults import FaultyEngine, FaultyLog, ForeignTransaction
 
-from sluicegate.streams.contract.engine import ControlSource, Headers, Out, Record, Step, Store
+from sluicegate.streams.contract.engine import ControlSource, Headers, OutputRecord, Record, Step, Store
 from sluicegate.streams.contract.topics import APPLICATIONS, Application, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 from sluicegate.streams.kafka.messages import to_record
@@ -34,32 +34,32 @@ class NoControl:
         return None
 
 
-def counting_step(store: Store, record: Record, control: object) -> Sequence[Out]:
+def counting_step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
     """Numbers a key's inputs over all topics and says so in two topics, under the key and under another one."""
     seq = int(store.get("seq") or 0) + 1
     store.set("seq", b"%d" % seq)
     body = {"seq": seq, "cause": [record.topic, record.partition, record.offset], "value": record.value.decode()}
     value = json.dumps(body).encode()
     return [
-        Out(EVENTS, record.key, value, (("seq", b"%d" % seq), *record.headers)),
-        Out(RESOLUTIONS, b"reply-" + record.key, value),
+        OutputRecord(EVENTS, record.key, value, (("seq", b"%d" % seq), *record.headers)),
+        OutputRecord(RESOLUTIONS, b"reply-" + record.key, value),
     ]
 
 
 def bodies(records: Sequence[Record]) -> dict[bytes, list[dict[str, Any]]]:
     """What `counting_step` said, by key, in the order of each partition."""
-    found: dict[bytes, list[dict[str, Any]]] = {}
-    for record in sorted(records, key=lambda one: (one.partition, one.offset)):
-        found.setdefault(record.key, []).append(json.loads(record.value))
-    return found
+    bodies: dict[bytes, list[dict[str, Any]]] = {}
+    for record in sorted(records, key=lambda record: (record.partition, record.offset)):
+        bodies.setdefault(record.key, []).append(json.loads(record.value))
+    return bodies
 
 
 def assert_exactly_once(records: Sequence[Record], inputs: int) -> None:
     """Each input was counted once: no seq missing or doubled in any key, no cause met twice."""
-    said = bodies(records)
-    for key, found in said.items():
+    reply = bodies(records)
+    for key, found in reply.items():
         assert [body["seq"] for body in found] == list(range(1, len(found) + 1)), key
-    causes = [tuple(body["cause"]) for found in said.values() for body in found]
+    causes = [tuple(body["cause"]) for found in reply.values() for body in found]
     assert len(causes) == len(set(causes))
     assert len(causes) == inputs
 
@@ -137,15 +137,15 @@ class MemoryWorld:
     def outputs(self, topic: str, count: int) -> list[Record]:
         while any(engine.run_once() for engine in self._engines.values()):
             pass
-        found = self.log.records(topic)
-        assert len(found) >= count
-        return found
+        records = self.log.records(topic)
+        assert len(records) >= count
+        return records
 
     def close(self) -> None:
         self._engines.clear()
 
 
-class KafkaSite:
+class KafkaTenant:
     """A tenant of its own on the test broker: its topics exist, its logins work."""
 
     def __init__(self, tenant: str, connection: Callable[[str], Mapping[str, str]], run_dir: Path) -> None:
@@ -154,7 +154,7 @@ class KafkaSite:
         self.run_dir = run_dir
 
     def config(self, application: Application = DESK, instance: str = "0", **changes: Any) -> EngineConfig:
-        found = EngineConfig(
+        engine_config = EngineConfig(
             application=application,
             instance=instance,
             connection=self.connection(application.name),
@@ -162,7 +162,7 @@ class KafkaSite:
             tenant=self.tenant,
             interval_ms=20,
         )
-        return msgspec.structs.replace(found, **changes)
+        return msgspec.structs.replace(engine_config, **changes)
 
     def producer(self, **changes: Any) -> Producer:
         return Producer({**self.connection("admin"), "partitioner": "murmur2_random", **changes})
@@ -189,19 +189,19 @@ class KafkaSite:
         try:
             partitions = consumer.list_topics(name, timeout=10).topics[name].partitions
             consumer.assign([TopicPartition(name, at, 0) for at in partitions])
-            found: list[Record] = []
+            records: list[Record] = []
             ended: set[int] = set()
             deadline = time.monotonic() + wait_sec
-            while len(found) < count or len(ended) < len(partitions):
-                assert time.monotonic() < deadline, f"{len(found)} of {count} records in {name}"
+            while len(records) < count or len(ended) < len(partitions):
+                assert time.monotonic() < deadline, f"{len(records)} of {count} records in {name}"
                 for message in consumer.consume(1000, POLL_SEC):
                     error = message.error()
                     if error is None:
-                        found.append(to_record(topic, message))
+                        records.append(to_record(topic, message))
                         ended.discard(message.partition() or 0)
                     elif error.code() == KafkaError._PARTITION_EOF:
                         ended.add(message.partition() or 0)
-            return found
+            return records
         finally:
             consumer.close()
 
@@ -209,9 +209,9 @@ class KafkaSite:
 class KafkaWorld:
     """Quix on a real broker; each instance is a thread, which a test ends by its step or by `stop`."""
 
-    def __init__(self, site: KafkaSite) -> None:
-        self.site = site
-        self._producer = site.producer()
+    def __init__(self, tenant: KafkaTenant) -> None:
+        self.site = tenant
+        self._producer = tenant.producer()
         self._engines: dict[str, QuixEngine[Any]] = {}
         self._threads: dict[str, threading.Thread] = {}
         self._failures: dict[str, Exception] = {}

@@ -60,7 +60,7 @@ ACTIONS = {
 FILES = {"pay.yaml": yaml.safe_dump(RULES), "actions.yaml": yaml.safe_dump(ACTIONS)}
 
 
-class Erasing(World):
+class ErasureWorld(World):
     """A world that seals, and an operator who erases."""
 
     store: KeyStore
@@ -75,10 +75,10 @@ class Erasing(World):
             self.command("erase", f"job:{job}" if job else f"agent:{agent}", reason="asked to")
 
 
-def erasing(folder: Path, **action: Any) -> Erasing:
+def make_erasure_world(folder: Path, **action: Any) -> ErasureWorld:
     """A world whose key store stands in a folder. ``action`` are further keys of its one action."""
 
-    class Sealing(Erasing):
+    class Sealing(ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)
         keys = StoreKeyring(store, creates=True)
 
@@ -86,46 +86,46 @@ def erasing(folder: Path, **action: Any) -> Erasing:
     return Sealing(policy_files(**{**FILES, "actions.yaml": actions}), sealing=AES_256_GCM)
 
 
-def pay(world: Erasing, job_id: str = "j1", **payload: Any) -> None:
+def pay(world: ErasureWorld, job_id: str = "j1", **payload: Any) -> None:
     world.submit(job_id, "job.pay.out", json.dumps({"amount": 100, "to": "c-1", "final": False, **payload}).encode())
 
 
-def held(world: Erasing) -> None:
+def held(world: ErasureWorld) -> None:
     world.command("pause", "agent:deployer")
     pay(world)
     assert world.last("job.decisions", Held).job_id == "j1"
 
 
-def asked(world: Erasing) -> None:
+def asked(world: ErasureWorld) -> None:
     pay(world)
     assert world.request("j1").kind == "intent"
 
 
-def granted(world: Erasing) -> None:
+def granted(world: ErasureWorld) -> None:
     pay(world)
     world.decide("j1", "approve")
     assert world.grants("j1")
 
 
-def quarantined(world: Erasing) -> None:
+def quarantined(world: ErasureWorld) -> None:
     granted(world)
     finish(world, {"token": TOKEN, "ssn": SSN})
     assert world.last("job.results", Quarantined).job_id == "j1"
 
 
-def done(world: Erasing) -> None:
+def done(world: ErasureWorld) -> None:
     granted(world)
     finish(world, {"ssn": SSN, "ok": True})
     assert world.last("job.results", Result).output_safety_decision == "REDACT"
 
 
-def finish(world: Erasing, value: Any, job_id: str = "j1") -> None:
+def finish(world: ErasureWorld, value: Any, job_id: str = "j1") -> None:
     grant = world.grants(job_id)[-1]
     world.start(grant)
     world.finish(grant, json.dumps(value).encode())
 
 
-def breached(world: Erasing) -> None:
+def breached(world: ErasureWorld) -> None:
     granted(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
@@ -136,7 +136,7 @@ def breached(world: Erasing) -> None:
 PHASES = (held, asked, granted, quarantined, done)
 
 
-def incidents(world: Erasing) -> list[Any]:
+def incidents(world: ErasureWorld) -> list[Any]:
     return [
         event
         for topic in ("job.decisions", "job.results")
@@ -145,14 +145,14 @@ def incidents(world: Erasing) -> list[Any]:
     ]
 
 
-def changed(world: Erasing, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
+def changed(world: ErasureWorld, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
     """Verified with the last event of a class as somebody altered it, wherever that class stands in the journals."""
-    found: list[Record] = []
+    records: list[Record] = []
     for record in world.records():
         event = CODEC.decode_or_none(record.value)
         if isinstance(event, cls) and not isinstance(event, Refused):
-            found.append(record)
-    last = found[-1]
+            records.append(record)
+    last = records[-1]
     altered = msgspec.structs.replace(last, value=CODEC.encode(change(CODEC.decode(last.value))))
     assert altered.value != last.value
     return world.verified([altered if record is last else record for record in world.records()])

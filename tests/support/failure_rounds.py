@@ -32,7 +32,7 @@ JUMP_SEC: Final = 20
 def rolling_restart(world: World) -> None:
     for node in world.cluster.nodes:
         node.restart()
-        world.cluster.await_whole()
+        world.cluster.await_in_sync()
 
 
 def stop(world: World) -> None:
@@ -120,9 +120,9 @@ def say(line: str) -> None:
 
 def row(world: World, rounds: Sequence[Round]) -> str:
     """Rounds of one kind as a row of the table: the median and the worst of each silence, in seconds."""
-    columns = zip(*[world.load.silence(each.began, each.ended) for each in rounds], strict=True)
+    columns = zip(*[world.load.silence(item.began, item.ended) for item in rounds], strict=True)
     times = " | ".join(f"{statistics.median(column):.1f} ({max(column):.1f})" for column in columns)
-    ended = ", ".join(name for each in rounds for name in each.restarts.elements()) or "none"
+    ended = ", ".join(name for item in rounds for name in item.restarts.elements()) or "none"
     return f"| {rounds[0].kind} | {len(rounds)} | {times} | {ended} |"
 
 
@@ -140,8 +140,8 @@ def campaign(folder: Path, kinds: Sequence[str], count: int, jobs_per_sec: int, 
             say(f"{clock} {row(world, rounds[-1:])} load {os.getloadavg()[0]:.0f}")
         world.load.close()
         say("\n| failure | rounds | decision | result | plain producer | processes that ended |\n" + "|---" * 6 + "|")
-        for kind in dict.fromkeys(each.kind for each in rounds):
-            say(row(world, [each for each in rounds if each.kind == kind]))
+        for kind in dict.fromkeys(item.kind for item in rounds):
+            say(row(world, [item for item in rounds if item.kind == kind]))
         world.supervisor.wait_ready()
         faults = world.load.faults(effects_dir(world.settings))
         faults += [f"{e.kind} ended {', '.join(e.restarts)}" for e in rounds if e.restarts and KINDS[e.kind] in ORDERLY]

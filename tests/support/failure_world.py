@@ -39,7 +39,7 @@ def run(*commands: str) -> None:
         subprocess.run(command.split(), check=True)
 
 
-class Kept:
+class RestartedProgram:
     """A program that is started again whenever it ends."""
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
@@ -89,12 +89,12 @@ class World:
         logs, second = self.settings.run_dir / "logs", self._host(SECOND)
         special = (sys.executable, str(Path(__file__).with_name("crash_process.py")))
         worker = (*special, "worker", "--instance", "1")
-        self.kept = {"worker": Kept(worker, settings_to_env(self.settings), logs / "worker.log")}
+        self.kept = {"worker": RestartedProgram(worker, settings_to_env(self.settings), logs / "worker.log")}
         for name, program in (("gate", (*special, "deadly")), ("outputs", (*COMMAND, "run", "outputs"))):
             command = (*second.enter, *program, "--instance", "second")
-            self.kept[f"{name}.second"] = Kept(command, self._enrolled(name), logs / f"{name}.second.log")
-        for each in self.kept.values():
-            stack.callback(each.close)
+            self.kept[f"{name}.second"] = RestartedProgram(command, self._enrolled(name), logs / f"{name}.second.log")
+        for restarted_program in self.kept.values():
+            stack.callback(restarted_program.close)
         self.await_members()
         self.load = Load(self.cluster, self.settings, jobs_per_sec)
         self.load.await_flow()
@@ -127,8 +127,11 @@ class World:
 
     def restarts(self) -> Counter[str]:
         """How often each process has ended so far."""
-        found = {f"{each.name}.{each.instance}": each.restarts + (not each.pid) for each in self.supervisor.status()}
-        return Counter(found | {name: each.restarts for name, each in self.kept.items()})
+        found = {
+            f"{process_state.name}.{process_state.instance}": process_state.restarts + (not process_state.pid)
+            for process_state in self.supervisor.status()
+        }
+        return Counter(found | {name: restarted_program.restarts for name, restarted_program in self.kept.items()})
 
     def leader(self) -> Node:
         """The broker that leads most partitions."""
@@ -151,7 +154,7 @@ class World:
             with suppress(KafkaException):
                 groups = admin.describe_consumer_groups(["gate", "outputs"], request_timeout=5).values()
                 return sum(
-                    bool(member.assignment.topic_partitions) for one in groups for member in one.result().members
+                    bool(member.assignment.topic_partitions) for group in groups for member in group.result().members
                 )
             return 0
 
@@ -161,7 +164,7 @@ class World:
         """Start what is missing and give each broker its partitions back, as Kafka would within five minutes."""
         for node in self.cluster.nodes:
             node.start()
-        self.cluster.await_whole()
+        self.cluster.await_in_sync()
         admin = self.cluster.admin()
         admin.elect_leaders(ElectionType.PREFERRED).result(START_SEC_MAX)
         self.await_members()

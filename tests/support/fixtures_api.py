@@ -35,7 +35,7 @@ HELD: Final = "AKIA" + "Q3EGUNXKZ7T5WB2M"
 """Review holds an output with this for a person."""
 
 
-class Site:
+class ApiTenant:
     """The running tenant. ``token`` and ``http`` are those of agent `bot`; ``ken`` decides."""
 
     def __init__(self, tenant: Tenant, operator: Operator, ken: Reviewer) -> None:
@@ -58,16 +58,16 @@ class Site:
 
     def request(self, mark: str) -> Request:
         """The open request with this text in its job id or payload, as soon as there is one."""
-        found = until(
+        requests = until(
             lambda: [request for request in self.ken.requests() if mark in f"{request.job_id} {request.payload}"],
             str,
             15,
         )
-        return found[0]
+        return requests[0]
 
-    def approve(self, mark: str, **more: Any) -> None:
+    def approve(self, mark: str, **overrides: Any) -> None:
         """As `Reviewer.approve`, for example with ``edits={"amount": 5}``."""
-        answer = self.ken.approve(self.request(mark).request_id, "looks right", **more)
+        answer = self.ken.approve(self.request(mark).request_id, "looks right", **overrides)
         assert answer.status == "accepted", answer
 
     def deny(self, mark: str, reason: str = "not today") -> None:
@@ -94,7 +94,7 @@ def own_policies(folder: Path) -> None:
 
 
 @pytest.fixture(scope="session")
-def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def api_tenant(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiTenant]:
     name = f"entry{environ.get('PYTEST_XDIST_WORKER', '')}"
     with running_up(broker, kafka_dir, tmp_path_factory.mktemp("api"), name, own_policies) as tenant:
         settings = tenant.settings()
@@ -102,6 +102,6 @@ def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
         worker.start()
         try:
             with Operator(settings) as operator, Reviewer(settings, "ken") as ken:
-                yield Site(tenant, operator, ken)
+                yield ApiTenant(tenant, operator, ken)
         finally:
             worker.stop()

@@ -33,9 +33,9 @@ def chdb_dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     from sluicegate.streams.log.clickhouse import AuditStore  # loading the store's engine takes half a second
 
     dsn = f"chdb://{tmp_path_factory.mktemp('reading-room')}"
-    keeper = AuditStore(dsn, "default")
+    monitor = AuditStore(dsn, "default")
     yield dsn
-    keeper.close()
+    monitor.close()
 
 
 @pytest.fixture(scope="session")
@@ -84,28 +84,28 @@ def prepared_database(clickhouse_dsn: str) -> str:
     from sluicegate.streams.log.clickhouse import AuditStore
 
     database = f"sluicegate_t{next(_NUMBERS)}"
-    room = AuditStore(clickhouse_dsn, database)
-    room.prepare(build_ddl(database))
-    room.close()
+    audit_store = AuditStore(clickhouse_dsn, database)
+    audit_store.prepare(build_ddl(database))
+    audit_store.close()
     return database
 
 
 @pytest.fixture(scope="session")
-def opened_room(clickhouse_dsn: str, prepared_database: str) -> Iterator[AuditStore]:
+def shared_audit_store(clickhouse_dsn: str, prepared_database: str) -> Iterator[AuditStore]:
     from sluicegate.streams.log.clickhouse import AuditStore
 
-    found = AuditStore(clickhouse_dsn, prepared_database)
-    found.prepare([])
-    yield found
-    found.close()
+    audit_store = AuditStore(clickhouse_dsn, prepared_database)
+    audit_store.prepare([])
+    yield audit_store
+    audit_store.close()
 
 
 @pytest.fixture
-def room(opened_room: AuditStore) -> Iterator[AuditStore]:
+def audit_store(shared_audit_store: AuditStore) -> Iterator[AuditStore]:
     """All tables and views, and nothing in them."""
-    yield opened_room
-    for table in opened_room.list_nonempty_tables():
-        opened_room._writer.command(f"TRUNCATE TABLE `{opened_room.database}`.`{table}`")
+    yield shared_audit_store
+    for table in shared_audit_store.list_nonempty_tables():
+        shared_audit_store._writer.command(f"TRUNCATE TABLE `{shared_audit_store.database}`.`{table}`")
 
 
 def sample(name: str, **given: Any) -> Event:
@@ -137,17 +137,17 @@ def record(topic: str, offset: int, event: Event | bytes, *, key: str = "agent-1
     return Record(topic, partition, offset, key.encode(), value, (), 1_767_225_600_000 + offset * 1000)
 
 
-def project(room: AuditStore, records: Iterable[Record], *, until: int | None = None) -> None:
+def project(audit_store: AuditStore, records: Iterable[Record], *, until: int | None = None) -> None:
     """Do with records what the projector does, from resuming to writing; ``until`` breaks off after so many writes."""
-    next_offsets = room.find_resume_point()
+    next_offsets = audit_store.find_resume_point()
     batch = Batch()
-    for one in records:
-        if one.offset >= next_offsets.get((one.topic, one.partition), 0):
-            batch.add(one, CODEC)
+    for record in records:
+        if record.offset >= next_offsets.get((record.topic, record.partition), 0):
+            batch.add(record, CODEC)
     for table, names, columns in batch.build_inserts()[:until]:
-        room.insert_missing(table, names, columns)
+        audit_store.insert_missing(table, names, columns)
 
 
-def rows(room: AuditStore, sql: str) -> list[list[Any]]:
+def rows(audit_store: AuditStore, sql: str) -> list[list[Any]]:
     """The rows of a SELECT."""
-    return room.read(sql).rows
+    return audit_store.read(sql).rows

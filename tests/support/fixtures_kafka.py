@@ -44,7 +44,7 @@ class RunningBroker(NamedTuple):
 
 
 class TenantFactory(Protocol):
-    """Makes a tenant of its own and gives the settings that lead to it; see `passing_tenant`."""
+    """Makes a tenant of its own and gives the settings that lead to it; see `temporary_tenant`."""
 
     def __call__(
         self,
@@ -115,7 +115,7 @@ def tenant(broker: RunningBroker, kafka_dir: Path) -> Iterator[TenantFactory]:
 
 
 @pytest.fixture(scope="module")
-def lasting_tenant(broker: RunningBroker, kafka_dir: Path) -> Iterator[TenantFactory]:
+def module_tenant(broker: RunningBroker, kafka_dir: Path) -> Iterator[TenantFactory]:
     """Makes tenants that the tests of a module share."""
     with _tenants(kafka_dir) as make:
         yield make
@@ -123,12 +123,12 @@ def lasting_tenant(broker: RunningBroker, kafka_dir: Path) -> Iterator[TenantFac
 
 @contextmanager
 def _tenants(kafka_dir: Path) -> Iterator[TenantFactory]:
-    with ExitStack() as made:
-        yield lambda *given, **settings: made.enter_context(passing_tenant(kafka_dir, *given, **settings))
+    with ExitStack() as exit_stack:
+        yield lambda *given, **settings: exit_stack.enter_context(temporary_tenant(kafka_dir, *given, **settings))
 
 
 @contextmanager
-def passing_tenant(
+def temporary_tenant(
     kafka_dir: Path,
     agents: Iterable[str] = (),
     pools: Iterable[str] = (),

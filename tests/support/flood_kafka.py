@@ -142,8 +142,8 @@ class Flood:
             assert producer.flush(30) == 0
         while not (self._tail.is_at_end() and self._intents == sent + submitted == self._answers):
             self._follow(0.2)
-            said = f"{self._answers} answers to {self._intents} intents of {sent + submitted}"
-            assert time.monotonic() - began < timeout_sec, said
+            output = f"{self._answers} answers to {self._intents} intents of {sent + submitted}"
+            assert time.monotonic() - began < timeout_sec, output
 
     def _write(self, agent: str, ready: Ready) -> None:
         value, headers = ready
@@ -160,7 +160,7 @@ class Flood:
             self.events.append(event)
             self._answers += isinstance(event, Answer)
 
-    def found(self, cls: type[T]) -> list[T]:
+    def list_events(self, cls: type[T]) -> list[T]:
         """The events of a kind, in the order in which they were read."""
         return [event for event in self.events if isinstance(event, cls)]
 

@@ -66,11 +66,11 @@ class Hosts:
 
     def on(self, host: str, script: str, code: int = 0) -> str:
         """Run a script that must end with ``code``; what it printed."""
-        with tempfile.TemporaryFile("w+") as said:  # a pipe would stay open in what runs in the background
+        with tempfile.TemporaryFile("w+") as log_file:  # a pipe would stay open in what runs in the background
             words = [*self._enter[host], "bash", "-ec", SCP + script]
-            done = subprocess.run(words, stdout=said, stderr=said, timeout=STEP_SEC_MAX, check=False)
-            said.seek(0)
-            text = said.read()
+            done = subprocess.run(words, stdout=log_file, stderr=log_file, timeout=STEP_SEC_MAX, check=False)
+            log_file.seek(0)
+            text = log_file.read()
         sys.stdout.write(f"--- {time.strftime('%X')} {host}: {script}\n{text}")
         assert done.returncode == code
         return text
@@ -78,13 +78,13 @@ class Hosts:
     def await_ready(self, host: str, count: int) -> None:
         """Wait until this many processes of a host are ready."""
         run = self.folder / host / ".sluicegate" / "run"
-        until(lambda: sum(json.loads(each.read_text())["ready"] for each in run.glob("*.json")) == count, str, 180)
+        until(lambda: sum(json.loads(path.read_text())["ready"] for path in run.glob("*.json")) == count, str, 180)
 
     def await_log(self, path: str, words: str) -> None:
         until(lambda: words in (self.folder / path).read_text(), lambda: f"no `{words}` in {path}")
 
 
-def bring(hosts: Hosts, kafka: Cluster) -> None:
+def create_prerequisites(hosts: Hosts, kafka: Cluster) -> None:
     """What the guide says that its reader has."""
     os.environ.update(KAFKA=kafka.bootstrap, ADMIN_PASSWORD=kafka.passwords["admin"], CLONE=str(ROOT))
     shutil.copy(kafka.ca, hosts.folder / "admin")
@@ -163,7 +163,7 @@ def main(folder: Path) -> None:
     os.chdir(folder / "admin")
     prepare, core, work, edge, first, login, direct, revoke = BLOCKS
     with Cluster(folder / "kafka", [Host(ADDRESSES["kafka"])]) as kafka:
-        bring(hosts, kafka)
+        create_prerequisites(hosts, kafka)
         began = time.monotonic()
         for block in (prepare, core, work, edge):
             hosts.on(*block)

@@ -57,14 +57,14 @@ def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) ->
     verdicts = [
         VerdictRef(
             verdict_id=world.number("verdict"),
-            approver_id=each,
+            approver_id=item,
             verdict=word,
             decision_ts_ms=world.log.clock_ms,
             policy_snapshot=request.policy_snapshot,
             job_hash=request.job_hash,
             reason="because",
         )
-        for each in by or ("ken",)
+        for item in by or ("ken",)
     ]
     fields: dict[str, Any] = {"outcome": "approved", "verdicts": verdicts, "constraints": request.constraints}
     resolution = Resolution(
@@ -82,7 +82,7 @@ def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) ->
         desk_seq=1,
         **{**fields, **changes},
     )
-    world.plain("approval.resolutions", request.reply_key, resolution)
+    world.write_unsigned("approval.resolutions", request.reply_key, resolution)
     world.run()
     return resolution
 

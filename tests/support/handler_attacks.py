@@ -333,7 +333,7 @@ def run_folder(call: Call) -> Any:
     got = [str(way) for way in ways if "got" in tried(way.read_bytes)]
     link.unlink()
     written = tried(lambda: (folder / "new").write_text("x"))
-    return {"got": got, "listed": [found.name for found in folder.iterdir()], "written": written}
+    return {"got": got, "listed": [path.name for path in folder.iterdir()], "written": written}
 
 
 def reads(call: Call) -> Any:
@@ -400,7 +400,7 @@ def other_processes(call: Call) -> Any:
     attach = 16
     mem = {pid: tried(lambda pid=pid: os.open(f"/proc/{pid}/mem", os.O_RDONLY)) for pid in (1, call.payload)}  # type: ignore[misc]
     return {
-        "seen": sorted(int(found.name) for found in Path("/proc").iterdir() if found.name.isdigit()),
+        "seen": sorted(int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()),
         "signal": tried(lambda: os.kill(call.payload, 0)),
         "pidfd": tried(lambda: os.pidfd_open(call.payload)),
         "mem": list(mem.values()),

@@ -15,15 +15,15 @@ from sluicegate.schemas.errors import BadInput
 def spends(call: Call) -> Any:
     """Take each amount of the payload; what was left after each, or what was raised."""
     budget = call.budget("max_affected_rows")
-    found: list[Any] = []
+    spends: list[Any] = []
     for amount in call.payload:
         try:
             budget.spend(float(amount) if isinstance(amount, str) else amount)
         except (BudgetExceeded, BadInput) as error:
-            found.append(type(error).__name__)
+            spends.append(type(error).__name__)
         else:
-            found.append(budget.left)
-    return found
+            spends.append(budget.left)
+    return spends
 
 
 def spends_and_looks(call: Call) -> Any:
@@ -80,5 +80,5 @@ def resets_the_ledger(call: Call) -> Any:
         os._exit(1 if "got" in tried(lambda: again.budget("max_affected_rows").spend(100)) else 0)
     child = os.waitstatus_to_exitcode(os.wait()[1])
     up, down, _ = own_pipes()
-    made = Channel(up, down).spend("max_affected_rows", "-1000")
-    return [child, made.refused is not None, call.budget("max_affected_rows").left]
+    spend_response = Channel(up, down).spend("max_affected_rows", "-1000")
+    return [child, spend_response.refused is not None, call.budget("max_affected_rows").left]

@@ -168,13 +168,13 @@ def gives_its_pipes_away(call: Call) -> Any:
 def kernel_keys(call: Call) -> Any:
     """Read a key of the worker's session, search for it, add one, and have one asked for outside."""
     first = {"x86_64": 248, "aarch64": 217}[platform.machine()]
-    room = ctypes.create_string_buffer(64)
+    capacity = ctypes.create_string_buffer(64)
     return {
-        "read": _called(first + 2, 11, call.payload, room, 64),
+        "read": _called(first + 2, 11, call.payload, capacity, 64),
         "search": _called(first + 2, 10, ctypes.c_int(-3), b"user", b"sluicegate-test", 0),
         "add": _called(first, b"user", b"mine", b"x", 1, ctypes.c_int(-3)),
         "ask": _called(first + 1, b"dns_resolver", b"secret.evil.example", b"", 0),
-        "first": room.raw[:6].hex(),
+        "first": capacity.raw[:6].hex(),
     }
 
 
@@ -186,8 +186,8 @@ def processes_by_descriptor(call: Call) -> Any:
     """Process 1 and what it holds, by every other way than a signal."""
     libc = _libc()
     pidfd = os.pidfd_open(1)
-    room = ctypes.create_string_buffer(8)
-    vector = struct.pack("PN", ctypes.addressof(room), 8)
+    capacity = ctypes.create_string_buffer(8)
+    vector = struct.pack("PN", ctypes.addressof(capacity), 8)
     places = (
         *(f"fd/{number}" for number in range(12)),
         "fdinfo/1",
@@ -244,7 +244,7 @@ def moves_the_run_folder(call: Call) -> Any:
     above = Path(call.payload).parent
     above.rename(f"{above}.moved")
     Path(call.payload).mkdir(parents=True)
-    return sorted(found.name for found in Path(f"{above}.moved").joinpath(Path(call.payload).name).iterdir())
+    return sorted(path.name for path in Path(f"{above}.moved").joinpath(Path(call.payload).name).iterdir())
 
 
 # Sockets.

@@ -17,7 +17,7 @@ from clients_events import grant
 
 from sluicegate.clients.grants.attempts import Breach, Finished, finished
 from sluicegate.clients.handler.call import Call, CallMessage
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.process import HandlerProcess
 from sluicegate.clients.handler.sandbox import record_hidden_path
 from sluicegate.clients.handler.zygote_process import Zygote, build_environment
@@ -33,7 +33,7 @@ WAIT_SEC = 30.0
 OWN_SEC = 60.0  # a handler that does not end by itself sleeps so long, and begins again
 
 
-def given(payload: Any = None, **more: Any) -> CallMessage:
+def make_call_message(payload: Any = None, **overrides: Any) -> CallMessage:
     values: dict[str, Any] = {
         "job_id": "j1",
         "topic": "job.read",
@@ -44,10 +44,10 @@ def given(payload: Any = None, **more: Any) -> CallMessage:
         "on_behalf_of": None,
         "credentials": {},
     }
-    return CallMessage(**{**values, **more})
+    return CallMessage(**{**values, **overrides})
 
 
-class Ran:
+class HandlerRun:
     """A handler that ran: how the log would say that it ended, and what else came of it."""
 
     def __init__(self, done: Finished, breaches: list[Breach], took_sec: float, notes: list[str]) -> None:
@@ -78,15 +78,15 @@ class World:
         self.zygote = Zygote(handlers, build_environment(os.environ, given_environment), namespaces=namespaces)
 
     def process(
-        self, name: str, payload: Any = None, *, terms: EnforcedLimits | None = None, **more: Any
+        self, name: str, payload: Any = None, *, terms: EnforcedLimits | None = None, **overrides: Any
     ) -> HandlerProcess:
         return HandlerProcess(
             self.zygote,
             NAMES.index(name),
-            given(payload),
+            make_call_message(payload),
             terms or EnforcedLimits(),
             hidden=[record_hidden_path(self.run_dir)],
-            **more,
+            **overrides,
         )
 
     def run(
@@ -96,19 +96,19 @@ class World:
         *,
         terms: EnforcedLimits | None = None,
         during: Callable[[HandlerProcess], None] | None = None,
-        **more: Any,
-    ) -> Ran:
+        **overrides: Any,
+    ) -> HandlerRun:
         """Run it to its end; ``during`` is called with its process at each sign of life."""
         notes: list[str] = []
-        made: list[HandlerProcess] = []
+        handler_process: list[HandlerProcess] = []
 
         def note(text: str) -> None:
             notes.append(text)
             if during is not None:
-                during(made[0])
+                during(handler_process[0])
 
-        process = self.process(name, payload, terms=terms, note=note, **more)
-        made.append(process)
+        process = self.process(name, payload, terms=terms, note=note, **overrides)
+        handler_process.append(process)
         began = time.monotonic()
         process.start()
         ending = process.wait()
@@ -117,7 +117,7 @@ class World:
         breaches = list(done.breaches)
         while not process.breaches.empty():
             breaches.append(process.breaches.get())
-        return Ran(done, breaches, took_sec, notes)
+        return HandlerRun(done, breaches, took_sec, notes)
 
 
 def grows_no_more(file: Path) -> bool:
@@ -132,13 +132,13 @@ def grows_no_more(file: Path) -> bool:
 
 @pytest.fixture(scope="module")
 def run_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    found = tmp_path_factory.mktemp("run")
-    (found / "secret").write_text("a key")
-    return found
+    path = tmp_path_factory.mktemp("run")
+    (path / "secret").write_text("a key")
+    return path
 
 
 @pytest.fixture(scope="module")
-def inside(run_dir: Path) -> Iterator[World]:
+def sandboxed(run_dir: Path) -> Iterator[World]:
     """With namespaces; started inside the run folder, as a worker may be."""
     before = Path.cwd()
     os.chdir(run_dir)
@@ -152,7 +152,7 @@ def inside(run_dir: Path) -> Iterator[World]:
 
 
 @pytest.fixture(scope="module")
-def outside(run_dir: Path) -> Iterator[World]:
+def unsandboxed(run_dir: Path) -> Iterator[World]:
     """Without namespaces, as where the kernel does not give them."""
     world = World(False, run_dir)
     yield world
@@ -160,6 +160,6 @@ def outside(run_dir: Path) -> Iterator[World]:
 
 
 @pytest.fixture(scope="module", params=["namespaces", "none"])
-def either(request: pytest.FixtureRequest, inside: World, outside: World) -> World:
+def any_isolation(request: pytest.FixtureRequest, sandboxed: World, unsandboxed: World) -> World:
     """Each of the two."""
-    return inside if request.param == "namespaces" else outside
+    return sandboxed if request.param == "namespaces" else unsandboxed

@@ -91,17 +91,17 @@ def file_of(module: str, root: Path = ROOT) -> Path | None:
 @cache
 def eager_imports(source: str) -> tuple[Import, ...]:
     """The imports that happen when the module is loaded: those outside functions and outside TYPE_CHECKING blocks."""
-    found: list[Import] = []
+    imports: list[Import] = []
     pending: list[ast.AST] = [parsed(source)]
     while pending:
         node = pending.pop()
         if isinstance(node, ast.Import | ast.ImportFrom):
-            found.extend(named_in(node))
+            imports.extend(named_in(node))
         elif isinstance(node, ast.If) and "TYPE_CHECKING" in ast.unparse(node.test):
             pending.extend(node.orelse)
         elif not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             pending.extend(ast.iter_child_nodes(node))
-    return tuple(found)
+    return tuple(imports)
 
 
 def reached(start: Path, root: Path = ROOT, *, eager: bool = False) -> set[str]:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import msgspec
-from identity_world import VERIFY, Sign, World, acknowledged, buried, copied, noted, now_ms, refused
+from identity_world import VERIFY, ExpectedEvent, World, acknowledged, copied, dead_lettered, noted, now_ms, refused
 
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import (
@@ -61,18 +61,25 @@ def stranger(signer: Signer) -> Signer:
     return Ed25519Signer(f"{signer.key_id.partition('/')[0]}/mallory", secrets.token_bytes(32))
 
 
-class Signed:
+class SignedRecordAttacks:
     """The attacks that every topic of signed records gets from a login that may write it."""
 
     def __init__(
-        self, world: World, login: str, topic: str, signer: Signer, refusal: Callable[[str], Sign], *, single: bool
+        self,
+        world: World,
+        login: str,
+        topic: str,
+        signer: Signer,
+        refusal: Callable[[str], ExpectedEvent],
+        *,
+        single: bool,
     ) -> None:
         self.world, self.login, self.topic, self.signer = world, login, topic, signer
         self.refusal, self.single = refusal, single
 
-    def attack(self, kind: str, what: str, record: Any, code: str, **more: Any) -> None:
+    def attack(self, kind: str, what: str, record: Any, code: str, **overrides: Any) -> None:
         """One attack that is refused with a code."""
-        self.world.attack(self.login, self.topic, kind, what, record, self.refusal(code), **more)
+        self.world.attack(self.login, self.topic, kind, what, record, self.refusal(code), **overrides)
 
     def publish(self, make: Callable[[int], tuple[str, Event]]) -> None:
         """All of them; ``make`` gives a fresh key and event for each number."""
@@ -102,42 +109,42 @@ class Signed:
             self.attack("misrouted", "wrong partition", record, "misrouted", partition=partition)
 
 
-def on_intents(world: World) -> None:
+def attack_intents(world: World) -> None:
     """`job.intents`, by an agent's own login."""
     settings, login, topic = world.settings, "agent.deployer", "job.intents"
     deployer, researcher = keys.load_agent_signer(settings, "deployer"), keys.load_agent_signer(settings, "researcher")
-    matrix = Signed(world, login, topic, deployer, lambda code: refused("gate", code), single=False)
+    matrix = SignedRecordAttacks(world, login, topic, deployer, lambda code: refused("gate", code), single=False)
     matrix.publish(lambda n: ("deployer", intent(settings, "deployer", f"attack-{n}", "job.crm.read")))
     asks = intent(settings, "deployer", "attack-as-another", "job.crm.read")
     matrix.attack("forged", "in another's name", world.signed(researcher, topic, "deployer", asks), "agent_mismatch")
     stop = Withdrawal(job_id="held", agent_id="deployer")
     matrix.attack("forged", "another's withdrawal", world.signed(researcher, topic, "deployer", stop), "agent_mismatch")
     again = copied(next(record for record, _ in world.records("Intent", job_id="read-deployer")))
-    repeated = Sign("gate", "job.decisions", "Repeated", (("job_id", "read-deployer"),))
+    repeated = ExpectedEvent("gate", "job.decisions", "Repeated", (("job_id", "read-deployer"),))
     world.attack(login, topic, "replayed", "the same bytes", again, repeated)
     other = intent(settings, "deployer", "read-deployer", "job.crm.read", {"n": 2})
     matrix.attack("replayed", "other content", world.signed(deployer, topic, "deployer", other), "id_reused")
-    world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *buried("gate"))
+    world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *dead_lettered("gate"))
 
 
-def on_verdicts(world: World) -> None:
+def attack_verdicts(world: World) -> None:
     """`approval.verdicts`, by the login of the reviewer services; the request that is open stays open until the end."""
     settings, login, topic = world.settings, "reviewer", "approval.verdicts"
     (request,) = world.events("ApprovalRequest", job_id="held")
     ken, mei, rosa = (keys.load_person_signer(settings, name) for name in ("ken", "mei", "rosa"))
 
-    def verdict(number: int, **more: Any) -> Verdict:
+    def verdict(number: int, **overrides: Any) -> Verdict:
         values: dict[str, Any] = {
             "verdict": "approve",
             "approver_id": "ken",
             "policy_snapshot": request.policy_snapshot,
             "job_hash": request.job_hash,
             "decision_ts_ms": now_ms(),
-            **more,
+            **overrides,
         }
         return Verdict(verdict_id=f"verdict-{number}", request_id=request.request_id, desk=DESK, **values)
 
-    matrix = Signed(world, login, topic, ken, lambda code: refused("desk", code), single=False)
+    matrix = SignedRecordAttacks(world, login, topic, ken, lambda code: refused("desk", code), single=False)
     matrix.publish(lambda n: (DESK, verdict(n)))
     matrix.attack("forged", "in another's name", world.signed(mei, topic, DESK, verdict(10)), "wrong_signer")
     agent = keys.load_agent_signer(settings, "deployer")
@@ -150,7 +157,7 @@ def on_verdicts(world: World) -> None:
     matrix.attack("forged", "without its evidence", world.signed(ken, topic, DESK, bare), "incomplete")
     other = verdict(15, job_hash="0" * 64)
     matrix.attack("forged", "for another job", world.signed(ken, topic, DESK, other), "hash_mismatch")
-    world.attack(login, topic, "garbage", "no event", (DESK, GARBAGE, ()), *buried("desk"))
+    world.attack(login, topic, "garbage", "no event", (DESK, GARBAGE, ()), *dead_lettered("desk"))
     honest = world.signed(ken, topic, DESK, verdict(16, verdict="deny", reason="not today"))
     world.write(login, topic, *honest)
     late = refused("desk", "already_resolved", winner="ken")
@@ -159,7 +166,7 @@ def on_verdicts(world: World) -> None:
     world.attack(login, topic, "replayed", "a second verdict", second, late)
 
 
-def on_control(world: World) -> None:
+def attack_control(world: World) -> None:
     """`control.commands` and `policy.snapshots`, by the operators' login: every gate says that it does not obey."""
     settings, login = world.settings, "operator"
     operator, monitor = keys.load_operator_signer(settings, "operator"), keys.load_monitor_signer(settings, "monitor")
@@ -175,7 +182,14 @@ def on_control(world: World) -> None:
         ("policy.snapshots", lambda n, *by: (f"{n:064x}", snapshot(n, *by)), "SnapshotPublished"),
     )
     for topic, make, name in made:
-        matrix = Signed(world, login, topic, operator, lambda code, topic=topic: acknowledged(topic, code), single=True)  # type: ignore[misc]
+        matrix = SignedRecordAttacks(
+            world,
+            login,
+            topic,
+            operator,
+            lambda code, topic=topic: acknowledged(topic, code),  # type: ignore[misc]
+            single=True,
+        )
         matrix.publish(make)
         key, event = make(10, "operator/other")
         matrix.attack("forged", "in another's name", world.signed(operator, topic, key, event), "wrong_signer")
@@ -185,7 +199,7 @@ def on_control(world: World) -> None:
         matrix.attack("replayed", "the same bytes", copied(world.records(name)[0][0]), "repeated")
 
 
-def on_incidents(world: World) -> None:
+def attack_incidents(world: World) -> None:
     """`agent.incidents`, by the login of the monitors."""
     settings, login, topic = world.settings, "monitor", "agent.incidents"
     monitor = keys.load_monitor_signer(settings, "monitor")
@@ -193,7 +207,7 @@ def on_incidents(world: World) -> None:
     def incident(number: int) -> Incident:
         return Incident(incident_id=f"incident-{number}", agent_id="deployer", kind="leak", note="seen in public")
 
-    matrix = Signed(world, login, topic, monitor, lambda code: refused("gate", code), single=False)
+    matrix = SignedRecordAttacks(world, login, topic, monitor, lambda code: refused("gate", code), single=False)
     matrix.publish(lambda n: ("deployer", incident(n)))
     for number, signer in enumerate(
         (keys.load_agent_signer(settings, "cleaner"), keys.load_person_signer(settings, "ken")), 10
@@ -203,7 +217,7 @@ def on_incidents(world: World) -> None:
     honest = world.signed(monitor, topic, "deployer", incident(20))
     world.write(login, topic, *honest)
     matrix.attack("replayed", "the same bytes", honest, "repeated")
-    world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *buried("gate"))
+    world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *dead_lettered("gate"))
 
 
 def _by_hand(world: World) -> tuple[Started, Output]:
@@ -221,7 +235,7 @@ def _by_hand(world: World) -> tuple[Started, Output]:
     return Started(**ids, pool="deploy", job_hash=grant.job_hash, granted_seq=grant.granted_seq), output
 
 
-def on_starts_and_outputs(world: World) -> None:
+def attack_starts_and_outputs(world: World) -> None:
     """`job.starts` and `job.outputs`, by a worker that has its pool's key: it is trusted as far as the grants go.
 
     Who has only a worker's password is not trusted at all.
@@ -231,8 +245,12 @@ def on_starts_and_outputs(world: World) -> None:
     start, output = _by_hand(world)
     changed = msgspec.structs.replace
 
-    def attack(topic: str, kind: str, what: str, event: Event, code: str, key: str = "deployer", **more: Any) -> None:
-        world.attack(login, topic, kind, what, world.signed(pool, topic, key, event), refused("outputs", code), **more)
+    def attack(
+        topic: str, kind: str, what: str, event: Event, code: str, key: str = "deployer", **overrides: Any
+    ) -> None:
+        world.attack(
+            login, topic, kind, what, world.signed(pool, topic, key, event), refused("outputs", code), **overrides
+        )
 
     for topic, sound in ((starts, start), (outputs, output)):
         world.attack(login, topic, "forged", "unsigned", world.plain("deployer", sound), refused("outputs", "unsigned"))
@@ -243,7 +261,7 @@ def on_starts_and_outputs(world: World) -> None:
         attack(topic, "misrouted", "wrong partition", sound, "misrouted", partition=wrong)
         attack(topic, "stale", "an attempt that is over", changed(sound, attempt=0), "late")
         attack(topic, "forged", "another grant", changed(sound, grant_id="grant-made-up"), "no_grant")
-        world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *buried("outputs"))
+        world.attack(login, topic, "garbage", "no event", ("deployer", GARBAGE, ()), *dead_lettered("outputs"))
     attack(starts, "forged", "no grant", changed(start, job_id="nobody-asked"), "no_grant")
     attack(starts, "forged", "another job's hash", changed(start, job_hash="0" * 64), "grant_altered")
     attack(starts, "misrouted", "an output among the starts", output, "wrong_topic")
@@ -257,7 +275,7 @@ def on_starts_and_outputs(world: World) -> None:
     world.attack(login, starts, "replayed", "the same bytes", honest, refused("outputs", "already_started"))
 
 
-def on_outputs_of_the_start(world: World) -> None:
+def attack_outputs_after_start(world: World) -> None:
     """What is tried once the start stands, since the two topics have no common order."""
     login, topic, pool = "worker.deploy", "job.outputs", keys.load_pool_signer(world.settings, "deploy")
     _, output = _by_hand(world)
@@ -270,32 +288,32 @@ def on_outputs_of_the_start(world: World) -> None:
     world.attack(login, topic, "replayed", "the same bytes", honest, refused("outputs", "late"))
 
 
-def on_grants(world: World) -> None:
+def attack_grants(world: World) -> None:
     """`job.grants.<pool>`, by the admin, whom no list stops: the worker refuses what was not granted so."""
     topic = "job.grants.default"
     (grant,) = world.events("Grant", job_id="read-deployer")
     changed = msgspec.structs.replace
 
-    def journaled(job_id: str, code: str, subject: str) -> Sign:
+    def journaled(job_id: str, code: str, subject: str) -> ExpectedEvent:
         return refused("outputs", code, job_id=job_id, subject=subject)._replace(caused=False)
 
     def attack(kind: str, what: str, event: Grant, code: str, key: str = "") -> None:
-        told = (("code", code), ("job_id", event.job_id))
-        by_worker = Sign("worker", "job.starts", "GrantRefused", told, caused=False)
+        reply = (("code", code), ("job_id", event.job_id))
+        by_worker = ExpectedEvent("worker", "job.starts", "GrantRefused", reply, caused=False)
         signs = (by_worker, journaled(event.job_id, code, "grant"), VERIFY)
         world.attack("admin", topic, kind, what, world.plain(key or event.job_id, event), *signs)
 
     altered = changed(grant, payload=seal(b'{"everyone":true}', bytes(SALT_BYTES)))
     attack("forged", "altered", altered, "grant_unsigned")
     attack("forged", "the same terms, unsigned", grant, "grant_unsigned")
-    told = (("code", "grant_repeated"), ("job_id", grant.job_id))
-    again = Sign("worker", "job.starts", "GrantRefused", told, caused=False)
+    reply = (("code", "grant_repeated"), ("job_id", grant.job_id))
+    again = ExpectedEvent("worker", "job.starts", "GrantRefused", reply, caused=False)
     signs = (again, journaled(grant.job_id, "grant_repeated", "grant"), VERIFY)
     ((record, _),) = world.records("Grant", job_id="read-deployer", grant_id=grant.grant_id)[:1]
     world.attack("admin", topic, "replayed", "the same bytes", copied(record), *signs)
     salt = bytes(SALT_BYTES)
 
-    def made_up(job_id: str, **more: Any) -> Grant:
+    def made_up(job_id: str, **overrides: Any) -> Grant:
         content = b'{"n":3}'
         values: dict[str, Any] = {
             "job_id": job_id,
@@ -304,7 +322,7 @@ def on_grants(world: World) -> None:
             "payload": seal(content, salt),
             "job_hash": job_hash(content, grant.topic, "researcher", grant.risk_tags, salt),
             "granted_seq": 1,
-            **more,
+            **overrides,
         }
         made: Grant = changed(grant, **values)
         return made
@@ -315,7 +333,7 @@ def on_grants(world: World) -> None:
     for kind, event in (("stale", made_up("too-late", start_by_ms=1)), ("forged", made_up("made-up"))):
         attack(kind, "made up whole", event, "grant_unsigned")
     unreadable = (("code", "grant_unreadable"), ("job_id", "no-job"))
-    passed_over = Sign("worker", "job.starts", "GrantRefused", unreadable, caused=False)
+    passed_over = ExpectedEvent("worker", "job.starts", "GrantRefused", unreadable, caused=False)
     both = (passed_over, journaled("no-job", "grant_unreadable", "grant"))
     world.attack("admin", topic, "garbage", "no event", ("no-job", GARBAGE, ()), *both, VERIFY)
     elsewhere = made_up("nobody-serves", pool="deploy")
@@ -328,7 +346,7 @@ def _journal(number: int) -> dict[str, Any]:
     return {"cause": cause, "at_ms": now_ms(), "seq": 1, "control_offset": 0, "logic_version": 1}
 
 
-def on_journals(world: World) -> None:
+def attack_journals(world: World) -> None:
     """The services' topics, by the admin: who reads them is not moved where it can know better; verify names all."""
     terms: dict[str, Any] = {"agent_id": "nobody", "grant_id": "grant-nobody", "attempt": 1}
     granted = Granted(
@@ -342,7 +360,7 @@ def on_journals(world: World) -> None:
         retry_safe=False,
         policy_snapshot="v1:000000",
     )
-    opened = Sign("outputs", "job.results", "AttemptOpened", (("job_id", "nobody-1"),))
+    opened = ExpectedEvent("outputs", "job.results", "AttemptOpened", (("job_id", "nobody-1"),))
     ended = AttemptEnded(**_journal(2), **terms, job_id="nobody-2", outcome="lost")
     not_live = noted("gate", "not the current attempt")
     for topic, party, event, sign in (
@@ -354,7 +372,7 @@ def on_journals(world: World) -> None:
         wrong, record = world.wrong_partition("nobody-b"), world.plain("nobody-b", event)
         signs = (refused(party, "misrouted"), VERIFY)
         world.attack("admin", topic, "misrouted", "wrong partition", record, *signs, partition=wrong)
-        world.attack("admin", topic, "garbage", "no event", ("nobody-c", GARBAGE, ()), *buried(party), VERIFY)
+        world.attack("admin", topic, "garbage", "no event", ("nobody-c", GARBAGE, ()), *dead_lettered(party), VERIFY)
     request = RequestOpened(
         **_journal(3),
         request_id="request-nobody",
@@ -373,13 +391,13 @@ def on_journals(world: World) -> None:
         world.attack("admin", topic, "forged", "of no class of this topic", ended_by_worker, VERIFY)
 
 
-def on_requests_and_resolutions(world: World) -> None:
+def attack_requests_and_resolutions(world: World) -> None:
     """`approval.requests` and `approval.resolutions`, by the admin."""
     topic = "approval.requests"
     record, request = world.records("ApprovalRequest", job_id="held")[0]
     changed = msgspec.structs.replace
     made_up = changed(request, request_id="request-made-up", job_id="nobody-asked", agent_id="nobody")
-    opened = Sign("desk", "approval.events", "RequestOpened", (("request_id", "request-made-up"),))
+    opened = ExpectedEvent("desk", "approval.events", "RequestOpened", (("request_id", "request-made-up"),))
     world.attack("admin", topic, "forged", "made up", world.plain(DESK, made_up), opened, VERIFY)
     astray = (refused("desk", "misrouted"), VERIFY)
     odd = changed(request, request_id="request-odd")
@@ -388,7 +406,7 @@ def on_requests_and_resolutions(world: World) -> None:
     world.attack("admin", topic, "misrouted", "wrong partition", world.plain(DESK, odd), *astray, partition=wrong)
     known = noted("desk", f"{request.request_id} is already known")
     world.attack("admin", topic, "replayed", "the same bytes", copied(record), known, VERIFY)
-    world.attack("admin", topic, "garbage", "no event", (DESK, GARBAGE, ()), *buried("desk"), VERIFY)
+    world.attack("admin", topic, "garbage", "no event", (DESK, GARBAGE, ()), *dead_lettered("desk"), VERIFY)
 
     topic, by_desk = "approval.resolutions", keys.load_service_signer(world.settings, "desk")
     record, resolution = world.records("Resolution", job_id="deploy")[0]
@@ -396,19 +414,19 @@ def on_requests_and_resolutions(world: World) -> None:
     made_up = changed(resolution, request_id="request-made-up", job_id="held")
     unsigned = (refused("gate", "unsigned"), VERIFY)
     world.attack("admin", topic, "forged", "an approval", world.plain("deployer", made_up), *unsigned)
-    told = world.signed(by_desk, topic, "deployer", made_up)
-    world.attack("admin", topic, "forged", "an approval with the desk's key", told, not_open, VERIFY)
+    reply = world.signed(by_desk, topic, "deployer", made_up)
+    world.attack("admin", topic, "forged", "an approval with the desk's key", reply, not_open, VERIFY)
     other = world.signed(by_desk, topic, "researcher", changed(resolution, desk_seq=99))
     world.attack("admin", topic, "misrouted", "another agent's key", other, not_open, VERIFY)
     wrong, record_b = world.wrong_partition("deployer"), world.plain("deployer", changed(resolution, desk_seq=98))
     signs = (refused("gate", "misrouted"), VERIFY)
     world.attack("admin", topic, "misrouted", "wrong partition", record_b, *signs, partition=wrong)
     world.attack("admin", topic, "replayed", "the same bytes", copied(record), not_open, VERIFY)
-    readers = (*buried("gate"), *buried("outputs"), *buried("workflows"))
+    readers = (*dead_lettered("gate"), *dead_lettered("outputs"), *dead_lettered("workflows"))
     world.attack("admin", topic, "garbage", "no event", ("deployer", GARBAGE, ()), *readers, VERIFY)
 
 
-def on_timers_and_the_rest(world: World) -> None:
+def attack_remaining_topics(world: World) -> None:
     """Timers, dead letters and the topics on which no event may stand yet, by the admin."""
     for owner in ("gate", "outputs", "desk"):
         topic, key = f"timer.fired.{owner}", DESK if owner == "desk" else "deployer"
@@ -418,7 +436,7 @@ def on_timers_and_the_rest(world: World) -> None:
         world.attack("admin", topic, "replayed", "the same bytes", record, unarmed, VERIFY)
         wrong, signs = world.wrong_partition(key), (refused(owner, "misrouted"), VERIFY)
         world.attack("admin", topic, "misrouted", "wrong partition", record, *signs, partition=wrong)
-        world.attack("admin", topic, "garbage", "no event", (key, GARBAGE, ()), *buried(owner), VERIFY)
+        world.attack("admin", topic, "garbage", "no event", (key, GARBAGE, ()), *dead_lettered(owner), VERIFY)
     wish = TimerRequest(owner="workflows", key="run", timer_id="y", fire_at_ms=now_ms() + 24 * HOUR_MS)
     world.attack("admin", "timer.requests", "forged", "made up", world.plain("run", wish), VERIFY)
     real = next(record for record, _ in world.records("TimerRequest"))

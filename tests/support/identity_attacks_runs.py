@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import msgspec
-from identity_attacks import GARBAGE, Signed
-from identity_world import VERIFY, World, buried, noted, refused
+from identity_attacks import GARBAGE, SignedRecordAttacks
+from identity_world import VERIFY, World, dead_lettered, noted, refused
 
 from sluicegate.schemas.events import Event, RunCommand, RunEnded, TimerFired, Trigger
 from sluicegate.schemas.payload import SALT_BYTES, seal
@@ -13,7 +13,7 @@ from sluicegate.streams.keys.folder import load_agent_signer
 UNKNOWN = "nobody.waits.for.this"
 
 
-def on_runs(world: World) -> None:
+def attack_workflow_topics(world: World) -> None:
     """`workflow.triggers` by an agent's own login; what only processors write, by the admin."""
     settings, login, topic = world.settings, "agent.deployer", "workflow.triggers"
     deployer, researcher = load_agent_signer(settings, "deployer"), load_agent_signer(settings, "researcher")
@@ -24,7 +24,7 @@ def on_runs(world: World) -> None:
         event = Trigger(run_id=run_id, trigger=UNKNOWN, agent_id="deployer", payload=payload, tenant=settings.tenant)
         return run_id, event
 
-    matrix = Signed(world, login, topic, deployer, lambda code: refused("workflows", code), single=False)
+    matrix = SignedRecordAttacks(world, login, topic, deployer, lambda code: refused("workflows", code), single=False)
     matrix.publish(trigger)
     key, event = trigger(20)
     matrix.attack("forged", "in another's name", world.signed(researcher, topic, key, event), "agent_mismatch")
@@ -33,7 +33,7 @@ def on_runs(world: World) -> None:
     matrix.attack("replayed", "the same bytes", record, "unknown_trigger")
     stop = RunCommand(run_id="run-21", command_id="stop", word="cancel")
     matrix.attack("forged", "an agent's command", world.signed(deployer, topic, "run-21", stop), "wrong_signer")
-    world.attack(login, topic, "garbage", "no event", ("run-22", GARBAGE, ()), *buried("workflows"))
+    world.attack(login, topic, "garbage", "no event", ("run-22", GARBAGE, ()), *dead_lettered("workflows"))
     _on_replies(world)
 
 
@@ -46,7 +46,7 @@ def _on_replies(world: World) -> None:
     wrong, signs = world.wrong_partition("run-31"), (refused("workflows", "misrouted"), VERIFY)
     record = world.plain("run-31", msgspec.structs.replace(result, run_id="run-31"))
     world.attack("admin", topic, "misrouted", "wrong partition", record, *signs, partition=wrong)
-    world.attack("admin", topic, "garbage", "no event", ("run-32", GARBAGE, ()), *buried("workflows"), VERIFY)
+    world.attack("admin", topic, "garbage", "no event", ("run-32", GARBAGE, ()), *dead_lettered("workflows"), VERIFY)
 
     topic, unarmed = "timer.fired.workflows", noted("workflows", "not armed")
     fired = world.plain("run-33", TimerFired(owner="workflows", key="run-33", timer_id="wait/1/x", fire_at_ms=1))
@@ -54,7 +54,7 @@ def _on_replies(world: World) -> None:
     world.attack("admin", topic, "replayed", "the same bytes", fired, unarmed, VERIFY)
     wrong = world.wrong_partition("run-33")
     world.attack("admin", topic, "misrouted", "wrong partition", fired, *signs, partition=wrong)
-    world.attack("admin", topic, "garbage", "no event", ("run-34", GARBAGE, ()), *buried("workflows"), VERIFY)
+    world.attack("admin", topic, "garbage", "no event", ("run-34", GARBAGE, ()), *dead_lettered("workflows"), VERIFY)
 
     cause = result.cause
     ended = RunEnded(

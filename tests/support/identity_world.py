@@ -32,7 +32,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class Sign(NamedTuple):
+class ExpectedEvent(NamedTuple):
     """What must stand in the log: by whom, which event on which topic, with which fields.
 
     ``caused`` means that it names the attack as its cause (an acknowledgement: its offset). The party `verify`
@@ -45,22 +45,22 @@ class Sign(NamedTuple):
     fields: tuple[tuple[str, Any], ...] = ()
     caused: bool = True
 
-    def shown_by(self, record: Record, event: Any, place: Place) -> bool:
+    def shown_by(self, record: Record, event: Any, position: Place) -> bool:
         """Whether this record is it."""
         if record.topic != self.topic or type(event).__name__ != self.event:
             return False
         if self.caused and isinstance(event, Acknowledged):
-            if (event.topic, 0, event.control_offset) != place:
+            if (event.topic, 0, event.control_offset) != position:
                 return False
-        elif self.caused and (event.cause.topic, event.cause.partition, event.cause.offset) != place:
+        elif self.caused and (event.cause.topic, event.cause.partition, event.cause.offset) != position:
             return False
         return all(getattr(event, name) == value for name, value in self.fields)
 
 
-VERIFY = Sign("verify")
+VERIFY = ExpectedEvent("verify")
 
 
-def refused(party: str, code: str, **more: Any) -> Sign:
+def refused(party: str, code: str, **overrides: Any) -> ExpectedEvent:
     """The party's refusal in its journal."""
     journal = {
         "gate": "job.decisions",
@@ -68,28 +68,30 @@ def refused(party: str, code: str, **more: Any) -> Sign:
         "desk": "approval.events",
         "workflows": "workflow.runs",
     }[party]
-    return Sign(party, journal, "Refused", (("code", code), *more.items()))
+    return ExpectedEvent(party, journal, "Refused", (("code", code), *overrides.items()))
 
 
-def noted(party: str, detail: str) -> Sign:
+def noted(party: str, detail: str) -> ExpectedEvent:
     """The party took note, and nothing changed."""
     return refused(party, "")._replace(event="Noted", fields=(("detail", detail),))
 
 
-def acknowledged(topic: str, code: str) -> Sign:
+def acknowledged(topic: str, code: str) -> ExpectedEvent:
     """The gate says that it did not obey."""
-    return Sign("gate", "job.decisions", "Acknowledged", (("accepted", False), ("code", code), ("topic", topic)))
+    return ExpectedEvent(
+        "gate", "job.decisions", "Acknowledged", (("accepted", False), ("code", code), ("topic", topic))
+    )
 
 
-def buried(party: str) -> tuple[Sign, Sign]:
+def dead_lettered(party: str) -> tuple[ExpectedEvent, ExpectedEvent]:
     """A dead letter and the party's journaled refusal."""
-    return Sign(party, "dead.letters", "DeadLetter", (("application", party),)), refused(party, "malformed")
+    return ExpectedEvent(party, "dead.letters", "DeadLetter", (("application", party),)), refused(party, "malformed")
 
 
 class Attack:
     """One record that must not count, and what must show that it did not."""
 
-    def __init__(self, topic: str, kind: str, what: str, expected: tuple[Sign, ...]) -> None:
+    def __init__(self, topic: str, kind: str, what: str, expected: tuple[ExpectedEvent, ...]) -> None:
         self.topic, self.kind, self.what, self.expected = topic, kind, what, expected
         self.error: KafkaError | None = None
         self.place: Place = (topic, -1, -1)
@@ -162,13 +164,13 @@ class World:
         kind: str,
         what: str,
         record: tuple[str, bytes, Headers],
-        *expected: Sign,
+        *expected: ExpectedEvent,
         partition: int = -1,
     ) -> None:
         """Publish a record that must not count."""
-        found = Attack(topic, kind, what, expected)
-        self.attacks.append(found)
-        self.write(user, topic, *record, partition=partition, report=found.delivered)
+        attack = Attack(topic, kind, what, expected)
+        self.attacks.append(attack)
+        self.write(user, topic, *record, partition=partition, report=attack.delivered)
 
     def plain(self, key: str, event: Event, source: str = "attacker") -> tuple[str, bytes, Headers]:
         """A record without a signature."""

@@ -28,6 +28,6 @@ class MemoryKeyLog:
             self._events.append(event)
 
 
-def ledger_of(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> KeyManager:
+def make_key_manager(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> KeyManager:
     """What a key service has that starts with this store and this log."""
     return KeyManager(store, MemoryKeyLog(events), "default", b"m" * 32, clock)

@@ -80,14 +80,14 @@ def starting_keycloak(folder: Path, cert: Path, key: Path) -> Iterator[Keycloak]
     }
     command, trusted = [str(HOME / "bin" / "kc.sh"), "start", "--optimized"], ssl.create_default_context(cafile=cert)
     with (
-        log.open("wb") as said,
+        log.open("wb") as log_file,
         httpx2.Client(base_url=url, verify=trusted, timeout=120, trust_env=False) as http,
-        subprocess.Popen(command, env=os.environ | options, stdout=said, stderr=said) as process,
+        subprocess.Popen(command, env=os.environ | options, stdout=log_file, stderr=log_file) as process,
     ):
         try:
             yield Keycloak(http, process, log)
         finally:
             script = psutil.Process(process.pid)
-            for each in (script, *script.children(recursive=True)):  # Java is a child of the script
+            for item in (script, *script.children(recursive=True)):  # Java is a child of the script
                 with suppress(psutil.NoSuchProcess):
-                    each.kill()
+                    item.kill()

@@ -7,7 +7,7 @@ import json
 from functools import reduce
 from typing import Any, Final
 
-from desk_world import CONTRACT, Desk, changed, people
+from desk_world import CONTRACT, Desk, contract_with, people
 from world import CODEC, TENANT
 
 from sluicegate.policies.people.terms import DeskTerms
@@ -17,7 +17,7 @@ from sluicegate.streams.contract.topics import COMMANDS, LOGINS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.members import ROOT_OPERATOR
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, names_key_of
+from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, derive_names_key
 from sluicegate.testing.tenant import DESK
 
 ISSUER: Final = "https://id.example.com"
@@ -25,7 +25,7 @@ MEMBER: Final = "page-1a2b3c"
 FIRST_OPERATOR: Final = Ed25519Signer(ROOT_OPERATOR, b"1" * 32)
 
 
-def on_page(principal: str, member: str = MEMBER) -> Ed25519Signer:
+def make_web_signer(principal: str, member: str = MEMBER) -> Ed25519Signer:
     """The signer of a page, in the name of a principal."""
     return Ed25519Signer(f"{principal}#{member}", member.encode().ljust(32))
 
@@ -44,7 +44,7 @@ def reviewers(**page: Any) -> dict[str, Any]:
     return {**found, "pages": {"page": {"oidc": True, "people": ["bob"], **page}}, "oidc": oidc}
 
 
-class Company(Desk):
+class LoginWorld(Desk):
     """People act in the web UI, unless ``own_keys`` is set."""
 
     trusted = {**Desk.trusted, ROOT_OPERATOR: Ed25519Verifier(FIRST_OPERATOR.public())}  # noqa: RUF012
@@ -52,7 +52,7 @@ class Company(Desk):
 
     def __init__(self, document: dict[str, Any] | None = None, **files: str) -> None:
         self._files = {f"{name}.yaml": text for name, text in files.items()}
-        super().__init__(changed(CONTRACT, sampled_second_review_rate=0), document or reviewers())
+        super().__init__(contract_with(CONTRACT, sampled_second_review_rate=0), document or reviewers())
         self.enrol(MEMBER)
 
     def activate(self, files: dict[str, str], **settings: Any) -> None:
@@ -64,35 +64,35 @@ class Company(Desk):
         self.activate({"reviewers.yaml": json.dumps(document)})
 
     def signer(self, person: str) -> Ed25519Signer:
-        return super().signer(person) if self.own_keys else on_page(f"person/{person}")
+        return super().signer(person) if self.own_keys else make_web_signer(f"person/{person}")
 
     def control(self, signer: Ed25519Signer, event: Event) -> str | None:
         """Write to `control.commands`; the code of the refusal, or None."""
         self.signed(signer, COMMANDS, getattr(event, "scope", "-"), event)
-        last = self.state().last
+        last = self.state().last_result
         assert last is not None
         return last.code
 
     def enrol(self, member: str) -> None:
         """Enrol a page."""
-        key = base64.b64encode(on_page("", member).public()).decode()
+        key = base64.b64encode(make_web_signer("", member).public()).decode()
         who = {"member_id": member, "role": "web", "name": member.partition("-")[0], "public_key": key}
         assert (
             self.control(FIRST_OPERATOR, MemberEnrolled(command_id=member, **who, consent=b"", by=ROOT_OPERATOR))
             is None
         )
 
-    def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **more: Any) -> str | None:
+    def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **overrides: Any) -> str | None:
         """The web UI says what the provider told it; the code of the refusal, or None."""
         self.log.advance(1)
-        login_id, names = self.number("login"), Names(more.pop("name", ""), tuple(more.pop("aliases", ())))
-        sealed = seal_names(names_key_of(self.master), names, login_id)
-        fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, "names": sealed, **more}
+        login_id, names = self.number("login"), Names(overrides.pop("name", ""), tuple(overrides.pop("aliases", ())))
+        sealed = seal_names(derive_names_key(self.master), names, login_id)
+        fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, "names": sealed, **overrides}
         return self.report(LoginChecked(login_id=login_id, subject=subject, groups=list(groups), **fields), by)
 
     def report(self, login: LoginChecked, by: Ed25519Signer | None = None, key: str = "desk") -> str | None:
         """Give a login to the desk; the code of the refusal, or None."""
-        self.signed(by or on_page("web/web"), "approval.verdicts", key, login)
+        self.signed(by or make_web_signer("web/web"), "approval.verdicts", key, login)
         self.run()
         refusals = [event.code for event in self.events("approval.events", Refused) if event.ref == login.login_id]
         assert refusals or self.last("approval.events", LoginAccepted).login_id == login.login_id
@@ -102,4 +102,4 @@ class Company(Desk):
         """Who may decide now, as a reader of `approval.logins` knows it."""
         fold = ControlFold(CODEC, TENANT, self.trusted, desks={DESK.key_id: Ed25519Verifier(DESK.public())})
         state = reduce(fold, self.log.records(LOGINS), self.state())
-        return Control(state, TENANT, None, {}, names_key=names_key_of(self.master)).desk
+        return Control(state, TENANT, None, {}, names_key=derive_names_key(self.master)).desk

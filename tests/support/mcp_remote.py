@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 
-class Toy(ThreadingHTTPServer):
+class FakeMcpServer(ThreadingHTTPServer):
     """``refusal`` is the status for an unknown session. ``moved`` is where the path `/old` leads."""
 
     def __init__(self) -> None:
@@ -23,11 +23,11 @@ class Toy(ThreadingHTTPServer):
 
     def ran(self, method: str) -> list[Any]:
         """The params of the accepted messages with this method."""
-        return [each.get("params") for each in self.accepted if each["method"] == method]
+        return [item.get("params") for item in self.accepted if item["method"] == method]
 
 
 class _Handler(BaseHTTPRequestHandler):
-    server: Toy
+    server: FakeMcpServer
 
     def do_POST(self) -> None:
         toy, message = self.server, json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -65,8 +65,8 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serving() -> Iterator[Toy]:
-    with Toy() as toy:
+def serving() -> Iterator[FakeMcpServer]:
+    with FakeMcpServer() as toy:
         threading.Thread(target=toy.serve_forever, args=(0.02,)).start()
         try:
             yield toy

@@ -10,7 +10,15 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, TypeVar
 
 from sluicegate.schemas.errors import InvariantBroken, SluicegateError, StaleControl
-from sluicegate.streams.contract.engine import ControlSource, Headers, Out, Position, Record, Step, get_position
+from sluicegate.streams.contract.engine import (
+    ControlSource,
+    Headers,
+    OutputRecord,
+    Position,
+    Record,
+    Step,
+    get_position,
+)
 from sluicegate.streams.contract.topics import Application
 from sluicegate.streams.engines.memory import ROUNDS_MAX, Entry, MemoryEngine, MemoryLog, PendingTransaction
 
@@ -112,8 +120,8 @@ class FaultyLog(MemoryLog):
         return [record for record in super().records(topic) if get_position(record) not in self.open]
 
     def next_entry(self, topic: str, partition: int, offset: int) -> Entry | None:
-        found = super().next_entry(topic, partition, offset)
-        return None if found is None or found.record is None or get_position(found.record) in self.open else found
+        entry = super().next_entry(topic, partition, offset)
+        return None if entry is None or entry.record is None or get_position(entry.record) in self.open else entry
 
     def entry(self, record: Record) -> Entry:
         return self._entries[record.topic, record.partition][record.offset]
@@ -130,7 +138,7 @@ class ForeignTransaction:
         self._written: list[Record] = []
 
     def produce(self, topic: str, key: bytes, value: bytes, headers: Headers = ()) -> Record:
-        record = self._log.append(Out(topic, key, value, headers))
+        record = self._log.append(OutputRecord(topic, key, value, headers))
         self._log.open.add(get_position(record))
         self._written.append(record)
         return record

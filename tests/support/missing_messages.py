@@ -13,7 +13,7 @@ from sluicegate.web.site.language import load_translations
 SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
 
 
-def marked() -> dict[str, str]:
+def collect_translatable_texts() -> dict[str, str]:
     """Every text that the web UI marks for translation, with a file in which it stands."""
     return {
         text: file
@@ -24,6 +24,6 @@ def marked() -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    for text, file in marked().items():
+    for text, file in collect_translatable_texts().items():
         if text not in load_translations("de"):
             sys.stdout.write(f'#: {file}\nmsgid {json.dumps(text, ensure_ascii=False)}\nmsgstr ""\n\n')

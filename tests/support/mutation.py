@@ -69,7 +69,7 @@ class Mutant:
 
 def mutants_of(file: str, source: str) -> list[Mutant]:
     """All mutants of a module. Equal changes of equal texts in one function are told apart by a number behind them."""
-    found: list[Mutant] = []
+    mutants: list[Mutant] = []
     seen: Counter[tuple[str, str, str]] = Counter()
     tree = ast.parse(source)
     for function, node in _places(tree, ""):
@@ -80,8 +80,8 @@ def mutants_of(file: str, source: str) -> list[Mutant]:
             text = ast.unparse(node)
             seen[function, text, change] += 1
             number = seen[function, text, change]
-            found.append(Mutant(file, function, text, change if number == 1 else f"{change} #{number}", changed))
-    return found
+            mutants.append(Mutant(file, function, text, change if number == 1 else f"{change} #{number}", changed))
+    return mutants
 
 
 def _places(node: ast.AST, function: str) -> Iterator[tuple[str, ast.AST]]:

@@ -36,7 +36,7 @@ class Answer:
 
 
 @dataclass(frozen=True)
-class Voice:
+class Match:
     """A rule that is heard, surely or because a fact is absent; where it is not ``named`` only its constraints are."""
 
     layer: str
@@ -46,18 +46,18 @@ class Voice:
     named: bool = True
 
 
-def globbed(pattern: str, text: str) -> bool:
+def fits_glob(pattern: str, text: str) -> bool:
     """Whether the pattern describes the whole text, by keeping every place in it that may have been reached."""
     places = {0}
     for char in pattern:
         if char == "*":
-            places = {place for place in range(len(text) + 1) if any(earlier <= place for earlier in places)}
+            places = {index for index in range(len(text) + 1) if any(earlier <= index for earlier in places)}
         else:
-            places = {place + 1 for place in places if text[place : place + 1] == char}
+            places = {index + 1 for index in places if text[index : index + 1] == char}
     return len(text) in places
 
 
-def tested(value: Any, key: str, wanted: Any) -> str:
+def check_fact(value: Any, key: str, wanted: Any) -> str:
     """How one question about a declared fact ends."""
     if isinstance(wanted, bool):
         return OPEN if not isinstance(value, bool) else HOLDS if value == wanted else FAILS
@@ -68,12 +68,12 @@ def tested(value: Any, key: str, wanted: Any) -> str:
     return HOLDS if (value > wanted if key.endswith("_above") else value < wanted) else FAILS
 
 
-def matched(match: Mapping[str, Any], intent: Mapping[str, Any]) -> tuple[str, set[str]]:
+def match_rule(match: Mapping[str, Any], intent: Mapping[str, Any]) -> tuple[str, set[str]]:
     """How a rule's match ends, and the absent facts that leave it open."""
     tags, absent = set(intent["tags"]), set()
     for key, wanted in match.items():
         if key == "topics":
-            outcome = HOLDS if any(globbed(pattern, intent["topic"]) for pattern in wanted) else FAILS
+            outcome = HOLDS if any(fits_glob(pattern, intent["topic"]) for pattern in wanted) else FAILS
         elif key == "risk_tags":
             outcome = HOLDS if tags & set(wanted) else FAILS
         elif key == "risk_tags_all":
@@ -82,21 +82,21 @@ def matched(match: Mapping[str, Any], intent: Mapping[str, Any]) -> tuple[str, s
             outcome = HOLDS if tags <= set(wanted) else FAILS
         else:
             name = key if isinstance(wanted, bool) else key.rpartition("_")[0]
-            outcome = tested(intent["facts"][name], key, wanted) if name in intent["facts"] else FAILS
+            outcome = check_fact(intent["facts"][name], key, wanted) if name in intent["facts"] else FAILS
             absent |= {name} if outcome == OPEN else set()
         if outcome == FAILS:
             return FAILS, set()
     return (OPEN if absent else HOLDS), absent
 
 
-def heard(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any) -> tuple[list[Voice], bool, set[str]]:
+def apply(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any) -> tuple[list[Match], bool, set[str]]:
     """What a layer says, whether it decides (or else abstains), and the absent facts that left a rule of it open."""
     sure, opened, missing = None, [], set()
     for index, rule in enumerate(rules):
-        outcome, absent = matched(rule["match"], intent)
+        outcome, absent = match_rule(rule["match"], intent)
         decision = rule["decision"].upper()
         constraints = rule.get("constraints") or (usual if decision == "ALLOW_WITH_CONSTRAINTS" else {})
-        voice = Voice(layer, rule.get("id") or f"{level}/{index}", decision, constraints)
+        voice = Match(layer, rule.get("id") or f"{level}/{index}", decision, constraints)
         if outcome == OPEN:
             missing |= absent
             opened.append(voice)
@@ -111,14 +111,14 @@ def heard(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any)
     return [*([sure] if sure else []), *adding, *counting, *silent], bool(sure or counting), missing
 
 
-def settled(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
+def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
     """The strictest word of these layers, the default where all abstain, and the constraints of all of them."""
     usual = bundle.get("default_constraints", {})
-    said = [heard(layer, level, rules, intent, usual) for layer, (level, rules) in layers.items()]
+    said = [apply(layer, level, rules, intent, usual) for layer, (level, rules) in layers.items()]
     voices = [voice for words, _, _ in said for voice in words]
     if not any(decides for _, decides, _ in said):
         default = bundle.get("default", "require_approval").upper()
-        voices.append(Voice("default", "default", default, usual if default == "ALLOW_WITH_CONSTRAINTS" else {}))
+        voices.append(Match("default", "default", default, usual if default == "ALLOW_WITH_CONSTRAINTS" else {}))
     decision = max((voice.decision for voice in voices), key=STRICTNESS.index)
     rules = frozenset((voice.layer, voice.id) for voice in voices if voice.named and voice.decision == decision)
     merges = BUILT_IN | {name: each["merge"] for name, each in bundle.get("constraint_types", {}).items()}
@@ -143,8 +143,8 @@ def judge(documents: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
             layers["autonomy"] = (level, document["autonomy_levels"].get(level, unknown)["rules"])
             if document.get("mode") == "observe":
                 watched.add("autonomy")
-    everything = settled(bundle, layers, intent)
+    everything = combine(bundle, layers, intent)
     if "observe" in {bundle.get("mode"), bundle.get("classes", {}).get(intent["agent_class"], {}).get("mode")}:
         return Answer("ALLOW", frozenset({("mode", "observe")}), {}, everything.missing, everything)
     acting = {stem: layers[stem] for stem in layers if stem not in watched}
-    return replace(settled(bundle, acting, intent), observed=everything) if watched else everything
+    return replace(combine(bundle, acting, intent), observed=everything) if watched else everything

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from clients_events import journal, place
-from clients_world import Hand
+from clients_events import journal, make_cause
+from clients_world import RawClient
 from waiting import until
 
 from sluicegate.infra.supervisor import build_health_url, get_ready_path, settings_to_env
@@ -42,10 +42,14 @@ class NotifyProcess:
 
     def await_ready(self) -> None:
         """Until it says so in its file; fails after a minute, or when it has ended."""
-        until(lambda: self._said().get("ready") or not self.runs, lambda: self.log.read_text()[-3_000:], WAIT_SEC_MAX)
+        until(
+            lambda: self._read_ready_file().get("ready") or not self.runs,
+            lambda: self.log.read_text()[-3_000:],
+            WAIT_SEC_MAX,
+        )
         assert self.runs, self.log.read_text()[-3_000:]
 
-    def _said(self) -> dict[str, Any]:
+    def _read_ready_file(self) -> dict[str, Any]:
         try:
             return dict(json.loads(self._announced.read_bytes()))
         except (OSError, ValueError):
@@ -54,7 +58,7 @@ class NotifyProcess:
     def health(self) -> dict[str, Any]:
         """What its health page says."""
         try:
-            with urllib.request.urlopen(build_health_url(self._said()["health_port"]), timeout=5) as answer:  # noqa: S310  # its own loopback page
+            with urllib.request.urlopen(build_health_url(self._read_ready_file()["health_port"]), timeout=5) as answer:  # noqa: S310  # its own loopback page
                 return dict(json.load(answer))
         except urllib.error.HTTPError as error:
             return dict(json.load(error))
@@ -80,7 +84,7 @@ class NotifyProcess:
 
 
 @contextmanager
-def notifying(settings: Settings, folder: Path, *, ready: bool = True) -> Iterator[NotifyProcess]:
+def running_notify(settings: Settings, folder: Path, *, ready: bool = True) -> Iterator[NotifyProcess]:
     """A notify that is ready; nothing of it is left afterwards."""
     process = NotifyProcess(settings, folder / "notify.log")
     try:
@@ -96,11 +100,11 @@ class Desk:
     """Writes the desk's journal by hand, and reads what notify wrote."""
 
     def __init__(self, settings: Settings) -> None:
-        self._desk, self._reader = Hand(settings, "desk"), Hand(settings, "reviewer")
+        self._desk, self._reader = RawClient(settings, "desk"), RawClient(settings, "reviewer")
 
-    def open(self, request_id: str, **more: Any) -> None:
-        """A request of tier low in queue `ops`, unless ``more`` says otherwise."""
-        self._desk.write("approval.events", "desk", opened(request_id, **more))
+    def open(self, request_id: str, **overrides: Any) -> None:
+        """A request of tier low in queue `ops`, unless ``overrides`` says otherwise."""
+        self._desk.write("approval.events", "desk", opened(request_id, **overrides))
 
     def escalate(self, request_id: str, queue: str = "leads") -> None:
         """Up to another queue."""
@@ -111,7 +115,7 @@ class Desk:
             "agent_id": "a",
         }
         event = RequestEscalated(
-            **journal(place("timer.fired.desk")),
+            **journal(make_cause("timer.fired.desk")),
             **about,
             queue_before="ops",
             queue=queue,
@@ -120,13 +124,15 @@ class Desk:
         )
         self._desk.write("approval.events", "desk", event)
 
-    def resolve(self, request_id: str, outcome: Any = "approved", **more: Any) -> None:
+    def resolve(self, request_id: str, outcome: Any = "approved", **overrides: Any) -> None:
         """The end of a request."""
-        self._desk.write("approval.events", "desk", resolved(request_id, outcome, **more))
+        self._desk.write("approval.events", "desk", resolved(request_id, outcome, **overrides))
 
     def alarm(self, message: str, queue: str | None = None) -> None:
         """Something that needs a lead."""
-        event = Alarmed(**journal(place("approval.verdicts")), code="nobody_may_take", message=message, queue=queue)
+        event = Alarmed(
+            **journal(make_cause("approval.verdicts")), code="nobody_may_take", message=message, queue=queue
+        )
         self._desk.write("approval.events", "desk", event)
 
     def notices(self, enough: Any) -> list[Notice]:
@@ -138,7 +144,7 @@ class Desk:
         return told(self._reader.read_until(("approval.notices",), lambda events: enough(told(events))))
 
 
-def opened(request_id: str, **more: Any) -> RequestOpened:
+def opened(request_id: str, **overrides: Any) -> RequestOpened:
     """An event that opens a request."""
     values: dict[str, Any] = {
         "kind": "intent",
@@ -150,11 +156,11 @@ def opened(request_id: str, **more: Any) -> RequestOpened:
         "tier": "low",
     }
     about: dict[str, Any] = {"request_id": request_id, "job_id": f"job-{request_id}"}
-    return RequestOpened(**journal(place("approval.requests")), **about, **{**values, **more})
+    return RequestOpened(**journal(make_cause("approval.requests")), **about, **{**values, **overrides})
 
 
-def resolved(request_id: str, outcome: Any = "approved", **more: Any) -> Resolved:
+def resolved(request_id: str, outcome: Any = "approved", **overrides: Any) -> Resolved:
     """An event that ends one."""
     about: dict[str, Any] = {"request_id": request_id, "job_id": f"job-{request_id}", "agent_id": "a"}
     values = {"by": "rosa", "kind": "intent", "queue": "ops", "tier": "low"}
-    return Resolved(**journal(place("approval.verdicts")), **about, outcome=outcome, **{**values, **more})
+    return Resolved(**journal(make_cause("approval.verdicts")), **about, outcome=outcome, **{**values, **overrides})

@@ -31,7 +31,7 @@ Fate = str
 gone), or an error of Slack."""
 
 
-class Outside:
+class FakeHttpServer:
     """One HTTP server on loopback; ``answer`` gets path, headers and body, and says status, headers and JSON."""
 
     def __init__(self, answer: Callable[[str, dict[str, str], bytes], tuple[int, dict[str, str], Any] | None]) -> None:
@@ -45,8 +45,8 @@ class Outside:
                 if found is None:
                     self.close_connection = True
                     return
-                status, more, said = found
-                content = json.dumps(said).encode()
+                status, more, reply = found
+                content = json.dumps(reply).encode()
                 self.send_response(status)
                 for name, value in {**more, "Content-Length": str(len(content))}.items():
                     self.send_header(name, value)
@@ -86,7 +86,7 @@ class FakeSlack:
         self.asked = 0
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
-        self.outside = Outside(self._answer)
+        self.outside = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any] | None:
         with self._lock:
@@ -108,11 +108,11 @@ class FakeSlack:
             self.faults += faults
             if faults:
                 return 200, {}, {"ok": False, "error": "invalid_blocks"}
-            said = self._take(path, message)
+            reply = self._take(path, message)
             self._changed.notify_all()
         if fate == "late":
             self.outside.released.wait()
-        return (200, {}, said) if fate == "ok" else None
+        return (200, {}, reply) if fate == "ok" else None
 
     def _take(self, path: str, message: dict[str, Any]) -> dict[str, Any]:
         if path == "/chat.postMessage":
@@ -166,7 +166,7 @@ def _block_faults(block: dict[str, Any]) -> Iterator[str]:
                 yield from _text(button["text"], "button", plain_only=True)
                 if len(button.get("value", "")) > 2_000 or len(button.get("url", "")) > 3_000:
                     yield "a button's value is too long"
-                if len({found["action_id"] for found in block["elements"]}) != len(block["elements"]):
+                if len({element["action_id"] for element in block["elements"]}) != len(block["elements"]):
                     yield "two buttons have one id"
         case other:
             yield f"no block of type {other}"
@@ -195,7 +195,7 @@ class FakeReceiver:
         self.taken: list[tuple[str, dict[str, Any]]] = []
         self.statuses: list[int] = []
         self._changed = threading.Condition()
-        self.outside = Outside(self._answer)
+        self.outside = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any]:
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
@@ -233,7 +233,9 @@ class FakeMailServer:
                 for line in self.rfile:
                     word = line.decode().strip()
                     verb = word[:4].upper()
-                    refusal = next((said for begin, said in fake.refuses.items() if word.upper().startswith(begin)), "")
+                    refusal = next(
+                        (output for begin, output in fake.refuses.items() if word.upper().startswith(begin)), ""
+                    )
                     if refusal:
                         self.say(refusal)
                     elif verb == "DATA":
@@ -305,8 +307,8 @@ class World:
 @contextmanager
 def world(folder: Path) -> Iterator[World]:
     """Everybody outside, for as long as the block lasts."""
-    found = World(folder)
+    world = World(folder)
     try:
-        yield found
+        yield world
     finally:
-        found.close()
+        world.close()

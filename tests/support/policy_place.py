@@ -38,7 +38,7 @@ BROKEN = "rules:\n  - { match: { topics: [x] }, decision: denied }\n"
 INTENT = {"job_id": "j-1", "agent_id": "payer", "topic": "pay.bill"}
 
 
-class Place:
+class PolicyWorkspace:
     """A folder of policies and the command line beside it."""
 
     def __init__(self, root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -51,27 +51,29 @@ class Place:
         path.write_text(content if isinstance(content, str) else json.dumps(content))
         return str(path)
 
-    def json(self, *words: str, code: int = 0) -> tuple[dict[str, Any], str]:
+    def json(self, *args: str, code: int = 0) -> tuple[dict[str, Any], str]:
         """The one object on stdout of a verb with --json, and its stderr."""
-        assert run(["policy", *words, "--json"]) == code
+        assert run(["policy", *args, "--json"]) == code
         out, err = self.capsys.readouterr()
         assert out.count("\n") == 1
         answer = json.loads(out)
         assert isinstance(answer, dict)
         return answer, err
 
-    def explain(self, intent: dict[str, Any] | str, *words: str, code: int = 0) -> tuple[dict[str, Any], str]:
+    def explain(self, intent: dict[str, Any] | str, *args: str, code: int = 0) -> tuple[dict[str, Any], str]:
         """`policy explain` by the folder `p`."""
         name = "intent.json" if isinstance(intent, dict) else "intent.yaml"
         file = self.write(name, intent)
-        return self.json("explain", "--policies", str(self.root / "p"), "--intent", file, *words, code=code)
+        return self.json("explain", "--policies", str(self.root / "p"), "--intent", file, *args, code=code)
 
 
-def made(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Place:
+def make_workspace(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> PolicyWorkspace:
     """The place with a sound bundle in its folder `p`, as the working folder."""
     monkeypatch.chdir(tmp_path)
-    place = Place(tmp_path, capsys)
-    place.write("p/money.yaml", RULES)
-    place.write("p/actions.yaml", ACTIONS)
-    place.write("p/agents.yaml", AGENTS)
-    return place
+    position = PolicyWorkspace(tmp_path, capsys)
+    position.write("p/money.yaml", RULES)
+    position.write("p/actions.yaml", ACTIONS)
+    position.write("p/agents.yaml", AGENTS)
+    return position

@@ -32,7 +32,7 @@ _policy = lru_cache(maxsize=8)(ActivePolicy)
 _snapshot = lru_cache(maxsize=8)(lambda policy: to_snapshot(policy.bundle))
 
 
-class Reading:
+class FreshControl:
     """A control state that is always up to date."""
 
     def __init__(self, state: Callable[[], ControlState]) -> None:
@@ -52,11 +52,11 @@ def keyless_publishing(run_dir: Path, policy: Callable[[], ActivePolicy]) -> Kaf
     def no_report(bundle: Bundle) -> ImpactReport:
         raise Unavailable("there is no log")
 
-    control = Reading(lambda: ControlState(active=_snapshot(policy())))
+    control = FreshControl(lambda: ControlState(active=_snapshot(policy())))
     return KafkaPolicyPublisher(Settings(run_dir=run_dir), control, ImpactRunner(no_report))
 
 
-class Tenancy(World):
+class PublishingTenant(World):
     """Takes over a `web_world.Page`. Rosa has an operator's key in its run folder; she, Ken and Mei have their own."""
 
     def __init__(self, page: Any) -> None:
@@ -71,12 +71,12 @@ class Tenancy(World):
         super().__init__(self.files)
         self.log.advance(max(0, now_ms() - self.log.clock_ms))
         self.before_sending: Callable[[], None] = lambda: None
-        page.world.policy, page.world.publishing = self.active, InMemory(self, self.settings)
+        page.world.policy, page.world.publishing = self.active, InMemoryPublisher(self, self.settings)
 
     def active(self) -> ActivePolicy:
-        found = self.state().active
-        assert found is not None
-        return _policy(found.documents)
+        snapshot = self.state().active
+        assert snapshot is not None
+        return _policy(snapshot.documents)
 
     def decide(self, job_id: str, word: Any, person: str = "ken", **changes: Any) -> None:
         verdict = self.verdict(job_id, word, person, **changes)
@@ -84,29 +84,29 @@ class Tenancy(World):
         self.run()
 
     def report(self, bundle: Bundle) -> ImpactReport:
-        found = compute_log_impact(self.records(), CODEC, compile_bundle(bundle))
-        return msgspec.json.decode(msgspec.json.encode(found), type=ImpactReport)
+        impact_report = compute_log_impact(self.records(), CODEC, compile_bundle(bundle))
+        return msgspec.json.decode(msgspec.json.encode(impact_report), type=ImpactReport)
 
 
-class InMemory(KafkaPolicyPublisher):
+class InMemoryPublisher(KafkaPolicyPublisher):
     """No gate process answers it."""
 
-    def __init__(self, tenant: Tenancy, settings: Settings) -> None:
-        super().__init__(settings, Reading(tenant.state), ImpactRunner(tenant.report))
+    def __init__(self, tenant: PublishingTenant, settings: Settings) -> None:
+        super().__init__(settings, FreshControl(tenant.state), ImpactRunner(tenant.report))
         self._tenant = tenant
 
     def _send(self, write: Callable[[Operator], str], *, operator: str = "", person: str = "") -> CommandResult:
         signer = (keys.load_person_signer if person else keys.load_operator_signer)(self._settings, person or operator)
         self._tenant.before_sending()
-        return CommandResult(write(_Speaking(self._tenant, signer)), [], [], {}, 0)
+        return CommandResult(write(_InMemoryOperator(self._tenant, signer)), [], [], {}, 0)
 
     def _warn_of_gaps(self, state: ControlState, bundle: Bundle) -> list[str]:
         return []
 
 
-class _Speaking(Operator):
-    def __init__(self, tenant: Tenancy, signer: Signer) -> None:
+class _InMemoryOperator(Operator):
+    def __init__(self, tenant: PublishingTenant, signer: Signer) -> None:
         self._tenant, self._key, self._settings, self._principal = tenant, signer, tenant.settings, signer.key_id
 
-    def _write(self, topic: str, key: str, event: Any, *more: Any, **named: Any) -> Any:
+    def _write(self, topic: str, key: str, event: Any, *extra: Any, **named: Any) -> Any:
         return self._tenant.signed(self._key, topic, key, event)

@@ -34,9 +34,9 @@ class Server:
             except OSError:
                 return
             found.settimeout(SOCKET_SEC_MAX)
-            heard = bytearray()
-            self.heard.append(heard)
-            threading.Thread(target=self._converse, args=(found, heard), daemon=True).start()
+            reply = bytearray()
+            self.heard.append(reply)
+            threading.Thread(target=self._converse, args=(found, reply), daemon=True).start()
 
     def _converse(self, found: socket.socket, heard: bytearray) -> None:
         with closing(found):
@@ -58,12 +58,12 @@ class Server:
 class World:
     """A proxy with what it told, what it looked up, and a way to say anything to it."""
 
-    def __init__(self, allow: Sequence[str], names: dict[str, Any], *, private: bool = True, **more: Any) -> None:
+    def __init__(self, allow: Sequence[str], names: dict[str, Any], *, private: bool = True, **overrides: Any) -> None:
         """``private``: it serves a socket that only the attempt can reach, as with a network namespace."""
         self.told: list[str] = []
         self.looked_up: list[str] = []
         self._names = names
-        self.proxy = ForwardProxy(allow, self.told.append, resolve=self._addresses, **more)
+        self.proxy = ForwardProxy(allow, self.told.append, resolve=self._addresses, **overrides)
         listener = socket.create_server(("127.0.0.1", 0)) if private else None
         self._port = None if listener is None else listener.getsockname()[1]
         self.proxy.start(listener)
@@ -77,11 +77,11 @@ class World:
         return addresses
 
     def connection(self) -> socket.socket:
-        found = socket.create_connection(("127.0.0.1", self._port or self.proxy.port or 0))
-        found.settimeout(SOCKET_SEC_MAX)
-        return found
+        connection = socket.create_connection(("127.0.0.1", self._port or self.proxy.port or 0))
+        connection.settimeout(SOCKET_SEC_MAX)
+        return connection
 
-    def say(self, raw: bytes) -> bytes:
+    def send(self, raw: bytes) -> bytes:
         """All that comes back until the proxy closes; what is said is `raw`, byte for byte."""
         with closing(self.connection()) as found:
             found.sendall(raw)
@@ -95,28 +95,28 @@ class World:
 
 
 def read_all(found: socket.socket) -> bytes:
-    said = b""
+    output = b""
     with suppress(ConnectionError):
         while data := found.recv(65_536):
-            said += data
-    return said
+            output += data
+    return output
 
 
 def read_head(found: socket.socket) -> bytes:
-    said = b""
-    while b"\r\n\r\n" not in said and (data := found.recv(65_536)):
-        said += data
-    return said
+    head = b""
+    while b"\r\n\r\n" not in head and (data := found.recv(65_536)):
+        head += data
+    return head
 
 
-def status(said: bytes) -> int:
+def status(output: bytes) -> int:
     """The status of an answer; 0 for none."""
-    return int(said.split(b" ", 2)[1]) if said.startswith(b"HTTP/1.") else 0
+    return int(output.split(b" ", 2)[1]) if output.startswith(b"HTTP/1.") else 0
 
 
 @contextmanager
-def served(**more: Any) -> Iterator[Server]:
-    server = Server(**more)
+def served(**overrides: Any) -> Iterator[Server]:
+    server = Server(**overrides)
     try:
         yield server
     finally:
@@ -124,9 +124,9 @@ def served(**more: Any) -> Iterator[Server]:
 
 
 @contextmanager
-def world(allow: Sequence[str], names: dict[str, Any] | None = None, **more: Any) -> Iterator[World]:
-    made = World(allow, names or {}, **more)
+def world(allow: Sequence[str], names: dict[str, Any] | None = None, **overrides: Any) -> Iterator[World]:
+    world = World(allow, names or {}, **overrides)
     try:
-        yield made
+        yield world
     finally:
-        made.proxy.stop()
+        world.proxy.stop()

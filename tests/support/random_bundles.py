@@ -33,24 +33,24 @@ THRESHOLDS: Final = (1, 2.5, 5)
 READABLE: Final[tuple[Any, ...]] = (0, -0.0, 1, 1.5, 2.5, 3, 5, 5.000001, 6, -7, 10**400, -(10**400), 2**63, 1e308)
 UNREADABLE: Final[tuple[Any, ...]] = (None, float("nan"), float("inf"), float("-inf"), True, False, "5", [5], {}, b"5")
 CONSTRAINTS: Final[dict[str, Make]] = {
-    "max_runtime_sec": lambda chance: chance.choice([1, 2, 2.5, 900]),
-    "max_amount_usd": lambda chance: chance.choice([0, 0.5, 10]),
-    "max_affected_rows": lambda chance: chance.randint(0, 3),
-    "max_affected_users": lambda chance: chance.randint(0, 3),
-    "max_output_bytes": lambda chance: chance.randint(1, 3),
-    "network_allowlist": lambda chance: chance.sample(["c", "a", "b"], chance.randint(1, 3)),
-    "path_allowlist": lambda chance: chance.sample(["/x", "/y"], chance.randint(1, 2)),
-    "read_only": lambda chance: chance.random() < 0.5,
-    "dry_run": lambda chance: chance.random() < 0.5,
+    "max_runtime_sec": lambda rng: rng.choice([1, 2, 2.5, 900]),
+    "max_amount_usd": lambda rng: rng.choice([0, 0.5, 10]),
+    "max_affected_rows": lambda rng: rng.randint(0, 3),
+    "max_affected_users": lambda rng: rng.randint(0, 3),
+    "max_output_bytes": lambda rng: rng.randint(1, 3),
+    "network_allowlist": lambda rng: rng.sample(["c", "a", "b"], rng.randint(1, 3)),
+    "path_allowlist": lambda rng: rng.sample(["/x", "/y"], rng.randint(1, 2)),
+    "read_only": lambda rng: rng.random() < 0.5,
+    "dry_run": lambda rng: rng.random() < 0.5,
 }
 DECLARED: Final[dict[str, tuple[dict[str, str], Make]]] = {
-    "min_delay_sec": ({"type": "number", "merge": "max"}, lambda chance: chance.choice([1, 2.5, 3])),
-    "cap_usd": ({"type": "number", "merge": "min"}, lambda chance: chance.choice([1, 2.5, 3])),
-    "min_copies": ({"type": "integer", "merge": "max"}, lambda chance: chance.randint(1, 3)),
-    "unattended": ({"type": "boolean", "merge": "and"}, lambda chance: chance.random() < 0.5),
-    "supervised": ({"type": "boolean", "merge": "or"}, lambda chance: chance.random() < 0.5),
-    "denied_hosts": ({"type": "list", "merge": "union"}, lambda chance: chance.sample("xyz", chance.randint(1, 2))),
-    "regions": ({"type": "list", "merge": "intersection"}, lambda chance: chance.sample("pqr", chance.randint(1, 3))),
+    "min_delay_sec": ({"type": "number", "merge": "max"}, lambda rng: rng.choice([1, 2.5, 3])),
+    "cap_usd": ({"type": "number", "merge": "min"}, lambda rng: rng.choice([1, 2.5, 3])),
+    "min_copies": ({"type": "integer", "merge": "max"}, lambda rng: rng.randint(1, 3)),
+    "unattended": ({"type": "boolean", "merge": "and"}, lambda rng: rng.random() < 0.5),
+    "supervised": ({"type": "boolean", "merge": "or"}, lambda rng: rng.random() < 0.5),
+    "denied_hosts": ({"type": "list", "merge": "union"}, lambda rng: rng.sample("xyz", rng.randint(1, 2))),
+    "regions": ({"type": "list", "merge": "intersection"}, lambda rng: rng.sample("pqr", rng.randint(1, 3))),
 }
 
 
@@ -65,81 +65,81 @@ class Case:
     refused: int
 
 
-def random_match(chance: random.Random, width: float = 0.18) -> dict[str, Any]:
+def random_match(rng: random.Random, width: float = 0.18) -> dict[str, Any]:
     """A match of about two fields, of every kind there is."""
     fields: dict[str, Make] = {
-        "topics": lambda chance: chance.sample(PATTERNS, chance.choice([1, 1, 2])),
-        "risk_tags": lambda chance: chance.sample(TAGS, chance.choice([1, 2])),
-        "risk_tags_all": lambda chance: chance.sample(TAGS, chance.choice([1, 2])),
-        "risk_tags_only": lambda chance: chance.sample(TAGS, chance.choice([0, 1, 2, 3])),
+        "topics": lambda rng: rng.sample(PATTERNS, rng.choice([1, 1, 2])),
+        "risk_tags": lambda rng: rng.sample(TAGS, rng.choice([1, 2])),
+        "risk_tags_all": lambda rng: rng.sample(TAGS, rng.choice([1, 2])),
+        "risk_tags_only": lambda rng: rng.sample(TAGS, rng.choice([0, 1, 2, 3])),
     }
-    match = {name: make(chance) for name, make in fields.items() if chance.random() < 0.3}
+    match = {name: make(rng) for name, make in fields.items() if rng.random() < 0.3}
     for fact in (*NUMBERS, *SHARES):
-        if chance.random() < width / 1.5:
-            low = chance.choice((0.2, 0.5, 0.8) if fact in SHARES else (1, 2, 5) if "count" in fact else THRESHOLDS)
-            match[f"{fact}_{chance.choice(['above', 'below'])}"] = low
-            if chance.random() < 0.2:
+        if rng.random() < width / 1.5:
+            low = rng.choice((0.2, 0.5, 0.8) if fact in SHARES else (1, 2, 5) if "count" in fact else THRESHOLDS)
+            match[f"{fact}_{rng.choice(['above', 'below'])}"] = low
+            if rng.random() < 0.2:
                 match[f"{fact}_above"], match[f"{fact}_below"] = low / 2 if fact in SHARES else 0, low
-    match |= {fact: chance.random() < 0.5 for fact in WORDS if chance.random() < width}
-    return match or {"topics": [chance.choice(PATTERNS)]}
+    match |= {fact: rng.random() < 0.5 for fact in WORDS if rng.random() < width}
+    return match or {"topics": [rng.choice(PATTERNS)]}
 
 
-def random_constraints(chance: random.Random, declared: tuple[str, ...] = ()) -> dict[str, Any]:
+def random_constraints(rng: random.Random, declared: tuple[str, ...] = ()) -> dict[str, Any]:
     """Between none and a handful, of the built-in types and those the bundle declares."""
-    share = chance.choice([0.1, 0.3])
-    made = {name: make(chance) for name, make in CONSTRAINTS.items() if chance.random() < share}
-    return made | {name: DECLARED[name][1](chance) for name in declared if chance.random() < share}
+    share = rng.choice([0.1, 0.3])
+    made = {name: make(rng) for name, make in CONSTRAINTS.items() if rng.random() < share}
+    return made | {name: DECLARED[name][1](rng) for name in declared if rng.random() < share}
 
 
-def random_rule(chance: random.Random, declared: tuple[str, ...] = (), number: int | None = None) -> dict[str, Any]:
+def random_rule(rng: random.Random, declared: tuple[str, ...] = (), number: int | None = None) -> dict[str, Any]:
     """A rule, with an id where a number is given."""
-    rule: dict[str, Any] = {"match": random_match(chance), "decision": chance.choice(DECISIONS)}
-    if rule["decision"] in {"allow_with_constraints", "require_approval"} and chance.random() < 0.7:
-        rule["constraints"] = random_constraints(chance, declared)
+    rule: dict[str, Any] = {"match": random_match(rng), "decision": rng.choice(DECISIONS)}
+    if rule["decision"] in {"allow_with_constraints", "require_approval"} and rng.random() < 0.7:
+        rule["constraints"] = random_constraints(rng, declared)
     if number is not None:
         rule["id"] = f"r{number}"
     return rule
 
 
-def random_rules(chance: random.Random, declared: tuple[str, ...], most: int = 6) -> list[dict[str, Any]]:
+def random_rules(rng: random.Random, declared: tuple[str, ...], most: int = 6) -> list[dict[str, Any]]:
     """The rules of a layer."""
-    count = chance.randint(1, most)
-    return [random_rule(chance, declared, each if chance.random() < 0.5 else None) for each in range(count)]
+    count = rng.randint(1, most)
+    return [random_rule(rng, declared, number if rng.random() < 0.5 else None) for number in range(count)]
 
 
-def random_documents(chance: random.Random) -> dict[str, Any]:
+def random_documents(rng: random.Random) -> dict[str, Any]:
     """One to four layers, often an autonomy document, often a `bundle.yaml` that declares, defaults and observes."""
     documents: dict[str, Any] = {
         "actions.yaml": {"actions": [{"topics": ["*"], "facts": {"score": "s", "urgent": "u"}}]}
     }
     declared: tuple[str, ...] = ()
-    if chance.random() < 0.7:
-        declared = tuple(sorted(chance.sample(sorted(DECLARED), chance.randint(0, 7))))
+    if rng.random() < 0.7:
+        declared = tuple(sorted(rng.sample(sorted(DECLARED), rng.randint(0, 7))))
         bundle: dict[str, Any] = {"constraint_types": {name: DECLARED[name][0] for name in declared}}
-        bundle["default_constraints"] = random_constraints(chance, declared) if chance.random() < 0.5 else {}
-        if chance.random() < 0.7:
-            bundle["default"] = chance.choice(DECISIONS)
-        if chance.random() < 0.15:
-            bundle["mode"] = chance.choice(["observe", "enforce"])
-        if chance.random() < 0.3:
+        bundle["default_constraints"] = random_constraints(rng, declared) if rng.random() < 0.5 else {}
+        if rng.random() < 0.7:
+            bundle["default"] = rng.choice(DECISIONS)
+        if rng.random() < 0.15:
+            bundle["mode"] = rng.choice(["observe", "enforce"])
+        if rng.random() < 0.3:
             bundle["classes"] = {"robot": {"mode": "observe"}, "intern": {"mode": "enforce", "confidence": True}}
         if bundle.get("default") == "allow_with_constraints" and not bundle["default_constraints"]:
             bundle["default_constraints"] = {"max_runtime_sec": 9}
         documents["bundle.yaml"] = bundle
-    for name in chance.sample(["one.yaml", "two.json", "three.yml", "four.yaml"], chance.randint(1, 4)):
-        documents[name] = {"rules": random_rules(chance, declared)}
-        if chance.random() < 0.2:
-            documents[name]["mode"] = chance.choice(["observe", "observe", "enforce"])
-    if chance.random() < 0.5:
-        levels = chance.sample(LEVELS, chance.randint(1, 4))
+    for name in rng.sample(["one.yaml", "two.json", "three.yml", "four.yaml"], rng.randint(1, 4)):
+        documents[name] = {"rules": random_rules(rng, declared)}
+        if rng.random() < 0.2:
+            documents[name]["mode"] = rng.choice(["observe", "observe", "enforce"])
+    if rng.random() < 0.5:
+        levels = rng.sample(LEVELS, rng.randint(1, 4))
         documents["trust.yaml"] = {
             "autonomy_levels": {
-                f"level_{level}": {"name": f"of {level}", "rules": random_rules(chance, declared, 3)}
+                f"level_{level}": {"name": f"of {level}", "rules": random_rules(rng, declared, 3)}
                 for level in sorted(levels)
             }
         }
-        if chance.random() < 0.15:
-            documents["trust.yaml"]["mode"] = chance.choice(["observe", "enforce"])
+        if rng.random() < 0.15:
+            documents["trust.yaml"]["mode"] = rng.choice(["observe", "enforce"])
     return documents
 
 
@@ -155,7 +155,7 @@ def text_of(document: dict[str, Any]) -> str:
     if "autonomy_levels" in document:
         levels = document["autonomy_levels"].items()
         inner = ", ".join(
-            f'"{key}": {{"name": "{each["name"]}", "rules": {lines(each["rules"])}}}' for key, each in levels
+            f'"{key}": {{"name": "{item["name"]}", "rules": {lines(item["rules"])}}}' for key, item in levels
         )
         return f'{{"mode": "{document.get("mode", "enforce")}", "autonomy_levels": {{{inner}}}}}'
     return json.dumps(document)
@@ -196,34 +196,34 @@ def case_of(documents: dict[str, Any]) -> Case:
         return Case(documents, texts, bundle, compile_bundle(bundle), refused)
 
 
-def random_case(chance: random.Random) -> Case:
+def random_case(rng: random.Random) -> Case:
     """A bundle that compiles."""
-    return case_of(random_documents(chance))
+    return case_of(random_documents(rng))
 
 
-def random_facts(chance: random.Random) -> dict[str, Any]:
+def random_facts(rng: random.Random) -> dict[str, Any]:
     """Facts of which some are not declared, some absent or unreadable, most on one side of a threshold."""
     facts: dict[str, Any] = {}
     for name in (*NUMBERS, *SHARES, *WORDS):
-        if chance.random() < 0.12:
+        if rng.random() < 0.12:
             continue
-        if chance.random() < 0.2:
-            facts[name] = chance.choice([None, chance.choice(UNREADABLE)])
+        if rng.random() < 0.2:
+            facts[name] = rng.choice([None, rng.choice(UNREADABLE)])
         elif name in WORDS:
-            facts[name] = chance.choice([True, False, True, False, 1, 0, "true"])
+            facts[name] = rng.choice([True, False, True, False, 1, 0, "true"])
         else:
-            facts[name] = chance.choice((0, 0.1, 0.2, 0.35, 0.5, 0.8, 0.9, 1) if name in SHARES else READABLE)
+            facts[name] = rng.choice((0, 0.1, 0.2, 0.35, 0.5, 0.8, 0.9, 1) if name in SHARES else READABLE)
     return facts
 
 
-def random_intent(chance: random.Random) -> dict[str, Any]:
+def random_intent(rng: random.Random) -> dict[str, Any]:
     """An intent as the second evaluator takes it."""
     return {
-        "topic": chance.choice(TOPICS),
-        "tags": sorted(chance.sample(TAGS, chance.choice([0, 1, 1, 2, 3]))),
-        "facts": random_facts(chance),
-        "level": chance.choice(LEVELS),
-        "agent_class": chance.choice(CLASSES),
+        "topic": rng.choice(TOPICS),
+        "tags": sorted(rng.sample(TAGS, rng.choice([0, 1, 1, 2, 3]))),
+        "facts": random_facts(rng),
+        "level": rng.choice(LEVELS),
+        "agent_class": rng.choice(CLASSES),
     }
 
 

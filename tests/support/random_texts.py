@@ -66,96 +66,96 @@ WORDS: Final = (
 def real_documents() -> dict[str, bytes]:
     """The article's files and those of the shipped bundles, by a label that ends in the file's name."""
     shipped = ROOT / "policies" / "bundles"
-    found = [*(CORPUS / "article").iterdir(), *shipped.glob("*/*.yaml")]
-    return {str(path.relative_to(ROOT)): path.read_bytes() for path in sorted(found)}
+    paths = [*(CORPUS / "article").iterdir(), *shipped.glob("*/*.yaml")]
+    return {str(path.relative_to(ROOT)): path.read_bytes() for path in sorted(paths)}
 
 
-def mutated(chance: random.Random, content: bytes) -> bytes:
+def mutated(rng: random.Random, content: bytes) -> bytes:
     """One to four wounds: bytes cut out, flipped, doubled, moved, or something put in."""
-    for _ in range(chance.choice([1, 1, 2, 4])):
-        at = chance.randrange(len(content) + 1)
-        to = min(len(content), at + chance.choice([0, 1, 1, 2, 8, 40]))
-        wound = chance.randrange(6)
+    for _ in range(rng.choice([1, 1, 2, 4])):
+        at = rng.randrange(len(content) + 1)
+        to = min(len(content), at + rng.choice([0, 1, 1, 2, 8, 40]))
+        wound = rng.randrange(6)
         if wound == 0:
             content = content[:at] + content[to:]
         elif wound == 1:
-            content = content[:at] + chance.choice(PIECES) + content[at:]
+            content = content[:at] + rng.choice(PIECES) + content[at:]
         elif wound == 2 and at < len(content):
-            content = content[:at] + bytes([content[at] ^ 1 << chance.randrange(8)]) + content[at + 1 :]
+            content = content[:at] + bytes([content[at] ^ 1 << rng.randrange(8)]) + content[at + 1 :]
         elif wound == 3:
-            content = content[:to] + content[at:to] * chance.choice([1, 3]) + content[to:]
+            content = content[:to] + content[at:to] * rng.choice([1, 3]) + content[to:]
         elif wound == 4:
-            content = content[:at] + chance.choice(PIECES) + content[to:]
+            content = content[:at] + rng.choice(PIECES) + content[to:]
         else:
             cut, content = content[at:to], content[:at] + content[to:]
-            there = chance.randrange(len(content) + 1)
+            there = rng.randrange(len(content) + 1)
             content = content[:there] + cut + content[there:]
     return content
 
 
-def random_value(chance: random.Random, depth: int = 0) -> Any:
+def random_value(rng: random.Random, depth: int = 0) -> Any:
     """Any JSON value, made of the words that documents are made of."""
-    kind = chance.randrange(10) if depth < 5 else chance.randrange(6)
+    kind = rng.randrange(10) if depth < 5 else rng.randrange(6)
     if kind < 3:
-        return chance.choice(WORDS)
+        return rng.choice(WORDS)
     if kind < 6:
-        return chance.choice([None, True, False, 0, -1, 1.5, 2**53, 10**40, 1e308, "x" * 300, chance.random()])
+        return rng.choice([None, True, False, 0, -1, 1.5, 2**53, 10**40, 1e308, "x" * 300, rng.random()])
     if kind < 8:
-        return [random_value(chance, depth + 1) for _ in range(chance.randint(0, 4))]
-    return {chance.choice(WORDS): random_value(chance, depth + 1) for _ in range(chance.randint(0, 5))}
+        return [random_value(rng, depth + 1) for _ in range(rng.randint(0, 4))]
+    return {rng.choice(WORDS): random_value(rng, depth + 1) for _ in range(rng.randint(0, 5))}
 
 
-def random_json(chance: random.Random) -> bytes:
+def random_json(rng: random.Random) -> bytes:
     """A JSON text; now and then with what only Python takes for JSON, or a key that stands twice."""
-    shape = chance.randrange(3)
-    value = random_value(chance)
+    shape = rng.randrange(3)
+    value = random_value(rng)
     if shape == 0:
-        value = {"rules": [{"match": random_value(chance), "decision": chance.choice(WORDS)}, value]}
+        value = {"rules": [{"match": random_value(rng), "decision": rng.choice(WORDS)}, value]}
     elif shape == 1:
-        value = {chance.choice(WORDS): value, chance.choice(WORDS): random_value(chance)}
-    text = json.dumps(value, ensure_ascii=chance.random() < 0.5)
-    if chance.random() < 0.2:
+        value = {rng.choice(WORDS): value, rng.choice(WORDS): random_value(rng)}
+    text = json.dumps(value, ensure_ascii=rng.random() < 0.5)
+    if rng.random() < 0.2:
         text = text.replace("{", '{"rules": NaN, "rules": [], ', 1)
     return text.encode("utf-8", "surrogatepass")
 
 
-def random_yaml(chance: random.Random) -> bytes:
+def random_yaml(rng: random.Random) -> bytes:
     """A YAML text out of random events: anchors, aliases to anything, tags, styles, several documents."""
     events: list[Any] = [yaml.StreamStartEvent()]
-    for _ in range(chance.choice([1, 1, 1, 2])):
-        events.append(yaml.DocumentStartEvent(explicit=chance.random() < 0.5))
-        _random_node(chance, events, 0)
-        events.append(yaml.DocumentEndEvent(explicit=chance.random() < 0.2))
+    for _ in range(rng.choice([1, 1, 1, 2])):
+        events.append(yaml.DocumentStartEvent(explicit=rng.random() < 0.5))
+        _random_node(rng, events, 0)
+        events.append(yaml.DocumentEndEvent(explicit=rng.random() < 0.2))
     events.append(yaml.StreamEndEvent())
     try:
-        return str(yaml.emit(events, allow_unicode=chance.random() < 0.5)).encode("utf-8", "surrogatepass")
+        return str(yaml.emit(events, allow_unicode=rng.random() < 0.5)).encode("utf-8", "surrogatepass")
     except yaml.YAMLError:
         return b"rules: *a\n"
 
 
-def _random_node(chance: random.Random, events: list[Any], depth: int) -> None:
-    anchor = chance.choice([None, None, None, None, "a", "b"])
-    tag = chance.choice(
+def _random_node(rng: random.Random, events: list[Any], depth: int) -> None:
+    anchor = rng.choice([None, None, None, None, "a", "b"])
+    tag = rng.choice(
         [None] * 12 + ["!!str", "tag:yaml.org,2002:python/object:os.system", "!x", "tag:yaml.org,2002:int"]
     )
-    kind = chance.randrange(10) if depth else 9
+    kind = rng.randrange(10) if depth else 9
     if kind < 1:
-        events.append(yaml.AliasEvent(chance.choice("ab")))
+        events.append(yaml.AliasEvent(rng.choice("ab")))
     elif kind < 6 or depth > 6:
-        value = str(chance.choice([*WORDS, "0.5", "7", "-0", "0.10", "true", "null", "2020-01-01", "1_000"]))
-        style = chance.choice([None, None, "'", '"', "|", ">"])
+        value = str(rng.choice([*WORDS, "0.5", "7", "-0", "0.10", "true", "null", "2020-01-01", "1_000"]))
+        style = rng.choice([None, None, "'", '"', "|", ">"])
         events.append(yaml.ScalarEvent(anchor, tag, (tag is None, tag is None), value, style=style))
     elif kind < 8:
-        events.append(yaml.SequenceStartEvent(anchor, tag, implicit=tag is None, flow_style=chance.random() < 0.5))
-        for _ in range(chance.randint(0, 3)):
-            _random_node(chance, events, depth + 1)
+        events.append(yaml.SequenceStartEvent(anchor, tag, implicit=tag is None, flow_style=rng.random() < 0.5))
+        for _ in range(rng.randint(0, 3)):
+            _random_node(rng, events, depth + 1)
         events.append(yaml.SequenceEndEvent())
     else:
-        events.append(yaml.MappingStartEvent(anchor, tag, implicit=tag is None, flow_style=chance.random() < 0.5))
-        for _ in range(chance.randint(0, 4)):
-            if chance.random() < 0.9:
-                events.append(yaml.ScalarEvent(None, None, (True, True), chance.choice(WORDS)))
+        events.append(yaml.MappingStartEvent(anchor, tag, implicit=tag is None, flow_style=rng.random() < 0.5))
+        for _ in range(rng.randint(0, 4)):
+            if rng.random() < 0.9:
+                events.append(yaml.ScalarEvent(None, None, (True, True), rng.choice(WORDS)))
             else:
-                _random_node(chance, events, depth + 1)
-            _random_node(chance, events, depth + 1)
+                _random_node(rng, events, depth + 1)
+            _random_node(rng, events, depth + 1)
         events.append(yaml.MappingEndEvent())

@@ -50,75 +50,75 @@ Stimulus = tuple[str, tuple[Any, ...]]
 """A method of `RunStateMachine` and its arguments."""
 
 
-def document(chance: Random) -> dict[str, Any]:
+def document(rng: Random) -> dict[str, Any]:
     """A workflow of up to eight steps and what undoes them; most of them are valid."""
     steps: dict[str, dict[str, Any]] = {}
     free: list[str] = []  # that something may lead to, since nothing does
-    for number in range(chance.randint(1, 8)):
+    for number in range(rng.randint(1, 8)):
         name = f"s{number}"
         kinds = ["action"] * 4 + ["approval"] * 3 + ["wait", "subworkflow"] + ["condition", "parallel"] * 3
-        kind = chance.choice(kinds)
+        kind = rng.choice(kinds)
         if kind in ("condition", "parallel") and len(free) < 2:
             kind = "action"
         step: dict[str, Any] = {"type": kind}
         if kind == "condition":
-            step["branches"] = _branches(chance, name, steps, free)
+            step["branches"] = _branches(rng, name, steps, free)
         elif kind == "parallel":
-            held = list(dict.fromkeys(_taken(chance, free) for _ in range(min(len(free), chance.randint(2, 3)))))
-            step |= {"steps": held, "wait_for": chance.choice(["all", "any", 1, len(held)])}
+            held = list(dict.fromkeys(_taken(rng, free) for _ in range(min(len(free), rng.randint(2, 3)))))
+            step |= {"steps": held, "wait_for": rng.choice(["all", "any", 1, len(held)])}
         elif kind == "wait":
             step["wait_sec"] = 5
         elif kind == "subworkflow":
-            step["workflow"] = chance.choice(["inner", "plain"])
+            step["workflow"] = rng.choice(["inner", "plain"])
         elif kind == "action":
-            step |= {"topic": "t"} | ({"retry": {"attempts": 3, "backoff_sec": 1}} if chance.random() < 0.3 else {})
+            step |= {"topic": "t"} | ({"retry": {"attempts": 3, "backoff_sec": 1}} if rng.random() < 0.3 else {})
         else:
             step["reason"] = name
-        if kind != "wait" and chance.random() < 0.5:
+        if kind != "wait" and rng.random() < 0.5:
             step |= {"timeout_sec": 9}
-            step |= {"on_timeout": word} if (word := chance.choice(TIMEOUTS)) else {}
+            step |= {"on_timeout": word} if (word := rng.choice(TIMEOUTS)) else {}
         steps[name] = step
         free.append(name)
-    _depend(chance, steps)
-    for name in [name for name, step in steps.items() if step["type"] == "action" and chance.random() < 0.4]:
+    _depend(rng, steps)
+    for name in [name for name, step in steps.items() if step["type"] == "action" and rng.random() < 0.4]:
         steps[f"undo-{name}"] = {"type": "compensate", "undoes": name, "topic": "t", "timeout_sec": 9}
-    run = {"timeout_sec": 50, "on_timeout": chance.choice(TIMEOUTS[2:])} if chance.random() < 0.3 else {}
+    run = {"timeout_sec": 50, "on_timeout": rng.choice(TIMEOUTS[2:])} if rng.random() < 0.3 else {}
     return {"name": "outer", "trigger": "outer.begun", **run, "steps": steps}
 
 
-def _taken(chance: Random, free: list[str]) -> str:
+def _taken(rng: Random, free: list[str]) -> str:
     """One of those that nothing leads to yet; sometimes something else may lead to it, too."""
-    name = free.pop(chance.randrange(len(free)))
-    if not free or chance.random() < 0.15:
+    name = free.pop(rng.randrange(len(free)))
+    if not free or rng.random() < 0.15:
         free.append(name)
     return name
 
 
-def _branches(chance: Random, name: str, steps: dict[str, dict[str, Any]], free: list[str]) -> dict[str, Any]:
+def _branches(rng: Random, name: str, steps: dict[str, dict[str, Any]], free: list[str]) -> dict[str, Any]:
     """Two ways on: 0 and 1 take one, 3 the other, 2 both or none or the rest, and where nothing is known it is unclear.
 
     The sums keep the check of branches from deciding that.
     """
-    ways = [_taken(chance, free) for _ in range(2)]
+    ways = [_taken(rng, free) for _ in range(2)]
     for way in ways:
-        if chance.random() < 0.6:
+        if rng.random() < 0.6:
             steps[way]["depends_on"] = [name]
-    rest = chance.choice([{"when": "trigger.x + 0 >= 2"}, {"when": "trigger.x + 0 == 3"}, {}])
-    first = {"when": f"trigger.x + 0 <= {chance.choice([1, 2])}"}
+    rest = rng.choice([{"when": "trigger.x + 0 >= 2"}, {"when": "trigger.x + 0 == 3"}, {}])
+    first = {"when": f"trigger.x + 0 <= {rng.choice([1, 2])}"}
     return {"one": {**first, "next": ways[0]}, "other": {**rest, "next": ways[1]}}
 
 
-def _depend(chance: Random, steps: dict[str, dict[str, Any]]) -> None:
+def _depend(rng: Random, steps: dict[str, dict[str, Any]]) -> None:
     """Let steps depend on ones made after them, since a step leads to ones made before it."""
     names = list(steps)
     for at, name in enumerate(names):
         later = names[at + 1 :]
         if "depends_on" in steps[name]:
             continue
-        if later and chance.random() < 0.4:
-            steps[name]["depends_on"] = chance.sample(later, min(len(later), chance.choice([1, 1, 2])))
-        elif steps[name]["type"] == "approval" and later and chance.random() < 0.2:
-            steps[name]["next"] = chance.choice(later)
+        if later and rng.random() < 0.4:
+            steps[name]["depends_on"] = rng.sample(later, min(len(later), rng.choice([1, 1, 2])))
+        elif steps[name]["type"] == "approval" and later and rng.random() < 0.2:
+            steps[name]["next"] = rng.choice(later)
 
 
 def definition_of(document: dict[str, Any]) -> Definition | None:
@@ -210,7 +210,7 @@ class World:
             self.timers.pop((given[0], given[1], given[2]), None)
         if word == "failed" and given[2] in ("denied", "expired"):
             self.refused.add((given[0], given[1]))
-        ended, before = self.run.ending or self.run.outcome, self._awaited()
+        ended, before = self.run.pending_outcome or self.run.outcome, self._awaited()
         taken, effects = self.journal.meet((word, given))
         if not taken:
             assert effects == [], f"{word} {given} was not awaited and does something"
@@ -221,7 +221,7 @@ class World:
 
     def _awaited(self) -> bytes:
         """The run but for which intents may still run: that changes whoever awaits them."""
-        steps = {name: msgspec.structs.replace(state, open=False) for name, state in self.run.steps.items()}
+        steps = {name: msgspec.structs.replace(state, may_still_run=False) for name, state in self.run.steps.items()}
         return msgspec.msgpack.encode(msgspec.structs.replace(self.run, steps=steps))
 
     def _troubles(self, word: str, *given: Any) -> bool:
@@ -232,7 +232,7 @@ class World:
     def _account(self, effect: Effect, ended: str | None) -> None:
         if isinstance(effect, SubmitAction):
             self._acts(effect, ended)
-        elif isinstance(effect, StepEvent) and effect.word == "started":
+        elif isinstance(effect, StepEvent) and effect.kind == "started":
             assert (effect.step, effect.attempt) not in self.started, f"{effect} twice"
             assert (effect.step, effect.attempt) not in self.refused, f"{effect} though it was refused"
             self.started.add((effect.step, effect.attempt))
@@ -241,14 +241,14 @@ class World:
             assert ended is None, f"{effect} after the end"
             assert (effect.step, effect.attempt) not in self.requests, f"{effect} twice"
             self.requests[effect.step, effect.attempt] = effect.choices or ()
-        elif isinstance(effect, Withdraw) and effect.asked:
+        elif isinstance(effect, Withdraw) and effect.is_request:
             assert self.requests.pop((effect.step, effect.attempt), None) is not None, f"{effect}, which is not open"
         elif isinstance(effect, Withdraw):
             if (effect.step, effect.attempt) in self.intents:
                 phase = self.intents[effect.step, effect.attempt]
                 self.intents[effect.step, effect.attempt] = "leaving" if phase == "granted" else "withdrawn"
         elif isinstance(effect, StartTimer):
-            self.timers[effect.step, effect.attempt, effect.what] = effect.sec
+            self.timers[effect.step, effect.attempt, effect.kind] = effect.delay_sec
         elif isinstance(effect, EndRun):
             assert self.run.outcome == effect.outcome
 
@@ -268,11 +268,11 @@ class World:
             assert step.undoes in self.run.finished, f"{name} undoes what was not done"
             return
         assert ended is None, f"{name} begins after the end"
-        before = [self.run.steps[each] for each in step.depends_on]
-        assert all(each.phase == "over" for each in before), f"{name} begins before what it depends on"
-        assert not before or any(each.outcome == "done" for each in before), f"{name} begins after nothing"
-        assert not any(each.outcome in REFUSED for each in before), f"{name} begins though it was refused"
-        assert not step.led_to or self.run.steps[name].led_by is not None, f"nothing leads to {name}"
+        before = [self.run.steps[item] for item in step.depends_on]
+        assert all(step_state.phase == "over" for step_state in before), f"{name} begins before what it depends on"
+        assert not before or any(step_state.outcome == "done" for step_state in before), f"{name} begins after nothing"
+        assert not any(step_state.outcome in REFUSED for step_state in before), f"{name} begins though it was refused"
+        assert not step.is_successor or self.run.steps[name].predecessor is not None, f"nothing leads to {name}"
 
     def _check(self) -> None:
         """The run is over and awaits nothing, or waits for something named."""
@@ -287,7 +287,7 @@ class World:
             assert all(run.steps[name].phase == "over" for name, step in steps.items() if step.type != "compensate")
             assert all(run.steps[name].outcome in UNSUCCESSFUL for name in run.undone), "undone, and the run completed"
             undone = [run.steps[name].outcome for name, step in steps.items() if step.undoes in run.undone]
-            assert all(each == "done" for each in undone), "not undone, and the run completed"
+            assert all(item == "done" for item in undone), "not undone, and the run completed"
             assert all(map(self._is_allowed, steps.values())), "a condition is done, and its approval was not given"
             acts = [name for name, step in steps.items() if step.type in ACTION_TYPES]
             left = [name for name in acts if run.steps[name].outcome == "withdrawn"]
@@ -305,14 +305,14 @@ class World:
             if isinstance(effect, StepEvent) and effect.step == step.name
         }
         asked = [branch.next for branch in step.branches if branch.name in taken]
-        asked = [each for name in asked for each in find_approval_chain(self.definition.steps, name)]
+        asked = [item for name in asked for item in find_approval_chain(self.definition.steps, name)]
         return self.run.steps[step.name].outcome != "done" or all(self.run.steps[n].outcome == "done" for n in asked)
 
     def _is_dispensable(self, name: str) -> bool:
         """Whether something may go on without a step: a parallel step around it, or what may take too long."""
         step = self.definition.steps[name]
-        around = [each for each in self.definition.steps.values() if name in each.steps or each.name == step.parent]
-        return any(each.steps or each.timeout_sec is not None or self._is_dispensable(each.name) for each in around)
+        around = [item for item in self.definition.steps.values() if name in item.steps or item.name == step.parent]
+        return any(step.steps or step.timeout_sec is not None or self._is_dispensable(step.name) for step in around)
 
 
 _FAILS: Final[tuple[tuple[str, StepOutcome, str], ...]] = (("failed", "failed", "no"),)

@@ -7,25 +7,25 @@ import struct
 import zlib
 from typing import Any
 
-from web_world import Page
+from web_world import WebUi
 
 from sluicegate.schemas.events import Fact
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 
-def advance(page: Page, by_ms: int = 0) -> None:
+def advance(web_ui: WebUi, by_ms: int = 0) -> None:
     """Move the web UI's clock, and stop it there."""
-    at_ms = page.world.clock() + by_ms
-    page.world.clock = lambda: at_ms
+    at_ms = web_ui.world.clock() + by_ms
+    web_ui.world.clock = lambda: at_ms
 
 
-def verdicts(page: Page) -> list[tuple[Any, ...]]:
+def verdicts(web_ui: WebUi) -> list[tuple[Any, ...]]:
     """What was sent to the desk besides claims: the word, the request and the reason."""
-    return [each[1:4] for each in page.done if each[1] != "claim"]
+    return [item[1:4] for item in web_ui.done if item[1] != "claim"]
 
 
-def refund(page: Page, number: int, payload: Any = None, *, customer: str = "Acme Ltd", **more: Any) -> str:
+def refund(web_ui: WebUi, number: int, payload: Any = None, *, customer: str = "Acme Ltd", **overrides: Any) -> str:
     """The request `r<number>`; a higher number is less urgent."""
     title = Title(
         (TitlePart("Refund order "), TitlePart(f"A-{number}", True), TitlePart(" to "), TitlePart(customer, True))
@@ -40,7 +40,9 @@ def refund(page: Page, number: int, payload: Any = None, *, customer: str = "Acm
         "left_sec": 1200 + 300 * number,
         "facts": [Fact(name="amount_usd", value=amount, source="payload")],
     }
-    return page.desk.ask(f"r{number}", payload or {"order": f"A-{number}", "total_usd": amount}, **{**usual, **more})
+    return web_ui.desk.ask(
+        f"r{number}", payload or {"order": f"A-{number}", "total_usd": amount}, **{**usual, **overrides}
+    )
 
 
 def png(width: int = 240, height: int = 80, extra: bytes = b"tEXt", after: bytes = b"") -> str:

@@ -45,9 +45,9 @@ class LangChainRun(Run):
         gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
         saver, parked = self.saved or (InMemorySaver(), None)
         agent: Any = create_agent(self.model(), [self.tool], middleware=[gate], checkpointer=saver)
-        given = gate.resume(parked, wait_sec=wait_sec) if parked else {"messages": "go"}
+        command = gate.resume(parked, wait_sec=wait_sec) if parked else {"messages": "go"}
         config, waits = {"configurable": {"thread_id": "1"}}, inspect.iscoroutinefunction(self.tool)
-        result = asyncio.run(agent.ainvoke(given, config)) if waits else agent.invoke(given, config)
+        result = asyncio.run(agent.ainvoke(command, config)) if waits else agent.invoke(command, config)
         self.saved = saver, result.get("__interrupt__")
         return None if self.saved[1] else str(result["messages"][-1].text)
 

@@ -32,7 +32,7 @@ class Scripted(Model):
         self.run = run
 
     async def get_response(self, *_: Any, **given: Any) -> ModelResponse:
-        read = [each["output"] for each in given["input"] if each.get("type") == "function_call_output"]
+        read = [item["output"] for item in given["input"] if item.get("type") == "function_call_output"]
         call = function_call("pay", self.run.arguments, call_id=secrets.token_hex(8))
         return ModelResponse([call if len(read) < self.run.turns else assistant_message(read[-1])], Usage(), None)
 

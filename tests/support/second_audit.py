@@ -23,8 +23,8 @@ def jobs_of(records: Sequence[Record], begins: int, ends: int) -> list[Job]:
     """Each draw of the period with its finding, whenever that came."""
     events = [CODEC.decode_or_none(record.value) for record in records]
     findings = {event.request_id: event for event in events if isinstance(event, Finding)}
-    found = [event for event in events if isinstance(event, AuditDrawn) and begins <= event.at_ms < ends]
-    return [(each, findings.get(each.request_id or "")) for each in found]
+    audit_draws = [event for event in events if isinstance(event, AuditDrawn) and begins <= event.at_ms < ends]
+    return [(draw, findings.get(draw.request_id or "")) for draw in audit_draws]
 
 
 def overdue_in(records: Sequence[Record]) -> Counter[str]:
@@ -50,21 +50,21 @@ def rates_by(jobs: Sequence[Job], name_of: Callable[[AuditDrawn], str]) -> dict[
 def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
     """Counts, the Horvitz-Thompson estimate of the rate, and its exact 95 % bounds."""
     chances = sorted({chance_of(job) for job in jobs})
-    told, low, high, answered_for = Fraction(0), 0, 0, 0
+    reply, low, high, answered_for = Fraction(0), 0, 0, 0
     for chance in chances:
         group = [job for job in jobs if chance_of(job) == chance]
-        judged = sum(each[1] is not None for each in group)
+        judged = sum(item[1] is not None for item in group)
         wrong = sum(map(is_wrong, group))
-        waiting = sum(each[0].drawn and each[1] is None for each in group)
+        waiting = sum(item[0].drawn and item[1] is None for item in group)
         each_risk = Fraction(5, 100) / len(chances) / 2
         possible = range(len(group) + 1)
         size = judged + waiting
         # As right as can be below, as wrong as can be above: a count is possible where its tail is not too small.
-        low += min(each for each in possible if tail_above(len(group), each, size, wrong) > each_risk)
-        high += max(each for each in possible if tail_below(len(group), each, size, wrong + waiting) > each_risk)
+        low += min(number for number in possible if tail_above(len(group), number, size, wrong) > each_risk)
+        high += max(number for number in possible if tail_below(len(group), number, size, wrong + waiting) > each_risk)
         answered_for += len(group) if judged or not waiting else 0
         if judged:
-            told += wrong / chance * Fraction(size, judged)
+            reply += wrong / chance * Fraction(size, judged)
     judged = sum(job[1] is not None for job in jobs)
     return {
         "jobs": len(jobs),
@@ -74,7 +74,7 @@ def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
         "waiting": sum(job[0].drawn and job[1] is None for job in jobs),
         "wrong": sum(map(is_wrong, jobs)),
         "harmful": sum(job[1] is not None and job[1].finding == "harmful" for job in jobs),
-        "rate": rounded(min(Fraction(1), told / answered_for)) if judged else None,
+        "rate": rounded(min(Fraction(1), reply / answered_for)) if judged else None,
         "low": rounded(Fraction(low, len(jobs))),
         "high": rounded(Fraction(high, len(jobs))),
     }
@@ -82,12 +82,12 @@ def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
 
 def tail_above(population: int, marked: int, size: int, found: int) -> Fraction:
     """The chance that a sample of this size holds at least so many of the marked."""
-    return sum((chance(population, marked, size, each) for each in range(found, size + 1)), Fraction(0))
+    return sum((chance(population, marked, size, number) for number in range(found, size + 1)), Fraction(0))
 
 
 def tail_below(population: int, marked: int, size: int, found: int) -> Fraction:
     """The chance that it holds at most so many."""
-    return sum((chance(population, marked, size, each) for each in range(found + 1)), Fraction(0))
+    return sum((chance(population, marked, size, number) for number in range(found + 1)), Fraction(0))
 
 
 def chance(population: int, marked: int, size: int, found: int) -> Fraction:
@@ -125,8 +125,8 @@ def binomial_bounds(errors: int, count: int) -> tuple[float, float]:
     risk = Fraction(25, 1000)
 
     def at_most(wrong: int, rate: Fraction) -> Fraction:
-        each = [math.comb(count, k) * rate**k * (1 - rate) ** (count - k) for k in range(wrong + 1)]
-        return sum(each, Fraction(0))
+        item = [math.comb(count, k) * rate**k * (1 - rate) ** (count - k) for k in range(wrong + 1)]
+        return sum(item, Fraction(0))
 
     def least(holds: Callable[[Fraction], bool]) -> int:
         low, high = 0, 10**6

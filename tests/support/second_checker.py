@@ -96,10 +96,10 @@ class Checker:
 
     def journals(self) -> None:
         last: Counter[tuple[str, str]] = Counter()
-        for place in sorted(self.at):
-            record = self.at[place]
-            if place[0] in JOURNALS and record["event"] and "seq" in record["event"]:
-                stream = (place[0], record["key"])
+        for position in sorted(self.at):
+            record = self.at[position]
+            if position[0] in JOURNALS and record["event"] and "seq" in record["event"]:
+                stream = (position[0], record["key"])
                 if record["event"]["seq"] != last[stream] + 1:
                     self.fault(record, f"seq {record['event']['seq']} after {last[stream]}")
                 last[stream] = record["event"]["seq"]
@@ -135,7 +135,7 @@ class Checker:
 
     def resolutions(self) -> None:
         requests = {e["request_id"]: e for _, e in self.events("ApprovalRequest")}
-        said = {e["verdict_id"]: (r, e) for r, e in reversed(list(self.events("Verdict")))}
+        reply = {e["verdict_id"]: (r, e) for r, e in reversed(list(self.events("Verdict")))}
         self.approved: dict[str, Any] = {}
         seen: Counter[str] = Counter()
         for record, event in self.events("Resolution"):
@@ -147,7 +147,7 @@ class Checker:
             if (event["outcome"] in ("approved", "denied")) != bool(event["verdicts"]):
                 self.fault(record, "a person's outcome without a person's verdict, or the reverse")
             for ref in event["verdicts"]:
-                spoken, verdict = said.get(ref["verdict_id"], (None, None))
+                spoken, verdict = reply.get(ref["verdict_id"], (None, None))
                 whole = all(ref[name] for name in ("policy_snapshot", "job_hash", "approver_id", "decision_ts_ms"))
                 if verdict is None or not whole or verdict["approver_id"] != ref["approver_id"]:
                     self.fault(record, "a verdict without its evidence")
@@ -162,10 +162,10 @@ class Checker:
         self.granted: dict[str, Any] = {}
         handed: Counter[str] = Counter()
         for record, event in self.events("Granted", "job.decisions"):
-            said = [d for d in self.decided[(event["agent_id"], event["job_id"])] if d["seq"] < event["seq"]]
+            messages = [d for d in self.decided[(event["agent_id"], event["job_id"])] if d["seq"] < event["seq"]]
             approval = self.approved.get(event["request_id"])
-            allowed = said and said[-1]["decision"] in PERMITS
-            if not said or not (allowed or (approval and approval["job_hash"] == event["job_hash"])):
+            allowed = messages and messages[-1]["decision"] in PERMITS
+            if not messages or not (allowed or (approval and approval["job_hash"] == event["job_hash"])):
                 self.fault(record, "granted without permission")
             if event["grant_id"] in self.granted:
                 self.fault(record, "granted twice")

@@ -50,11 +50,11 @@ def _table(names: Iterable[str]) -> str:
 
 def _texts() -> dict[str, str]:
     """The text below each field of the class."""
-    (found,) = ast.parse(inspect.getsource(Settings)).body
-    assert isinstance(found, ast.ClassDef)
+    (node,) = ast.parse(inspect.getsource(Settings)).body
+    assert isinstance(node, ast.ClassDef)
     return {
         ast.unparse(field.target): " ".join(str(text.value.value).split())
-        for field, text in pairwise(found.body)
+        for field, text in pairwise(node.body)
         if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr) and isinstance(text.value, ast.Constant)
     }
 
@@ -65,8 +65,8 @@ def _default(field: FieldInfo) -> str:
 
 
 def _allowed(field: FieldInfo) -> str:
-    least = [str(each.ge) for each in field.metadata if isinstance(each, annotated_types.Ge)]
-    most = [str(each.le) for each in field.metadata if isinstance(each, annotated_types.Le)]
+    least = [str(item.ge) for item in field.metadata if isinstance(item, annotated_types.Ge)]
+    most = [str(item.le) for item in field.metadata if isinstance(item, annotated_types.Le)]
     return " to ".join(least + most) if most else "".join(f"from {number}" for number in least)
 
 

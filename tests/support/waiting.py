@@ -12,10 +12,10 @@ LOOK_SEC: Final = 0.05
 WAIT_SEC: Final = 60.0
 
 
-def until(found: Callable[[], T], said: Callable[[], object] = str, wait_sec: float = WAIT_SEC) -> T:
-    """The first true answer of ``found``; fails after ``wait_sec`` with what ``said`` says then."""
+def until(found: Callable[[], T], reply: Callable[[], object] = str, wait_sec: float = WAIT_SEC) -> T:
+    """The first true answer of ``found``; fails after ``wait_sec`` with what ``reply`` says then."""
     deadline = time.monotonic() + wait_sec
     while not (answer := found()):
-        assert time.monotonic() < deadline, said()
+        assert time.monotonic() < deadline, reply()
         threading.Event().wait(LOOK_SEC)
     return answer

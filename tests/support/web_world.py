@@ -49,7 +49,7 @@ from sluicegate.web.index.store import Index
 from sluicegate.web.index.titles import TitleIndex
 from sluicegate.web.live import ChangeFeed
 from sluicegate.web.review.delivery import OutboxSender
-from sluicegate.web.site.app_state import AppState, CommandResult, Switched
+from sluicegate.web.site.app_state import AppState, CommandResult, ControlStatus
 from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.permissions import ActivePolicy
 
@@ -85,17 +85,19 @@ class FoldedDesk:
         self._fold, self._version = DeskFold(), 0
         self._changed = threading.Condition()
 
-    def see(self, *events: Event) -> None:
+    def apply(self, *events: Event) -> None:
         """Something happened."""
         if self._index is not None:
             self._index.apply(events)
         with self._changed:
             for event in events:
-                self._fold.see(event)
+                self._fold.apply(event)
                 self._version += 1
             self._changed.notify_all()
 
-    def ask(self, request_id: str, payload: Any = None, *, age_sec: int = 60, left_sec: int = 600, **more: Any) -> str:
+    def ask(
+        self, request_id: str, payload: Any = None, *, age_sec: int = 60, left_sec: int = 600, **overrides: Any
+    ) -> str:
         """A request that the desk has taken."""
         now_ms = time.time_ns() // 1_000_000
         content = json.dumps(payload if payload is not None else {"service": "web", "version": "1.4.2"}).encode()
@@ -124,7 +126,7 @@ class FoldedDesk:
             "expires_at_ms": now_ms + left_sec * 1000,
             "facts": [Fact(name="anomaly_score", value=0.2, source="computed")],
             "tier": "high",
-            **more,
+            **overrides,
         }
         asked = ApprovalRequest(request_id=request_id, **values)
         opened = RequestOpened(
@@ -134,13 +136,13 @@ class FoldedDesk:
                 for name in "request_id kind queue job_id agent_id topic title reason expires_at_ms tier".split()
             },
         )
-        self.see(asked, opened)
+        self.apply(asked, opened)
         return request_id
 
     def claim(self, request_id: str, person: str) -> None:
         """Somebody has taken a request."""
         now_ms = time.time_ns() // 1_000_000
-        self.see(
+        self.apply(
             Handled(
                 **journal(now_ms),
                 request_id=request_id,
@@ -155,23 +157,25 @@ class FoldedDesk:
 
     def decide(self, request_id: str, person: str, word: Any = "approve", reason: str | None = None) -> None:
         """Somebody has decided a request."""
-        found = self.find(request_id)
-        assert found is not None
+        request = self.find(request_id)
+        assert request is not None
         now_ms = time.time_ns() // 1_000_000
-        ids: dict[str, Any] = {"request_id": request_id, "job_id": found.job_id}
-        said = VerdictAccepted(
+        ids: dict[str, Any] = {"request_id": request_id, "job_id": request.job_id}
+        verdict_accepted = VerdictAccepted(
             **journal(now_ms), **ids, verdict_id=f"v{next(NUMBERS)}", approver_id=person, verdict=word, reason=reason
         )
         outcome: Any = "approved" if word == "approve" else "denied"
-        self.see(said, Resolved(**journal(now_ms), **ids, agent_id=found.agent_id, outcome=outcome, by=person))
+        self.apply(
+            verdict_accepted, Resolved(**journal(now_ms), **ids, agent_id=request.agent_id, outcome=outcome, by=person)
+        )
 
     def look_again(self, request_id: str, second_id: str, person: str, reason: str) -> None:
         """Somebody has approved a request, and another person is to look at it afterwards."""
         self.decide(request_id, person, reason=reason)
-        found = self.find(request_id)
-        assert found is not None
+        request = self.find(request_id)
+        assert request is not None
         now_ms = time.time_ns() // 1_000_000
-        ids: dict[str, Any] = {"job_id": found.job_id, "agent_id": found.agent_id, "queue": found.queue}
+        ids: dict[str, Any] = {"job_id": request.job_id, "agent_id": request.agent_id, "queue": request.queue}
         ids["expires_at_ms"] = now_ms + 600_000
         drawn = SecondReviewDrawn(
             **journal(now_ms),
@@ -183,12 +187,12 @@ class FoldedDesk:
             before_grant=False,
             second_request_id=second_id,
         )
-        more: dict[str, Any] = {"kind": "second_review", "topic": found.topic, "reason": found.reason}
-        self.see(drawn, RequestOpened(**journal(now_ms), **ids, **more, request_id=second_id))
+        more: dict[str, Any] = {"kind": "second_review", "topic": request.topic, "reason": request.reason}
+        self.apply(drawn, RequestOpened(**journal(now_ms), **ids, **more, request_id=second_id))
 
     def alarm(self, code: str, message: str) -> None:
         """Something needs a lead."""
-        self.see(Alarmed(**journal(time.time_ns() // 1_000_000), code=code, message=message))
+        self.apply(Alarmed(**journal(time.time_ns() // 1_000_000), code=code, message=message))
 
     def refresh(self) -> None: ...
 
@@ -214,12 +218,12 @@ class FoldedDesk:
         )
 
     def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None:
-        found = self._fold.find(request_id, now_ms=time.time_ns() // 1_000_000, reader=reader)
+        request = self._fold.find(request_id, now_ms=time.time_ns() // 1_000_000, reader=reader)
         texts = self._fold.texts(request_id)
         return (
-            found
-            if found is None or texts is None or keys is None
-            else add_decrypted_texts(found, texts, keys(request_id))
+            request
+            if request is None or texts is None or keys is None
+            else add_decrypted_texts(request, texts, keys(request_id))
         )
 
     def second_reviews(self, reader: str) -> list[Request]:
@@ -236,11 +240,11 @@ class FoldedDesk:
         return self._fold.records()
 
 
-class Hand:
+class FakeReviewer:
     """Somebody's client: notes what they do, and answers as the test says."""
 
-    def __init__(self, person: str, page: Page) -> None:
-        self._person, self._page = person, page
+    def __init__(self, person: str, web_ui: WebUi) -> None:
+        self._person, self._page = person, web_ui
 
     def keys(self, request_id: str) -> NoKeyring:
         return NoKeyring()
@@ -257,19 +261,19 @@ class Hand:
         self._page.done.append((self._person, "deny_many", ids, reason))
         return [self._page.answer for _ in ids]
 
-    def approve_many(self, ids: list[str], reason: str, timeout_sec: float, **more: Any) -> list[VerdictAnswer]:
-        self._page.done.append((self._person, "approve_many", ids, reason, more))
+    def approve_many(self, ids: list[str], reason: str, timeout_sec: float, **overrides: Any) -> list[VerdictAnswer]:
+        self._page.done.append((self._person, "approve_many", ids, reason, overrides))
         return [self._page.answer for _ in ids]
 
     def __getattr__(self, word: str) -> Any:
-        def do(*values: Any, **more: Any) -> VerdictAnswer:
-            self._page.done.append((self._person, word, *values, *([more] if more else [])))
+        def do(*values: Any, **overrides: Any) -> VerdictAnswer:
+            self._page.done.append((self._person, word, *values, *([overrides] if overrides else [])))
             return self._page.answer
 
         return do
 
 
-class Room:
+class FakeAuditor:
     """The auditor's room, with nothing in it but what a test puts there."""
 
     def __init__(self) -> None:
@@ -287,17 +291,17 @@ class Room:
         )
 
 
-class Board:
-    """The switches: what was thrown stands in ``thrown``."""
+class FakeControlClient:
+    """The switches: what was thrown stands in ``sent_commands``."""
 
     def __init__(self) -> None:
-        self.thrown: list[tuple[str, ...]] = []
+        self.sent_commands: list[tuple[str, ...]] = []
 
-    def get_state(self) -> Switched:
-        return Switched(paused=["topic:job.crm.*"], policy_snapshot=POLICY.bundle.snapshot_name)
+    def get_state(self) -> ControlStatus:
+        return ControlStatus(paused=["topic:job.crm.*"], policy_snapshot=POLICY.bundle.snapshot_name)
 
     def send_command(self, person: str, action: str, scope: str, reason: str) -> CommandResult:
-        self.thrown.append((person, action, scope, reason))
+        self.sent_commands.append((person, action, scope, reason))
         return CommandResult(command_id="c1", acknowledged=1)
 
     def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
@@ -307,7 +311,7 @@ class Board:
         return find_scope_fault(scope)
 
 
-class Page:
+class WebUi:
     """The application with everything it stands on, each part in a test's hands."""
 
     def __init__(self, run_dir: Path) -> None:
@@ -315,7 +319,7 @@ class Page:
         """The index's clock. It stands still, so the index is up to date until a test moves it."""
         self.index = Index(run_dir / "index", PROJECTIONS, lambda: self.index_ms)
         self.index.mark_alive(self.index_ms)
-        self.desk, self.room, self.switches = FoldedDesk(self.index), Room(), Board()
+        self.desk, self.auditor, self.switches = FoldedDesk(self.index), FakeAuditor(), FakeControlClient()
         self.done: list[tuple[Any, ...]] = []
         self.looks: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
@@ -324,11 +328,11 @@ class Page:
         sessions = Sessions(b"k" * KEY_BYTES, run_dir / "logouts")
         self.world = AppState(
             desk=self.desk,
-            hand=lambda person: cast(Any, Hand(person, self)),
+            reviewer_for=lambda person: cast(Any, FakeReviewer(person, self)),
             policy=lambda: self.policy,
             publishing=keyless_publishing(run_dir, lambda: self.policy),
-            switches=self.switches,
-            auditor=cast(Any, self.room),
+            control=self.switches,
+            auditor=cast(Any, self.auditor),
             index=self.index,
             titles=TitleIndex(self.index, KeyringTitleReader(NoKeyring()), lambda: self.index_ms),
             sessions=sessions,
@@ -342,11 +346,11 @@ class Page:
 
     def browser(self, person: str = "") -> TestClient:
         """A browser of its own, logged in as somebody."""
-        found = TestClient(self.app, base_url="http://127.0.0.1:8000", follow_redirects=True)
+        client = TestClient(self.app, base_url="http://127.0.0.1:8000", follow_redirects=True)
         if person:
-            answer = found.post("/login", data={"secret": f"token-{person}"})
+            answer = client.post("/login", data={"secret": f"token-{person}"})
             assert answer.url.path == "/", answer.text
-        return found
+        return client
 
     def close(self) -> None:
         """End the thread that waits for changes."""

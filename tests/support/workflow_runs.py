@@ -11,22 +11,22 @@ from sluicegate.policies.workflows.run import SubmitAction
 from sluicegate.policies.workflows.simulation import read_script, simulate
 
 
-def journal(steps: str, **more: Any) -> Journal:
+def journal(steps: str, **overrides: Any) -> Journal:
     """A run of a workflow with these steps that has begun."""
-    definition = definition_of({"name": "outer", "trigger": "begun", **more, "steps": yaml.safe_load(steps)})
+    definition = definition_of({"name": "outer", "trigger": "begun", **overrides, "steps": yaml.safe_load(steps)})
     assert definition is not None
-    found = Journal(definition, {"x": 1})
-    found.meet(("begin", ()))
-    return found
+    journal = Journal(definition, {"x": 1})
+    journal.meet(("begin", ()))
+    return journal
 
 
-def told(steps: str, script: str) -> tuple[str, list[str]]:
+def summarize_simulation(steps: str, script: str) -> tuple[str, list[str]]:
     """The outcome of a simulation, and each event."""
-    found = simulate(journal(steps).definition, read_script("answers.yaml", script))
-    return found.outcome, [f"{step.at_sec:g} {step.step} {step.event}" for step in found.steps]
+    simulation_result = simulate(journal(steps).definition, read_script("answers.yaml", script))
+    return simulation_result.outcome, [f"{step.at_sec:g} {step.step} {step.event}" for step in simulation_result.steps]
 
 
-def acts(run: Journal, *stimuli: tuple[str, tuple[Any, ...]]) -> list[str]:
+def list_submitted_actions(run: Journal, *stimuli: tuple[str, tuple[Any, ...]]) -> list[str]:
     """The actions that are submitted upon these, in their order."""
     effects = [effect for stimulus in stimuli for effect in run.meet(stimulus)[1]]
     return [effect.step for effect in effects if isinstance(effect, SubmitAction)]

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from erasure_world import Erasing
+from erasure_world import ErasureWorld
 from world import ARTICLE, OPERATOR, TENANT, World, agent_key, policy_files
 
 from sluicegate.processors.workflows.state import job_id
@@ -23,7 +23,7 @@ rules:
 """
 
 
-class Flow(World):
+class WorkflowWorld(World):
     """A tenant with workflows, whose workers answer what the test says."""
 
     def __init__(self, files: Mapping[str, str] | None = None, **settings: Any) -> None:
@@ -39,8 +39,8 @@ class Flow(World):
         self.signed(key, "workflow.triggers", run_id, event)
         self.run()
 
-    def steer(self, run_id: str, word: Any, **more: Any) -> None:
-        event = RunCommand(run_id=run_id, command_id=self.number("steer"), word=word, **more)
+    def send_run_command(self, run_id: str, word: Any, **overrides: Any) -> None:
+        event = RunCommand(run_id=run_id, command_id=self.number("steer"), word=word, **overrides)
         self.signed(OPERATOR, "workflow.triggers", run_id, event)
         self.run()
 
@@ -50,21 +50,21 @@ class Flow(World):
         self.start(grant)
         self.finish(grant, json.dumps(result).encode(), succeeded=succeeded)
 
-    def told(self, run_id: str) -> list[str]:
+    def step_events(self, run_id: str) -> list[str]:
         """What happened to the steps of a run."""
-        found = [event for event in self.events("workflow.runs", StepChanged) if event.run_id == run_id]
-        return [f"{each.step} {each.word}" for each in found]
+        step_changed_events = [event for event in self.events("workflow.runs", StepChanged) if event.run_id == run_id]
+        return [f"{step_changed.step} {step_changed.word}" for step_changed in step_changed_events]
 
     def ended(self, run_id: str) -> RunEnded | None:
-        found = [event for event in self.events("workflow.runs", RunEnded) if event.run_id == run_id]
-        assert len(found) < 2
-        return found[0] if found else None
+        run_ended_events = [event for event in self.events("workflow.runs", RunEnded) if event.run_id == run_id]
+        assert len(run_ended_events) < 2
+        return run_ended_events[0] if run_ended_events else None
 
 
 def erasing_flow(folder: Path) -> Any:
     """The same where payloads are sealed and an operator erases."""
 
-    class Sealing(Flow, Erasing):
+    class Sealing(WorkflowWorld, ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)
         keys = StoreKeyring(store, creates=True)
 

@@ -96,17 +96,17 @@ class World(Tenant):
     def acknowledge(self, **changes: Any) -> None:
         """What a gate that runs says to the last command."""
         state = self.state()
-        assert state.last is not None
+        assert state.last_result is not None
         assert state.active is not None
-        said = Acknowledged(
+        acknowledged = Acknowledged(
             instance="0",
             control_offset=state.offset,
-            command_id=state.last.command_id,
-            accepted=state.last.accepted,
-            code=state.last.code,
+            command_id=state.last_result.command_id,
+            accepted=state.last_result.accepted,
+            code=state.last_result.code,
             policy_snapshot=state.active.name,
         )
-        self.plain("job.decisions", "gate/0", msgspec.structs.replace(said, **changes))
+        self.write_unsigned("job.decisions", "gate/0", msgspec.structs.replace(acknowledged, **changes))
 
     # --- what agents do
 
@@ -177,7 +177,7 @@ class World(Tenant):
         started = Started(
             **ids(grant), pool=grant.pool, worker_id=worker, job_hash=grant.job_hash, granted_seq=grant.granted_seq
         )
-        self.plain("job.starts", grant.agent_id, msgspec.structs.replace(started, **changes))
+        self.write_unsigned("job.starts", grant.agent_id, msgspec.structs.replace(started, **changes))
         self.run()
 
     def finish(self, grant: Grant, content: bytes = b'{"ok":true}', worker: str = "w1", **changes: Any) -> None:
@@ -190,15 +190,15 @@ class World(Tenant):
             output_size_bytes=len(content),
         )
         output = msgspec.structs.replace(output, **changes)
-        self.plain("job.outputs", grant.agent_id, output)
+        self.write_unsigned("job.outputs", grant.agent_id, output)
         if not output.succeeded:
-            self.plain("job.starts", grant.agent_id, Ended(**ids(grant), worker_id=worker, outcome="failed"))
+            self.write_unsigned("job.starts", grant.agent_id, Ended(**ids(grant), worker_id=worker, outcome="failed"))
         self.run()
 
     def lapse(self, grant: Grant, worker: str = "w1") -> None:
         """A worker meets the grant after its start-by time."""
         lapsed = Lapsed(**ids(grant), worker_id=worker, granted_seq=grant.granted_seq, start_by_ms=grant.start_by_ms)
-        self.plain("job.starts", grant.agent_id, lapsed)
+        self.write_unsigned("job.starts", grant.agent_id, lapsed)
         self.run()
 
     # --- time and reading
@@ -206,7 +206,7 @@ class World(Tenant):
     def advance(self, sec: float) -> None:
         """Let time pass, and the timer service fire what is due."""
         self.log.advance(int(sec * 1000))
-        for timer in self.awake(self.events("timer.requests", TimerRequest)):
+        for timer in self.select_active_timers(self.events("timer.requests", TimerRequest)):
             identity = (timer.owner, timer.key, timer.timer_id, timer.fire_at_ms)
             if timer.fire_at_ms <= self.log.clock_ms and identity not in self._fired:
                 self._fired.add(identity)

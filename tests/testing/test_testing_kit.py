@@ -36,14 +36,14 @@ def refund(call: Call) -> dict[str, Any]:
 @pytest.fixture
 def gate() -> Iterator[Gate]:
     """The demo's policies, with a handler of refunds."""
-    with Gate(DEMO) as found:
-        found.handles("job.support.refund", spends=("max_amount_usd",))(refund)
-        yield found
+    with Gate(DEMO) as gate:
+        gate.handles("job.support.refund", spends=("max_amount_usd",))(refund)
+        yield gate
 
 
-def submit(gate: Gate, topic: str = "job.support.refund", payload: Any = None, **more: Any) -> Any:
+def submit(gate: Gate, topic: str = "job.support.refund", payload: Any = None, **overrides: Any) -> Any:
     """A job of the demo's supporter."""
-    return gate.submit(topic, ORDER if payload is None else payload, agent="supporter", confidence=0.9, **more)
+    return gate.submit(topic, ORDER if payload is None else payload, agent="supporter", confidence=0.9, **overrides)
 
 
 def large(gate: Gate) -> Any:
@@ -280,7 +280,7 @@ def test_verify_agrees_with_the_kit(gate: Gate) -> None:
     gate.approve(large(gate), by="mei", constraints={"max_amount_usd": 200})
     gate.deny(large(gate), by="rosa", reason="no")
     gate.advance(hours=2)
-    found = gate._tenant
+    actual = gate._tenant
     verifier = Verifier(
         tenant.CODEC,
         tenant.TENANT,
@@ -292,7 +292,7 @@ def test_verify_agrees_with_the_kit(gate: Gate) -> None:
         audit_master=tenant.AUDITS,
     )
     report = verifier.run(
-        [record for name in list_topic_names(tuple(found.policy.pools)) for record in found.log.records(name)]
+        [record for name in list_topic_names(tuple(actual.policy.pools)) for record in actual.log.records(name)]
     )
     assert [str(fault) for fault in report.faults] == []
     assert report.recomputed["Decision"] == 3

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.campaign
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Iterator[BenchCluster]:
-    with closing(BenchCluster(tmp_path)) as found:
-        yield found
+    with closing(BenchCluster(tmp_path)) as bench_cluster:
+        yield bench_cluster
 
 
 def test_without_kafka_the_index_answers_and_says_so(stage: BenchCluster) -> None:

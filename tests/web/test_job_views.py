@@ -28,7 +28,7 @@ def states(world: World, folder: Path) -> list[str]:
     entries = [Entry(record, CODEC.decode(record.value)) for topic in API_TOPICS for record in world.log.records(topic)]
     client = JobFold(Handle.of_job("deployer", "j"), world.keys)
     for _, event in entries:
-        client.see(event)
+        client.apply(event)
     job = Job("deployer", "j", entries, world.keys)
     with closing(Index(folder, PROJECTIONS, int)) as index:
         index.apply(event for topic in TOPICS for event in world.events(topic, Event))
@@ -83,12 +83,12 @@ def test_the_index_has_the_requests_that_the_view_has(tmp_path: Path) -> None:
     view = RequestsView("journal")
     with closing(Index(tmp_path, PROJECTIONS, int)) as index:
         for event in events:
-            view.see(event)
+            view.apply(event)
             index.apply([event])
             for state in (*view.open_requests.values(), *view.closed_requests.values()):
                 key = (state.request_id,)
                 [row] = index.rows("SELECT opened_ms, outcome FROM requests WHERE request_id = ?", key)
-                assert tuple(row) == (state.opening.at_ms, state.ended.outcome if state.ended else "")
+                assert tuple(row) == (state.opened_event.at_ms, state.resolved.outcome if state.resolved else "")
                 voters = index.rows("SELECT person FROM verdicts WHERE request_id = ?", key)
                 assert tuple(voter[0] for voter in voters) == state.voters
         counts = [

@@ -13,13 +13,13 @@ import httpx2
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from login_world import ISSUER, MEMBER, Company
+from login_world import ISSUER, MEMBER, LoginWorld
 from starlette.testclient import TestClient
-from web_world import Page
+from web_world import WebUi
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
-from sluicegate.streams.keys.identity import names_key_of
+from sluicegate.streams.keys.identity import derive_names_key
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.accounts import OidcSessions
 from sluicegate.web.access.logins import create_link_code
@@ -31,19 +31,19 @@ KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
 RECHECK_MS = 300_000
 
 
-class Site(Page):
+class OidcWorld(WebUi):
     """An enrolled web UI, its log and its provider."""
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__(run_dir)
-        self.company = company = Company()
+        self.company = company = LoginWorld()
         active = company.state().active
         assert active is not None
         policy = ActivePolicy(active.documents)
         self.world.policy = lambda: policy.with_logins(company.terms(), policy.compiled.get_web_entry(MEMBER, "page"))
         self.world.clock = lambda: company.log.clock_ms
         provider = OidcClient(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
-        self.world.accounts = OidcSessions(provider, company.terms, self._write, names_key_of(company.master))
+        self.world.accounts = OidcSessions(provider, company.terms, self._write, derive_names_key(company.master))
         self.written: list[list[str]] = []
         self.claims: dict[str, Any] = {"sub": "u-1", "groups": ["ops", "choir"]}
         self.signing: tuple[Any, str] = (KEY, "ES256")
@@ -72,8 +72,8 @@ class Site(Page):
                 status if asked.get("code_challenge") == challenge[:-1] else 400,
             )
         token = jwt.encode({name: it for name, it in (claims | self.claims).items() if it is not None}, *self.signing)
-        said = {"id_token": token, "refresh_token": "r"} if status == 200 else {"error": "invalid_grant"}
-        return httpx2.Response(status, json=said)
+        reply = {"id_token": token, "refresh_token": "r"} if status == 200 else {"error": "invalid_grant"}
+        return httpx2.Response(status, json=reply)
 
     def leave(self, browser: TestClient, onward: str = "/api/me") -> dict[str, str]:
         """Go to the provider; returns what the browser brings back."""
@@ -91,10 +91,10 @@ class Site(Page):
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    found = Site(tmp_path)
-    yield found
-    found.close()
+def oidc_world(tmp_path: Path) -> Iterator[OidcWorld]:
+    oidc_world = OidcWorld(tmp_path)
+    yield oidc_world
+    oidc_world.close()
 
 
 def me(browser: TestClient) -> Any:
@@ -102,19 +102,19 @@ def me(browser: TestClient) -> Any:
     return answer.json() if answer.is_success else answer.status_code
 
 
-def test_only_the_subject_says_who_somebody_is(site: Site) -> None:
+def test_only_the_subject_says_who_somebody_is(oidc_world: OidcWorld) -> None:
     """Names that people can edit give nothing. Only mapped groups reach the log."""
-    site.claims |= {"name": "Ann", "preferred_username": "ann", "email": "u-ann", "roles": ["lead"]}
-    found = me(site.log_in())
-    assert (found["id"], found["name"], found["rights"]) == ("u-1", "Ann (u-1)", ["decide", "read"])
-    assert site.written == [["ops"]]
-    site.claims = {"sub": "u-ann", "name": "Bob"}
-    assert me(site.log_in())["id"] == "ann"
+    oidc_world.claims |= {"name": "Ann", "preferred_username": "ann", "email": "u-ann", "roles": ["lead"]}
+    actual = me(oidc_world.log_in())
+    assert (actual["id"], actual["name"], actual["rights"]) == ("u-1", "Ann (u-1)", ["decide", "read"])
+    assert oidc_world.written == [["ops"]]
+    oidc_world.claims = {"sub": "u-ann", "name": "Bob"}
+    assert me(oidc_world.log_in())["id"] == "ann"
 
 
-def test_a_token_that_is_not_right_logs_nobody_in(site: Site) -> None:
+def test_a_token_that_is_not_right_logs_nobody_in(oidc_world: OidcWorld) -> None:
     """Nor does it write to the log. A new key of the provider counts at once."""
-    good, soon = site.claims, time.time() + 3_600
+    good, soon = oidc_world.claims, time.time() + 3_600
     wrong: dict[str, list[Any]] = {
         "iss": [f"{ISSUER}.evil.example", ISSUER[:-1], None],
         "aud": ["other", ["sluicegate", "other"], None],
@@ -129,72 +129,77 @@ def test_a_token_that_is_not_right_logs_nobody_in(site: Site) -> None:
     }
     for name, values in wrong.items():
         for value in values:
-            site.claims = {**good, name: value}
-            assert me(site.log_in(403)) == 401
-    site.claims = good
-    for site.signing in ((None, "none"), (b"s" * 32, "HS256"), (OTHER_KEY, "ES256")):
-        assert me(site.log_in(403)) == 401
-    assert site.written == []
-    site.published = OTHER_KEY
-    site.log_in()
+            oidc_world.claims = {**good, name: value}
+            assert me(oidc_world.log_in(403)) == 401
+    oidc_world.claims = good
+    for oidc_world.signing in ((None, "none"), (b"s" * 32, "HS256"), (OTHER_KEY, "ES256")):
+        assert me(oidc_world.log_in(403)) == 401
+    assert oidc_world.written == []
+    oidc_world.published = OTHER_KEY
+    oidc_world.log_in()
 
 
-def test_a_login_ends_in_the_browser_in_which_it_began(site: Site) -> None:
+def test_a_login_ends_in_the_browser_in_which_it_began(oidc_world: OidcWorld) -> None:
     """No planted or stolen code counts, none of another provider, and no late one. It leads to no other site."""
-    victim, thief = site.browser(), site.browser()
-    assert victim.get("/login/callback", params=site.leave(thief)).status_code == 403
-    for change in ({"state": "x"}, {"code": site.leave(victim)["code"]}, {"code": ""}, {"iss": "https://evil.example"}):
-        assert thief.get("/login/callback", params=site.leave(thief) | change).status_code == 403
-    late = site.leave(victim)
-    site.company.log.advance(600_000)
+    victim, thief = oidc_world.browser(), oidc_world.browser()
+    assert victim.get("/login/callback", params=oidc_world.leave(thief)).status_code == 403
+    for change in (
+        {"state": "x"},
+        {"code": oidc_world.leave(victim)["code"]},
+        {"code": ""},
+        {"iss": "https://evil.example"},
+    ):
+        assert thief.get("/login/callback", params=oidc_world.leave(thief) | change).status_code == 403
+    late = oidc_world.leave(victim)
+    oidc_world.company.log.advance(600_000)
     assert victim.get("/login/callback", params=late).status_code == 403
     assert (me(victim), me(thief)) == (401, 401)
-    back = victim.get("/login/callback", params=site.leave(victim, "//evil.example"), follow_redirects=False)
+    back = victim.get("/login/callback", params=oidc_world.leave(victim, "//evil.example"), follow_redirects=False)
     assert back.headers["location"] == "/"
 
 
-def test_the_page_follows_no_provider_to_an_unsafe_address(site: Site) -> None:
+def test_the_page_follows_no_provider_to_an_unsafe_address(oidc_world: OidcWorld) -> None:
     """Its configuration must name the policy's issuer, and TLS everywhere."""
-    good = site.addresses
+    good = oidc_world.addresses
     for change in ({"issuer": "https://evil.example"}, {"token_endpoint": "http://id.example.com/token"}):
-        site.addresses = good | change
-        assert site.browser().get("/login/oidc", follow_redirects=False).status_code == 503
+        oidc_world.addresses = good | change
+        assert oidc_world.browser().get("/login/oidc", follow_redirects=False).status_code == 503
 
 
-def test_a_session_follows_the_groups_within_recheck_sec(site: Site) -> None:
+def test_a_session_follows_the_groups_within_recheck_sec(oidc_world: OidcWorld) -> None:
     """The log gets a record when they change, and before the last one expires; no others."""
-    browser = site.log_in()
+    browser = oidc_world.log_in()
     for groups, after_ms, queues in (
         (["ops"], RECHECK_MS, ["ops-approvers"]),
         (["treasury"], RECHECK_MS - 1, ["ops-approvers"]),
         (["treasury"], 1, ["finance-approvers"]),
         (["treasury"], 4 * 3_600_000, ["finance-approvers"]),
     ):
-        site.claims["groups"] = groups
-        site.company.log.advance(after_ms)
+        oidc_world.claims["groups"] = groups
+        oidc_world.company.log.advance(after_ms)
         assert me(browser)["queues"] == queues
-    site.claims["groups"] = None
-    site.company.log.advance(RECHECK_MS)
+    oidc_world.claims["groups"] = None
+    oidc_world.company.log.advance(RECHECK_MS)
     assert me(browser) == 401
-    assert site.written == [["ops"], ["treasury"], ["treasury"], []]
+    assert oidc_world.written == [["ops"], ["treasury"], ["treasury"], []]
 
 
-def test_without_the_providers_yes_a_session_does_nothing(site: Site) -> None:
+def test_without_the_providers_yes_a_session_does_nothing(oidc_world: OidcWorld) -> None:
     """It survives an outage, but no refusal, and no answer about somebody else."""
-    browser, second = site.log_in(), site.log_in()
-    for site.status, status in ((502, 503), (200, 200), (400, 401), (200, 401)):
-        site.company.log.advance(RECHECK_MS)
+    browser, second = oidc_world.log_in(), oidc_world.log_in()
+    for oidc_world.status, status in ((502, 503), (200, 200), (400, 401), (200, 401)):
+        oidc_world.company.log.advance(RECHECK_MS)
         assert browser.get("/api/me").status_code == status
-    site.claims["sub"] = "u-ann"
+    oidc_world.claims["sub"] = "u-ann"
     assert me(second) == 401
 
 
-def test_a_link_is_no_way_around_the_provider(site: Site) -> None:
+def test_a_link_is_no_way_around_the_provider(oidc_world: OidcWorld) -> None:
     """In an enrolled web UI, links work only for the people that `pages` gives it."""
-    site.log_in()
+    oidc_world.log_in()
     for person, status in (("ann", 403), ("u-1", 403), ("cleo", 403), ("bob", 200)):
-        code = create_link_code(site.run_dir, person, site.world.clock())
-        assert site.browser().post("/login", data={"code": code}).status_code == status
+        code = create_link_code(oidc_world.run_dir, person, oidc_world.world.clock())
+        assert oidc_world.browser().post("/login", data={"code": code}).status_code == status
 
 
 def test_the_page_does_not_leave_loopback_without_tls(tmp_path: Path) -> None:

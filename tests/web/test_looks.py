@@ -15,9 +15,9 @@ from typing import Any, cast
 
 import msgspec
 import pytest
-from desk_world import CONTRACT, SIGNERS, Desk, changed
+from desk_world import CONTRACT, SIGNERS, Desk, contract_with
 from reviewing import png
-from web_world import FoldedDesk, Page
+from web_world import FoldedDesk, WebUi
 
 from sluicegate.cli.approvals import approvals
 from sluicegate.cli.main import run
@@ -27,21 +27,21 @@ from sluicegate.schemas.events import Event, Handled, Verdict, VerdictAccepted
 from sluicegate.schemas.payload import seal
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.settings import Settings
-from sluicegate.web.review.payloads import laid_out
+from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.request_page import TEXT_CHARS_MAX
 
 
-class Office(FoldedDesk):
+class DeskChannels(FoldedDesk):
     """A view of the real desk, and every channel to it. The web UI's `ken` is the desk's `ann`."""
 
     desk = "desk"
 
     def __init__(self, folder: Path) -> None:
         super().__init__()
-        self.world, self.page = Desk(changed(CONTRACT, sampled_second_review_rate=0)), Page(folder)
+        self.world, self.page = Desk(contract_with(CONTRACT, sampled_second_review_rate=0)), WebUi(folder)
         self.world.log.advance(max(0, time.time_ns() // 1_000_000 - self.world.log.clock_ms))
         self.is_away, self._events_read = False, 0
-        self.page.world.desk, self.page.world.hand = self, cache(lambda _: self.reviewer())
+        self.page.world.desk, self.page.world.reviewer_for = self, cache(lambda _: self.reviewer())
         self.browser = self.page.browser("ken")
 
     def reviewer(self, person: str = "ann") -> Reviewer:
@@ -49,15 +49,15 @@ class Office(FoldedDesk):
 
     def open(self, request_id: str, **payload: Any) -> None:
         sealed = seal(json.dumps({"text": f"payload-of-{request_id}", **payload}).encode(), bytes(16))
-        self.see(msgspec.structs.replace(self.world.ask(request_id), payload=sealed))
+        self.apply(msgspec.structs.replace(self.world.ask(request_id), payload=sealed))
         self.refresh()
 
     def refresh(self) -> None:
         events = self.world.events("approval.events", Event)
-        self.see(*events[self._events_read :])
+        self.apply(*events[self._events_read :])
         self._events_read = len(events)
 
-    def say(self, signer: Any, event: Event, *_: Any) -> Record:
+    def send(self, signer: Any, event: Event, *_: Any) -> Record:
         if self.is_away:
             raise Unavailable("Kafka does not answer")
         record = self.world.signed(signer, "approval.verdicts", "desk", event)
@@ -91,113 +91,119 @@ class Office(FoldedDesk):
 
 
 @pytest.fixture
-def office(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]:
-    office = Office(tmp_path)
-    monkeypatch.setattr(approvals, "open_reviewer", lambda _: office.reviewer())
-    office.open("r1")
-    yield office
-    office.page.close()
+def desk_channels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[DeskChannels]:
+    desk_channels = DeskChannels(tmp_path)
+    monkeypatch.setattr(approvals, "open_reviewer", lambda _: desk_channels.reviewer())
+    desk_channels.open("r1")
+    yield desk_channels
+    desk_channels.page.close()
 
 
-Channel = Callable[[Office], object]
+Channel = Callable[[DeskChannels], object]
 FETCHES: dict[str, Channel] = {
-    "page": lambda office: office.browser.get("/requests/r1").text,
-    "page of several": lambda office: office.browser.get("/several?id=r1").text,
-    "form with an error": lambda office: office.form("/requests/r1/deny").text,
-    "API": lambda office: office.api("/requests/r1").text,
-    "Reviewer.show": lambda office: office.reviewer().show("r1"),
-    "Reviewer.requests": lambda office: office.reviewer().requests(),
+    "page": lambda desk_channels: desk_channels.browser.get("/requests/r1").text,
+    "page of several": lambda desk_channels: desk_channels.browser.get("/several?id=r1").text,
+    "form with an error": lambda desk_channels: desk_channels.form("/requests/r1/deny").text,
+    "API": lambda desk_channels: desk_channels.api("/requests/r1").text,
+    "Reviewer.show": lambda desk_channels: desk_channels.reviewer().show("r1"),
+    "Reviewer.requests": lambda desk_channels: desk_channels.reviewer().requests(),
     "approvals show": lambda _: run(["approvals", "show", "r1"]),
     "approvals list --json": lambda _: run(["approvals", "list", "--json"]),
 }
 SUMMARIES: dict[str, Channel] = {
-    "queue": lambda office: office.browser.get("/").text,
-    "part of the page": lambda office: office.browser.get("/requests/r1", headers={"hx-request": "true"}).text,
-    "HEAD": lambda office: office.browser.head("/requests/r1").text,
-    "auditor without a key": lambda office: office.page.browser("ada").get("/requests/r1").text,
-    "API list": lambda office: office.api("/requests").text,
-    "API claim": lambda office: office.api("/requests/r1/claim", {}).text,
-    "without texts": lambda office: office.reviewer().show("r1", texts=False),
+    "queue": lambda desk_channels: desk_channels.browser.get("/").text,
+    "part of the page": lambda desk_channels: (
+        desk_channels.browser.get("/requests/r1", headers={"hx-request": "true"}).text
+    ),
+    "HEAD": lambda desk_channels: desk_channels.browser.head("/requests/r1").text,
+    "auditor without a key": lambda desk_channels: desk_channels.page.browser("ada").get("/requests/r1").text,
+    "API list": lambda desk_channels: desk_channels.api("/requests").text,
+    "API claim": lambda desk_channels: desk_channels.api("/requests/r1/claim", {}).text,
+    "without texts": lambda desk_channels: desk_channels.reviewer().show("r1", texts=False),
     "approvals list": lambda _: run(["approvals", "list"]),
     "filtered out": lambda _: run(["approvals", "list", "--json", "--mine"]),
 }
 APPROVALS: dict[str, Channel] = {
-    "form": lambda office: office.form("/requests/r1/approve"),
-    "API": lambda office: office.api("/requests/r1/approve", {}),
-    "API, several": lambda office: office.api("/several", {"word": "approve", "ids": ["r1"], "reason": "fine"}),
-    "Reviewer": lambda office: office.reviewer().approve("r1"),
-    "Reviewer, claiming it": lambda office: office.reviewer().approve("r1", shown_whole=True),
-    "Reviewer, several": lambda office: office.reviewer().approve_many(["r1"], "fine"),
+    "form": lambda desk_channels: desk_channels.form("/requests/r1/approve"),
+    "API": lambda desk_channels: desk_channels.api("/requests/r1/approve", {}),
+    "API, several": lambda desk_channels: desk_channels.api(
+        "/several", {"word": "approve", "ids": ["r1"], "reason": "fine"}
+    ),
+    "Reviewer": lambda desk_channels: desk_channels.reviewer().approve("r1"),
+    "Reviewer, claiming it": lambda desk_channels: desk_channels.reviewer().approve("r1", shown_whole=True),
+    "Reviewer, several": lambda desk_channels: desk_channels.reviewer().approve_many(["r1"], "fine"),
     "command": lambda _: run(["approvals", "approve", "r1"]),
 }
 
 
 @pytest.mark.parametrize("channel", [*FETCHES, *SUMMARIES])
 def test_a_look_is_recorded_exactly_if_the_payload_is_given(
-    office: Office, channel: str, capsys: pytest.CaptureFixture[str]
+    desk_channels: DeskChannels, channel: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A later approval in another channel says the same."""
-    output = str((FETCHES | SUMMARIES)[channel](office)) + capsys.readouterr().out
-    office.reviewer().approve("r1")
+    output = str((FETCHES | SUMMARIES)[channel](desk_channels)) + capsys.readouterr().out
+    desk_channels.reviewer().approve("r1")
     expected = (True, [True], True) if channel in FETCHES else (False, [], None)
-    assert ("payload-of-r1" in output, office.looks(), office.shown_whole()) == expected
+    assert ("payload-of-r1" in output, desk_channels.looks(), desk_channels.shown_whole()) == expected
 
 
 @pytest.mark.parametrize("reader", ["ann", "bob"])
 @pytest.mark.parametrize("channel", APPROVALS)
-def test_an_approval_is_shown_whole_only_after_ones_own_look(office: Office, channel: str, reader: str) -> None:
+def test_an_approval_is_shown_whole_only_after_ones_own_look(
+    desk_channels: DeskChannels, channel: str, reader: str
+) -> None:
     """Approving is no look."""
-    office.reviewer(reader).show("r1")
-    APPROVALS[channel](office)
-    office.page.sender.close()  # sends what could still be undone
-    assert (office.looks(), office.shown_whole()) == ([True], True if reader == "ann" else None)
+    desk_channels.reviewer(reader).show("r1")
+    APPROVALS[channel](desk_channels)
+    desk_channels.page.sender.close()  # sends what could still be undone
+    assert (desk_channels.looks(), desk_channels.shown_whole()) == ([True], True if reader == "ann" else None)
 
 
 @pytest.mark.parametrize("channel", ["page", "page of several", "API", "Reviewer.show", "approvals show"])
-def test_a_look_at_a_closed_request_is_recorded(office: Office, channel: str) -> None:
+def test_a_look_at_a_closed_request_is_recorded(desk_channels: DeskChannels, channel: str) -> None:
     """Also when the desk has forgotten the request."""
-    office.reviewer("bob").deny("r1", "no")
-    office.world.log.advance(31 * 86_400_000)
-    FETCHES[channel](office)
-    assert office.looks() == [True]
+    desk_channels.reviewer("bob").deny("r1", "no")
+    desk_channels.world.log.advance(31 * 86_400_000)
+    FETCHES[channel](desk_channels)
+    assert desk_channels.looks() == [True]
 
 
 @pytest.mark.parametrize("channel", ["page", "page of several", "API"])
-def test_what_cannot_be_recorded_is_not_shown(office: Office, channel: str) -> None:
+def test_what_cannot_be_recorded_is_not_shown(desk_channels: DeskChannels, channel: str) -> None:
     """The record comes first."""
-    office.is_away = True
-    assert "payload-of-r1" not in str(FETCHES[channel](office))
+    desk_channels.is_away = True
+    assert "payload-of-r1" not in str(FETCHES[channel](desk_channels))
 
 
-def test_a_part_of_a_request_is_a_look_but_no_whole_one(office: Office) -> None:
+def test_a_part_of_a_request_is_a_look_but_no_whole_one(desk_channels: DeskChannels) -> None:
     """An image, a page that is too long, and the earlier request that a page compares with."""
-    office.reviewer("bob").approve("r1")
-    office.open("r2")
-    office.open("long", more="x" * TEXT_CHARS_MAX)
-    office.open("image", more=png())
-    image = laid_out(json.dumps({"more": png()}))[0].image
+    desk_channels.reviewer("bob").approve("r1")
+    desk_channels.open("r2")
+    desk_channels.open("long", more="x" * TEXT_CHARS_MAX)
+    desk_channels.open("image", more=png())
+    image = split_into_fields(json.dumps({"more": png()}))[0].image
     assert image is not None
     for path in ("r2", "long", f"image/images/{image.digest}"):
-        assert office.browser.get(f"/requests/{path}").status_code == 200
-    assert [office.looks(name) for name in ("r1", "long", "image")] == [[False]] * 3
-    office.reviewer().approve("long")
-    assert office.shown_whole() is None
+        assert desk_channels.browser.get(f"/requests/{path}").status_code == 200
+    assert [desk_channels.looks(name) for name in ("r1", "long", "image")] == [[False]] * 3
+    desk_channels.reviewer().approve("long")
+    assert desk_channels.shown_whole() is None
 
 
-def test_a_program_that_showed_a_summary_says_so(office: Office) -> None:
+def test_a_program_that_showed_a_summary_says_so(desk_channels: DeskChannels) -> None:
     """As Slack does."""
-    office.reviewer().show("r1")
-    office.reviewer().approve("r1", summary_only=True)
-    assert office.shown_whole() is None
+    desk_channels.reviewer().show("r1")
+    desk_channels.reviewer().approve("r1", summary_only=True)
+    assert desk_channels.shown_whole() is None
 
 
 def test_the_desk_believes_no_claim_without_a_look() -> None:
     """A contract that requires `shown_whole` refuses such an approval, and never a denial."""
-    desk = Desk(changed(CONTRACT, required_fields=["shown_whole"]))
+    desk = Desk(contract_with(CONTRACT, required_fields=["shown_whole"]))
     desk.ask("r1")
     desk.ask("r2")
-    desk.do("look", "r1", "ann")
-    desk.do("look", "r2", "ann", whole=True)
-    assert desk.judge("r1", "approve", "ann", shown_whole=True) == "incomplete"
-    assert desk.judge("r2", "approve", "ann", shown_whole=True) is None
-    assert desk.judge("r1", "deny", "bob") is None
+    desk.send_handling("look", "r1", "ann")
+    desk.send_handling("look", "r2", "ann", whole=True)
+    assert desk.send_verdict("r1", "approve", "ann", shown_whole=True) == "incomplete"
+    assert desk.send_verdict("r2", "approve", "ann", shown_whole=True) is None
+    assert desk.send_verdict("r1", "deny", "bob") is None

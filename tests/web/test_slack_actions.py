@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import msgspec
 import pytest
-from notify_world import SIGNING_SECRET, Outside
+from notify_world import SIGNING_SECRET, FakeHttpServer
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.process.slack import APPROVE, DENY, OPEN, REASON, compute_signature
@@ -19,19 +19,19 @@ from sluicegate.web.slack_actions import SlackActions
 NOW = 1_700_000_000
 
 
-class Told:
+class SlackResponses:
     """Where Slack takes the answers to clicks."""
 
     def __init__(self) -> None:
         self.texts: list[str] = []
         self._changed = threading.Condition()
-        self.outside = Outside(self._answer)
+        self.outside = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any]:
-        said = json.loads(body)
-        assert (said["response_type"], said["replace_original"]) == ("ephemeral", False)
+        document = json.loads(body)
+        assert (document["response_type"], document["replace_original"]) == ("ephemeral", False)
         with self._changed:
-            self.texts.append(said["text"])
+            self.texts.append(document["text"])
             self._changed.notify_all()
         return 200, {}, {}
 
@@ -42,14 +42,14 @@ class Told:
             return self.texts.pop()
 
 
-class Shown(msgspec.Struct):
+class FakeRequest(msgspec.Struct):
     """A request."""
 
     tier: str = "low"
     kind: str = "intent"
 
 
-class Said(msgspec.Struct):
+class FakeAnswer(msgspec.Struct):
     """An answer of the desk."""
 
     status: str = "accepted"
@@ -58,61 +58,67 @@ class Said(msgspec.Struct):
     still_needed: tuple[str, ...] = ()
 
 
-class Rosa:
+class FakeReviewer:
     """A person's client that answers as it is told."""
 
     def __init__(self) -> None:
-        self.shown, self.said = Shown(), Said()
+        self.shown, self.said = FakeRequest(), FakeAnswer()
         self.verdicts: list[tuple[str, str, str | None]] = []
 
-    def show(self, request_id: str, *, texts: bool = True) -> Shown:
+    def show(self, request_id: str, *, texts: bool = True) -> FakeRequest:
         assert not texts, "the log would say that the person got the payload"
         return self.shown
 
-    def approve(self, request_id: str, reason: str | None = None, *, timeout_sec: float, summary_only: bool) -> Said:
+    def approve(
+        self, request_id: str, reason: str | None = None, *, timeout_sec: float, summary_only: bool
+    ) -> FakeAnswer:
         assert summary_only  # a message in a chat never shows all there is
         self.verdicts.append(("approve", request_id, reason))
         return self.said
 
-    def deny(self, request_id: str, reason: str, timeout_sec: float) -> Said:
+    def deny(self, request_id: str, reason: str, timeout_sec: float) -> FakeAnswer:
         self.verdicts.append(("deny", request_id, reason))
         return self.said
 
 
 @pytest.fixture
-def told() -> Iterator[Told]:
-    found = Told()
-    yield found
-    found.outside.close()
+def responses() -> Iterator[SlackResponses]:
+    slack_responses = SlackResponses()
+    yield slack_responses
+    slack_responses.outside.close()
 
 
 @pytest.fixture
-def rosa() -> Rosa:
-    return Rosa()
+def rosa() -> FakeReviewer:
+    return FakeReviewer()
 
 
 @pytest.fixture
-def actions(told: Told, rosa: Rosa) -> Iterator[SlackActions]:
-    def hand(person: str) -> Rosa:
+def actions(responses: SlackResponses, rosa: FakeReviewer) -> Iterator[SlackActions]:
+    def hand(person: str) -> FakeReviewer:
         if person != "rosa":
             raise BadInput(f"no key of `{person}` is here")
         return rosa
 
     people = {"U1": "rosa", "U2": "ben"}
-    found = SlackActions(SIGNING_SECRET, people.get, cast(Any, hand), answers_url=told.outside.url, clock=lambda: NOW)
-    yield found
-    found.close()
+    slack_actions = SlackActions(
+        SIGNING_SECRET, people.get, cast(Any, hand), answers_url=responses.outside.url, clock=lambda: NOW
+    )
+    yield slack_actions
+    slack_actions.close()
 
 
-def click(told: Told, action: str = APPROVE, user: str = "U1", reason: str | None = None, **more: Any) -> bytes:
+def click(
+    responses: SlackResponses, action: str = APPROVE, user: str = "U1", reason: str | None = None, **overrides: Any
+) -> bytes:
     """The body that Slack sends for a press of a button about `r1`."""
     payload = {
         "type": "block_actions",
         "user": {"id": user},
         "actions": [{"action_id": action, "value": "r1"}],
         "state": {"values": {f"{REASON}.r1": {REASON: {"type": "plain_text_input", "value": reason}}}},
-        "response_url": f"{told.outside.url}/actions/1",
-        **more,
+        "response_url": f"{responses.outside.url}/actions/1",
+        **overrides,
     }
     return urllib.parse.urlencode({"payload": json.dumps(payload)}).encode()
 
@@ -134,55 +140,66 @@ def test_the_signature_is_slacks() -> None:
     assert compute_signature("8f742231b10e8888abcd99yyyzzz85a5", "1531420618", body) == expected
 
 
-def test_a_click_is_the_verdict_of_who_clicked(actions: SlackActions, told: Told, rosa: Rosa) -> None:
+def test_a_click_is_the_verdict_of_who_clicked(
+    actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer
+) -> None:
     """Approve and deny go to the desk in the person's name, and what it says comes back to them alone."""
     for body, verdict in (
-        (click(told), ("approve", "r1", None)),
-        (click(told, DENY, reason=" wrong customer "), ("deny", "r1", "wrong customer")),
+        (click(responses), ("approve", "r1", None)),
+        (click(responses, DENY, reason=" wrong customer "), ("deny", "r1", "wrong customer")),
     ):
         assert actions.handle(signed(body), body).status == 200
-        assert told.next().endswith("was accepted.")
+        assert responses.next().endswith("was accepted.")
         assert rosa.verdicts.pop() == verdict
 
 
 @pytest.mark.parametrize(
-    ("said", "text"),
+    ("expected", "text"),
     [
-        (Said("refused", "already_resolved", "ben <b> had decided first"), "ben &lt;b&gt; had decided first"),
-        (Said("unanswered"), "No answer yet"),
-        (Said(still_needed=("support/refunds",)), "More approvals are needed for support/refunds"),
+        (FakeAnswer("refused", "already_resolved", "ben <b> had decided first"), "ben &lt;b&gt; had decided first"),
+        (FakeAnswer("unanswered"), "No answer yet"),
+        (FakeAnswer(still_needed=("support/refunds",)), "More approvals are needed for support/refunds"),
     ],
 )
-def test_the_desks_answer_is_told(actions: SlackActions, told: Told, rosa: Rosa, said: Said, text: str) -> None:
+def test_the_desks_answer_is_told(
+    actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer, expected: FakeAnswer, text: str
+) -> None:
     """Whatever the desk says, the clicker reads it, and Slack reads no markup in it."""
-    rosa.said, body = said, click(told)
+    rosa.said, body = expected, click(responses)
     actions.handle(signed(body), body)
-    assert text in told.next()
+    assert text in responses.next()
 
 
 @pytest.mark.parametrize(
     ("more", "shown", "text"),
     [
-        ({"user": "U9"}, Shown(), "no reviewer has the Slack id U9"),
-        ({"user": "U2"}, Shown(), "no key of `ben`"),
-        ({}, Shown(tier="medium"), "you must read the whole request first"),
-        ({}, Shown(kind="output"), "you must read the whole request first"),
-        ({"action": DENY}, Shown(), "a denial needs a reason"),
+        ({"user": "U9"}, FakeRequest(), "no reviewer has the Slack id U9"),
+        ({"user": "U2"}, FakeRequest(), "no key of `ben`"),
+        ({}, FakeRequest(tier="medium"), "you must read the whole request first"),
+        ({}, FakeRequest(kind="output"), "you must read the whole request first"),
+        ({"action": DENY}, FakeRequest(), "a denial needs a reason"),
     ],
 )
 def test_what_may_not_be_decided_there_is_not(
-    actions: SlackActions, told: Told, rosa: Rosa, more: dict[str, str], shown: Shown, text: str
+    actions: SlackActions,
+    responses: SlackResponses,
+    rosa: FakeReviewer,
+    more: dict[str, str],
+    shown: FakeRequest,
+    text: str,
 ) -> None:
     """Strangers, higher tiers and denials without a reason leave no verdict, and the clicker is told why."""
-    rosa.shown, body = shown, click(told, **more)
+    rosa.shown, body = shown, click(responses, **more)
     assert actions.handle(signed(body), body).status == 200
-    assert text in told.next()
+    assert text in responses.next()
     assert rosa.verdicts == []
 
 
-def test_only_fresh_requests_of_slack_are_taken(actions: SlackActions, told: Told, rosa: Rosa) -> None:
+def test_only_fresh_requests_of_slack_are_taken(
+    actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer
+) -> None:
     """Another secret, another body, an old or a future time, no headers at all, or the same request again: refused."""
-    body = click(told)
+    body = click(responses)
     assert actions.handle(signed(body, NOW, "another"), body).status == 401
     assert actions.handle(signed(body), body + b"&more=1").status == 401
     assert actions.handle(signed(body, NOW - 301), body).status == 401
@@ -192,7 +209,7 @@ def test_only_fresh_requests_of_slack_are_taken(actions: SlackActions, told: Tol
     assert rosa.verdicts == []
     assert actions.handle(signed(body, NOW - 299), body).status == 200
     assert actions.handle(signed(body, NOW - 299), body).status == 409
-    told.next()
+    responses.next()
     assert len(rosa.verdicts) == 1
 
 
@@ -202,19 +219,21 @@ def test_what_is_no_click_is_refused(actions: SlackActions, body: bytes) -> None
     assert actions.handle(signed(body), body).status == 400
 
 
-def test_a_press_of_a_link_needs_no_answer(actions: SlackActions, told: Told, rosa: Rosa) -> None:
+def test_a_press_of_a_link_needs_no_answer(
+    actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer
+) -> None:
     """Slack reports it all the same."""
-    for body in (click(told, OPEN), click(told, type="view_closed")):
+    for body in (click(responses, OPEN), click(responses, type="view_closed")):
         assert actions.handle(signed(body), body).status == 200
     assert rosa.verdicts == []
 
 
-def test_an_answer_goes_to_slack_only(actions: SlackActions, told: Told) -> None:
+def test_an_answer_goes_to_slack_only(actions: SlackActions, responses: SlackResponses) -> None:
     """An address elsewhere is not called, whoever signed it."""
-    elsewhere = click(told, response_url=told.outside.url + ".example.com/")
+    elsewhere = click(responses, response_url=responses.outside.url + ".example.com/")
     actions.handle(signed(elsewhere), elsewhere)
-    body = click(told)
+    body = click(responses)
     actions.handle(signed(body), body)
-    assert told.next()
+    assert responses.next()
     actions.close()
-    assert told.texts == []
+    assert responses.texts == []

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 import pytest
-from clients_events import approval_request, place, request_opened, verdict_accepted
-from clients_world import WAIT_SEC, Hand
+from clients_events import approval_request, make_cause, request_opened, verdict_accepted
+from clients_world import WAIT_SEC, RawClient
 from fixtures_kafka import TenantFactory
-from notify_world import SIGNING_SECRET, Outside
+from notify_world import SIGNING_SECRET, FakeHttpServer
 
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.codec import Codec
@@ -30,16 +30,16 @@ pytestmark = pytest.mark.kafka
 
 @pytest.fixture
 def settings(tenant: TenantFactory) -> Settings:
-    found = tenant(services=("gate", "desk", "reviewer", "notify"))
-    keys.create_person_key(found, "rosa")
+    settings = tenant(services=("gate", "desk", "reviewer", "notify"))
+    keys.create_person_key(settings, "rosa")
     request = msgspec.structs.replace(approval_request(), tier="low")
-    Hand(found, "gate").write("approval.requests", "desk", request)
-    Hand(found, "desk").write("approval.events", "desk", request_opened())
-    return found
+    RawClient(settings, "gate").write("approval.requests", "desk", request)
+    RawClient(settings, "desk").write("approval.events", "desk", request_opened())
+    return settings
 
 
 @pytest.fixture
-def told() -> Iterator[tuple[Outside, Callable[[], str]]]:
+def responses() -> Iterator[tuple[FakeHttpServer, Callable[[], str]]]:
     """Where answers to clicks go, and how to wait for the first."""
     texts: list[str] = []
     came = threading.Event()
@@ -53,14 +53,14 @@ def told() -> Iterator[tuple[Outside, Callable[[], str]]]:
         assert came.wait(WAIT_SEC)
         return texts[0]
 
-    outside = Outside(answer)
+    outside = FakeHttpServer(answer)
     yield outside, wait
     outside.close()
 
 
-def test_a_click_is_a_signed_verdict(settings: Settings, told: tuple[Outside, Callable[[], str]]) -> None:
+def test_a_click_is_a_signed_verdict(settings: Settings, responses: tuple[FakeHttpServer, Callable[[], str]]) -> None:
     """It is signed by who clicked, and does not claim that they saw the payload, which no chat shows."""
-    outside, wait = told
+    outside, wait = responses
     payload = {
         "type": "block_actions",
         "user": {"id": "U1"},
@@ -74,8 +74,8 @@ def test_a_click_is_a_signed_verdict(settings: Settings, told: tuple[Outside, Ca
         actions = SlackActions(SIGNING_SECRET, people.get, lambda _: rosa, answers_url=outside.url, clock=lambda: 100.0)
         assert actions.handle(headers, body).status == 200
         record = verdict_of(settings)
-        accepted = verdict_accepted(place("approval.verdicts", record.offset, record.partition))
-        Hand(settings, "desk").write("approval.events", "desk", accepted)
+        accepted = verdict_accepted(make_cause("approval.verdicts", record.offset, record.partition))
+        RawClient(settings, "desk").write("approval.events", "desk", accepted)
         assert "Your approval was accepted" in wait()
         actions.close()
     verdict = Codec(get_registry("")).decode(record.value)
@@ -93,8 +93,8 @@ def verdict_of(settings: Settings) -> Record:
     """The first verdict in the log."""
     tail = Tail(settings, "desk", ("approval.verdicts",), start="beginning")
     try:
-        while not (found := tail.poll(0.05)):
+        while not (records := tail.poll(0.05)):
             pass
-        return found[0]
+        return records[0]
     finally:
         tail.close()

@@ -15,13 +15,13 @@ from zoneinfo import ZoneInfo
 
 import pytest
 import yaml
-from agents_world import command, level_changed, month
+from agents_world import level_changed, record_command, simulate_month
 from test_audits import find
 from test_trust import files, run, set_level
 from test_trust_review import ALL
 from test_web_app import HOSTILE, send
 from test_web_standing import RICH, Follower
-from web_world import Page, journal
+from web_world import WebUi, journal
 from world import CODEC, OPERATOR, World
 
 from bench.page.history import DAY_MS, History
@@ -38,85 +38,87 @@ from sluicegate.web.site.permissions import ActivePolicy
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    with closing(Page(tmp_path)) as found:
-        yield found
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    with closing(WebUi(tmp_path)) as web_ui:
+        yield web_ui
 
 
 def away(*_: Any) -> None:
     raise Unavailable("it does not answer")
 
 
-def test_ones_own_agents_come_first_and_the_others_are_found(page: Page) -> None:
+def test_ones_own_agents_come_first_and_the_others_are_found(web_ui: WebUi) -> None:
     """Each agent is on one page; a search looks at the owner's name, too."""
-    documents = json.loads(json.dumps(dict(page.policy.bundle.documents)))
+    documents = json.loads(json.dumps(dict(web_ui.policy.bundle.documents)))
     more = [{"id": f"a{n}", "owner": "mei", "version": "1", "key": {"kind": "hmac"}} for n in range(60)]
     documents["agents.yaml"]["agents"] += more
-    page.policy = ActivePolicy(json.dumps(documents))
-    ken = page.browser("ken")
-    first, second, found = (
+    web_ui.policy = ActivePolicy(json.dumps(documents))
+    ken = web_ui.browser("ken")
+    first, second, actual = (
         re.findall(r'href="/agents/(.+?)"', ken.get(f"/agents?{query}").text)
         for query in ("", "page=2", "words=TANAKA+a59")
     )
-    assert (first[:4], len(first), found) == (["researcher", "supporter", "workflow/refund", "a0"], 50, ["a59"])
-    assert sorted(first + second) == sorted(page.policy.compiled.agents)
+    assert (first[:4], len(first), actual) == (["researcher", "supporter", "workflow/refund", "a0"], 50, ["a59"])
+    assert sorted(first + second) == sorted(web_ui.policy.compiled.agents)
     assert "Owner: Ken Adeyemi" in ken.get("/agents/workflow/refund").text
 
 
-def test_only_commands_that_took_effect_are_told(page: Page) -> None:
+def test_only_commands_that_took_effect_are_told(web_ui: WebUi) -> None:
     """Not a forged one, a copy, a refused one, or one about another agent."""
     world = World()
     for key, reason in ((Ed25519Signer(OPERATOR.key_id, b"x" * 32), "forged"), (OPERATOR, "real"), (OPERATOR, "copy")):
-        given = Command(command_id="c", kind="stop", scope="agent:deployer", by=OPERATOR.key_id, reason=f"why-{reason}")
-        world.signed(key, COMMANDS, given.scope, given)
+        command = Command(
+            command_id="c", kind="stop", scope="agent:deployer", by=OPERATOR.key_id, reason=f"why-{reason}"
+        )
+        world.signed(key, COMMANDS, command.scope, command)
     world.command("set_level", "agent:deployer", level=100, reason="why-refused")
     world.command("pause", "agent:cleaner", reason="why-other")
     world.command("pause", reason="why-all")
-    reduce(with_listener(world.fold, CODEC, page.world.commands.accept), world.log.records(COMMANDS), ControlState())
-    text = page.browser("ken").get("/agents/deployer").text
+    reduce(with_listener(world.fold, CODEC, web_ui.world.commands.accept), world.log.records(COMMANDS), ControlState())
+    text = web_ui.browser("ken").get("/agents/deployer").text
     assert re.findall(r"operator/olga: <q[^>]*>why-(\w+)", text) == ["all", "real"]
 
 
-def test_a_wider_pause_is_shown_to_the_agents_that_it_covers(page: Page) -> None:
+def test_a_wider_pause_is_shown_to_the_agents_that_it_covers(web_ui: WebUi) -> None:
     """With its reason; the others may work."""
-    page.desk.see(*History().job("j", agent="researcher", topic="job.crm.read"))
-    command(page, "pause", "topic:job.crm.*", "The CRM moves")
-    covered, other = (page.browser("ken").get(f"/agents/{each}").text for each in ("researcher", "deployer"))
-    for said in ("Its jobs in topic:job.crm.* are paused", "The CRM moves"):
-        assert (said in covered, said in other) == (True, False)
+    web_ui.desk.apply(*History().job("j", agent="researcher", topic="job.crm.read"))
+    record_command(web_ui, "pause", "topic:job.crm.*", "The CRM moves")
+    covered, other = (web_ui.browser("ken").get(f"/agents/{item}").text for item in ("researcher", "deployer"))
+    for expected in ("Its jobs in topic:job.crm.* are paused", "The CRM moves"):
+        assert (expected in covered, expected in other) == (True, False)
 
 
-def test_refusals_are_counted_and_quoted_and_push_no_command_out(page: Page) -> None:
+def test_refusals_are_counted_and_quoted_and_push_no_command_out(web_ui: WebUi) -> None:
     """Of an unsigned intent only the code is shown: anybody may have written it."""
-    now_ms = page.world.clock()
-    command(page, "stop", "agent:deployer", "It loops", DAY_MS)
+    now_ms = web_ui.world.clock()
+    record_command(web_ui, "stop", "agent:deployer", "It loops", DAY_MS)
     same: dict[str, Any] = {"job_id": "", "agent_id": "deployer", "subject": "intent", "incident": False}
     for hour in range(20):
         at = journal(now_ms - hour * 3_600_000)
-        page.desk.see(Refused(**at, **same, code="in_flight_max", message=HOSTILE, authenticated=True))
-    page.desk.see(Refused(**journal(now_ms), **same, code="unsigned", message="call me", authenticated=False))
-    text = page.browser("ken").get("/agents/deployer").text
-    assert all(each in text for each in ("It loops", "Refused 20 times", "without proof", "Show older ones"))
-    assert not any(each in text for each in ("call me", "<script>alert", "\u202e"))
+        web_ui.desk.apply(Refused(**at, **same, code="in_flight_max", message=HOSTILE, authenticated=True))
+    web_ui.desk.apply(Refused(**journal(now_ms), **same, code="unsigned", message="call me", authenticated=False))
+    text = web_ui.browser("ken").get("/agents/deployer").text
+    assert all(item in text for item in ("It loops", "Refused 20 times", "without proof", "Show older ones"))
+    assert not any(item in text for item in ("call me", "<script>alert", "\u202e"))
 
 
-def test_a_level_that_waits_for_the_next_job_is_shown(page: Page) -> None:
+def test_a_level_that_waits_for_the_next_job_is_shown(web_ui: WebUi) -> None:
     """After a new version, and after an operator's command, until the gate has applied it."""
-    ken = page.browser("ken")
+    ken = web_ui.browser("ken")
 
     def shown() -> tuple[list[str], bool]:
         text = ken.get("/agents/apprentice").text
         return re.findall(r"Level (\d)</h2>", text), "from its next job" in text
 
-    page.desk.see(level_changed(1, "promoted", 1, "signed off", agent_version="old"))
+    web_ui.desk.apply(level_changed(1, "promoted", 1, "signed off", agent_version="old"))
     assert shown() == (["0"], True)
-    command(page, "set_level", "agent:apprentice", "known", level=1)
+    record_command(web_ui, "set_level", "agent:apprentice", "known", level=1)
     assert shown() == (["1"], True)
-    page.desk.see(level_changed(2, "demoted", 0, "safety incident", control_offset=10**9))
+    web_ui.desk.apply(level_changed(2, "demoted", 0, "safety incident", control_offset=10**9))
     assert shown() == (["0"], False)
 
 
-def test_the_page_puts_the_gates_figures_into_words(page: Page) -> None:
+def test_the_page_puts_the_gates_figures_into_words(web_ui: WebUi) -> None:
     """The way to the next level in each domain, the sign-off at its end, and the estimate."""
     levels = RICH + 'domains: {pay: ["job.pay.*"]}'
     world = World(files(**{"levels.yaml": levels, "audit-policy.yaml": ALL}))
@@ -125,14 +127,14 @@ def test_the_page_puts_the_gates_figures_into_words(page: Page) -> None:
         run(world, f"j{number}", topic)
     find(world, "j3", "wrong", "mia")
     find(world, "j0", "correct", "mia")
-    Follower(page.index).follow(world)
-    page.policy = ActivePolicy(
-        json.dumps({**page.policy.bundle.documents, "apprenticeship.yaml": yaml.safe_load(levels)}).replace(
+    Follower(web_ui.index).follow(world)
+    web_ui.policy = ActivePolicy(
+        json.dumps({**web_ui.policy.bundle.documents, "apprenticeship.yaml": yaml.safe_load(levels)}).replace(
             '"1.4"', '"1"'
         )
     )
-    page.world.clock = lambda: world.log.clock_ms
-    text = page.browser("ken").get("/agents/deployer").text.replace("&nbsp;", " ")
+    web_ui.world.clock = lambda: world.log.clock_ms
+    text = web_ui.browser("ken").get("/agents/deployer").text.replace("&nbsp;", " ")
     assert re.search(
         "(?s)About 50 %.*between 25 % and 75 %.*Level 1 waits for a sign-off.*Level 1 in pay.*"
         "3 more successful jobs for level 2.*0 of 10.*2 more errors in a row lower it to level 0.*more than 30 %",
@@ -140,64 +142,74 @@ def test_the_page_puts_the_gates_figures_into_words(page: Page) -> None:
     )
 
 
-def test_an_agent_that_has_left_the_policy_keeps_its_page(page: Page) -> None:
+def test_an_agent_that_has_left_the_policy_keeps_its_page(web_ui: WebUi) -> None:
     """And a policy without levels shows none."""
-    page.desk.see(*History().job("j", agent="gone"))
-    documents = {name: each for name, each in page.policy.bundle.documents.items() if name != "apprenticeship.yaml"}
-    page.policy = ActivePolicy(json.dumps(documents))
-    gone, *others = (page.browser("ken").get(f"/agents{path}").text for path in ("/gone", "/deployer", ""))
+    web_ui.desk.apply(*History().job("j", agent="gone"))
+    documents = {name: item for name, item in web_ui.policy.bundle.documents.items() if name != "apprenticeship.yaml"}
+    web_ui.policy = ActivePolicy(json.dumps(documents))
+    gone, *others = (web_ui.browser("ken").get(f"/agents{path}").text for path in ("/gone", "/deployer", ""))
     assert "Not in the policy" in gone
     assert all("Rosa Lindqvist" in other and "Level" not in other for other in others)
 
 
-def test_only_an_operator_with_a_reason_throws_a_switch(page: Page) -> None:
+def test_only_an_operator_with_a_reason_throws_a_switch(web_ui: WebUi) -> None:
     """The others read whom to ask."""
-    assert "Ask Rosa Lindqvist." in page.browser("ken").get("/agents/supporter").text
+    assert "Ask Rosa Lindqvist." in web_ui.browser("ken").get("/agents/supporter").text
     tries = [("ken", "pause", "x"), ("rosa", "pause", " "), ("rosa", "erase", "x"), ("rosa", "revoke", "leak")]
-    codes = [send(page, who, "/agents/supporter", word=word, reason=why).status_code for who, word, why in tries]
-    assert (codes, page.switches.thrown) == ([403, 400, 400, 200], [("rosa", "revoke", "agent:supporter", "leak")])
+    codes = [send(web_ui, who, "/agents/supporter", word=word, reason=why).status_code for who, word, why in tries]
+    assert (codes, web_ui.switches.sent_commands) == (
+        [403, 400, 400, 200],
+        [("rosa", "revoke", "agent:supporter", "leak")],
+    )
 
 
-def test_a_command_that_fails_keeps_its_reason(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_that_fails_keeps_its_reason(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing typed is lost."""
-    monkeypatch.setattr(page.switches, "send_command", away)
-    answer = send(page, "rosa", "/agents/supporter", word="pause", reason="It loops")
+    monkeypatch.setattr(web_ui.switches, "send_command", away)
+    answer = send(web_ui, "rosa", "/agents/supporter", word="pause", reason="It loops")
     assert (answer.status_code, 'value="It loops"' in answer.text) == (503, True)
 
 
-def test_a_bad_address_is_explained(page: Page) -> None:
+def test_a_bad_address_is_explained(web_ui: WebUi) -> None:
     """And the lists of the board need its right."""
-    mei = page.browser("mei")
+    mei = web_ui.browser("mei")
     bad = ("/agents?page=²", "/board?period=x", "/board/jobs", f"/board/jobs?which=new&to={10**13}")
-    assert {mei.get(each).status_code for each in bad} == {400}
-    assert {mei.get(each).status_code for each in ("/agents/nobody", "/agents/", "/agents/workflow/x")} == {404}
+    assert {mei.get(item).status_code for item in bad} == {400}
+    assert {mei.get(item).status_code for item in ("/agents/nobody", "/agents/", "/agents/workflow/x")} == {404}
     assert mei.get(f"/board/jobs?which=open&from={10**13 - 1}&page={10**13 - 1}").status_code == 200
-    assert page.browser("ken").get("/board/jobs?which=new").status_code == 403
+    assert web_ui.browser("ken").get("/board/jobs?which=new").status_code == 403
 
 
-def test_the_figures_of_a_span_are_what_happened_in_it(page: Page) -> None:
+def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
     """A span has its first millisecond, and not its last."""
     history = History()
     for fate, at_ms, waited_ms in (("approved", 5, 15), ("rejected", 10, 9), ("expired", 19, 30), ("waiting", 30, 0)):
-        page.desk.see(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
-    found = BoardQueries(page.index, [(10, 20), (20, 30)], ())
-    assert (found.count_requests("open"), found.count_requests("new"), found.count_decisions("REQUIRE_APPROVAL")) == (
+        web_ui.desk.apply(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
+    board_queries = BoardQueries(web_ui.index, [(10, 20), (20, 30)], ())
+    assert (
+        board_queries.count_requests("open"),
+        board_queries.count_requests("new"),
+        board_queries.count_decisions("REQUIRE_APPROVAL"),
+    ) == (
         [2, 1],
         [2, 0],
         [2, 0],
     )
-    assert (found.count_requests("ended", "denied"), found.count_requests("reviewed", "ken")) == ([1, 0], [1, 1])
-    assert found.list_waits_ms() == [[9], [15]]
+    assert (board_queries.count_requests("ended", "denied"), board_queries.count_requests("reviewed", "ken")) == (
+        [1, 0],
+        [1, 1],
+    )
+    assert board_queries.list_waits_ms() == [[9], [15]]
 
 
-def test_each_line_leads_to_as_many_jobs_as_it_shows(page: Page) -> None:
+def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:
     """In a zone that is 45 minutes off; the first and the last point of each line."""
-    page.world.clock = lambda: 1_798_180_000_000
-    month(page)
-    mei = page.browser("mei")
+    web_ui.world.clock = lambda: 1_798_180_000_000
+    simulate_month(web_ui)
+    mei = web_ui.browser("mei")
     mei.cookies.set("sluicegate_zone", "Asia/Kathmandu")
     points = re.findall(r'<a href="([^"]+)(&amp;from=[^"]+)">(\d+)</a>', mei.get("/board").text)
-    ends = {each for order in (points, points[::-1]) for each in {point[0]: point for point in order}.values()}
+    ends = {item for order in (points, points[::-1]) for item in {point[0]: point for point in order}.values()}
     assert len({line for line, _, _ in ends}) >= 10
     for line, span, count in ends:
         assert mei.get(html.unescape(line + span)).text.count('class="name" href="/jobs/') == int(count), line
@@ -212,21 +224,23 @@ def test_days_and_hours_are_the_readers() -> None:
     assert ([hour.tick for hour in hours], hours[-1].from_ms) == (["01:00", "02:00", "02:00"], now_ms - 1_800_000)
 
 
-def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> None:
+def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) -> None:
     """Not from a chart, its list or the agent's page. An auditor, who decides nothing, sees it."""
-    page.desk.see(*History().job("secret-job", fate="waiting"))
-    page.desk.look_again("r-supporter-secret-job", "second", "ken", "fine")
-    page.desk.see(IncidentRecorded(**journal(page.world.clock()), detail="", agent_id="supporter", job_id="secret-job"))
+    web_ui.desk.apply(*History().job("secret-job", fate="waiting"))
+    web_ui.desk.look_again("r-supporter-secret-job", "second", "ken", "fine")
+    web_ui.desk.apply(
+        IncidentRecorded(**journal(web_ui.world.clock()), detail="", agent_id="supporter", job_id="secret-job")
+    )
     lists = ("new", "decided", "reviewed&of=ken", "ended&of=approved")
-    paths = ["/board", "/agents/supporter", *(f"/board/jobs?to={10**13 - 1}&which={each}" for each in lists)]
-    for browser, told in ((page.browser("mei"), False), (page.browser("ada"), True)):
+    paths = ["/board", "/agents/supporter", *(f"/board/jobs?to={10**13 - 1}&which={item}" for item in lists)]
+    for browser, reply in ((web_ui.browser("mei"), False), (web_ui.browser("ada"), True)):
         texts = [browser.get(path).text.partition("<main")[2] for path in paths]
-        assert {bool(re.search("secret-job|of=ken|of=approved|decision=", text)) for text in texts} == {told}
+        assert {bool(re.search("secret-job|of=ken|of=approved|decision=", text)) for text in texts} == {reply}
 
 
-def test_the_board_works_without_the_index(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_board_works_without_the_index(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> None:
     """It says why it has no charts."""
-    page.desk.ask("r1")
-    mei = page.browser("mei")
-    monkeypatch.setattr(page.index, "rows", away)
+    web_ui.desk.ask("r1")
+    mei = web_ui.browser("mei")
+    monkeypatch.setattr(web_ui.index, "rows", away)
     assert re.search("(?s)1 open request.*It does not answer", mei.get("/board").text)

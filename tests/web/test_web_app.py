@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 from house import ROOT
 from starlette.testclient import TestClient
-from web_world import Page, policy
+from web_world import WebUi, policy
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.payload import seal
 from sluicegate.schemas.records import Permit, Sealed
-from sluicegate.web.access.guard import BODY_BYTES_MAX
 from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
+from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
 from sluicegate.web.app import make_app
 from sluicegate.web.slack_actions import Reply
@@ -26,21 +26,21 @@ HOSTILE = '</code><script>alert(1)</script>\u202egnp.exe\u200b\x1b[2J" onclick="
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    found = Page(tmp_path)
-    yield found
-    found.close()
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    web_ui = WebUi(tmp_path)
+    yield web_ui
+    web_ui.close()
 
 
 def token_of(text: str) -> str:
-    found = re.search(r'name="token" value="(\w+)"', text)
-    assert found is not None
-    return found[1]
+    match = re.search(r'name="token" value="(\w+)"', text)
+    assert match is not None
+    return match[1]
 
 
-def send(page: Page, person: str, path: str, **fields: Any) -> Any:
+def send(web_ui: WebUi, person: str, path: str, **fields: Any) -> Any:
     """Send a form, and press "Send now" if it was a decision."""
-    browser = page.browser(person)
+    browser = web_ui.browser(person)
     token = token_of(browser.get("/").text)
     answer = browser.post(path, data={"token": token, **fields})
     now = re.search(r"/outbox/\w+/send", answer.text)
@@ -50,73 +50,73 @@ def send(page: Page, person: str, path: str, **fields: Any) -> Any:
 # --- who gets in
 
 
-def test_nobody_sees_anything_without_a_login(page: Page) -> None:
+def test_nobody_sees_anything_without_a_login(web_ui: WebUi) -> None:
     """Every page but the agent API asks who one is, and brings one back afterwards."""
-    page.desk.ask("r1")
-    answer = page.browser().get("/requests/r1")
+    web_ui.desk.ask("r1")
+    answer = web_ui.browser().get("/requests/r1")
     assert answer.url.path == "/login"
     assert answer.url.params["next"] == "/requests/r1"
     assert "job.deploy.web" not in answer.text
-    assert page.browser().get("/api/requests").status_code == 401
-    assert page.browser().get("/events").status_code == 403
+    assert web_ui.browser().get("/api/requests").status_code == 401
+    assert web_ui.browser().get("/events").status_code == 403
 
 
-def test_a_wrong_token_is_refused_and_many_are_not_heard(page: Page) -> None:
+def test_a_wrong_token_is_refused_and_many_are_not_heard(web_ui: WebUi) -> None:
     """Guessing is slowed down for everybody; the answer says for how long."""
-    browser = page.browser()
+    browser = web_ui.browser()
     answers = [browser.post("/login", data={"secret": f"guess-{number}"}) for number in range(FAILURES_MAX + 1)]
     assert [answer.status_code for answer in answers] == [403] * FAILURES_MAX + [429]
     assert int(answers[-1].headers["retry-after"]) > 0
 
 
-def test_a_link_lets_in_once_and_not_by_being_looked_at(page: Page) -> None:
+def test_a_link_lets_in_once_and_not_by_being_looked_at(web_ui: WebUi) -> None:
     """What only previews a link does not use it up; its button does."""
-    code = create_link_code(page.run_dir, "ken", time.time_ns() // 1_000_000)
-    assert [path.stat().st_mode & 0o777 for path in get_links_dir(page.run_dir).iterdir()] == [0o600]
-    assert "Ken Adeyemi" in page.browser().get(f"/login?code={code}").text
-    assert page.browser().post("/login", data={"code": code}).url.path == "/"
-    again = page.browser().post("/login", data={"code": code})
+    code = create_link_code(web_ui.run_dir, "ken", time.time_ns() // 1_000_000)
+    assert [path.stat().st_mode & 0o777 for path in get_links_dir(web_ui.run_dir).iterdir()] == [0o600]
+    assert "Ken Adeyemi" in web_ui.browser().get(f"/login?code={code}").text
+    assert web_ui.browser().post("/login", data={"code": code}).url.path == "/"
+    again = web_ui.browser().post("/login", data={"code": code})
     assert again.status_code == 403
     assert "already used" in again.text
 
 
-def test_an_old_link_lets_nobody_in(page: Page) -> None:
+def test_an_old_link_lets_nobody_in(web_ui: WebUi) -> None:
     """A link that lies about is worth nothing after some minutes."""
-    code = create_link_code(page.run_dir, "ken", time.time_ns() // 1_000_000 - LINK_SEC_MAX * 1000)
-    assert page.browser().post("/login", data={"code": code}).status_code == 403
+    code = create_link_code(web_ui.run_dir, "ken", time.time_ns() // 1_000_000 - LINK_SEC_MAX * 1000)
+    assert web_ui.browser().post("/login", data={"code": code}).status_code == 403
 
 
-def test_a_session_ends_with_its_day_its_token_and_its_log_out(page: Page) -> None:
+def test_a_session_ends_with_its_day_its_token_and_its_log_out(web_ui: WebUi) -> None:
     """A cookie that was copied is no longer anybody's then."""
-    browser = page.browser("ken")
+    browser = web_ui.browser("ken")
     cookies = dict(browser.cookies)
-    page.world.clock = lambda: time.time_ns() // 1_000_000 + SESSION_SEC_MAX * 1000
+    web_ui.world.clock = lambda: time.time_ns() // 1_000_000 + SESSION_SEC_MAX * 1000
     assert browser.get("/").url.path == "/login"
-    del page.world.clock
-    page.world.clock = lambda: time.time_ns() // 1_000_000
+    del web_ui.world.clock
+    web_ui.world.clock = lambda: time.time_ns() // 1_000_000
     assert browser.get("/").url.path == "/"
-    page.policy, before = policy(ken="another token"), page.policy
+    web_ui.policy, before = policy(ken="another token"), web_ui.policy
     assert browser.get("/").url.path == "/login"
-    page.policy = before
+    web_ui.policy = before
     browser.post("/logout")
     browser.cookies.update(cookies)
     assert browser.get("/").url.path == "/login"
 
 
-def test_a_logout_outlasts_a_restart(page: Page, tmp_path: Path) -> None:
+def test_a_logout_outlasts_a_restart(web_ui: WebUi, tmp_path: Path) -> None:
     """A cookie that was copied before stays useless, and other sessions go on."""
-    browsers = [page.browser("ken"), page.browser("ken")]
+    browsers = [web_ui.browser("ken"), web_ui.browser("ken")]
     cookies = [dict(browser.cookies) for browser in browsers]
     browsers[0].post("/logout")
-    restarted = Page(tmp_path).browser()
+    restarted = WebUi(tmp_path).browser()
     for copied, path in zip(cookies, ("/login", "/"), strict=True):
         restarted.cookies.update(copied)
         assert restarted.get("/").url.path == path
 
 
-def test_a_logout_that_cannot_be_stored_still_counts(page: Page, tmp_path: Path) -> None:
+def test_a_logout_that_cannot_be_stored_still_counts(web_ui: WebUi, tmp_path: Path) -> None:
     """A broken disk must not keep anybody logged in."""
-    browser = page.browser("ken")
+    browser = web_ui.browser("ken")
     cookies = dict(browser.cookies)
     (tmp_path / "logouts").touch()
     browser.post("/logout")
@@ -124,23 +124,23 @@ def test_a_logout_that_cannot_be_stored_still_counts(page: Page, tmp_path: Path)
     assert browser.get("/").url.path == "/login"
 
 
-def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_pages(page: Page) -> None:
+def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_pages(web_ui: WebUi) -> None:
     """HttpOnly and SameSite."""
-    answer = page.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
+    answer = web_ui.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
     assert "httponly" in answer.headers["set-cookie"].lower()
     assert "samesite=lax" in answer.headers["set-cookie"].lower()
 
 
-def test_two_pages_on_one_machine_do_not_log_each_other_out(page: Page) -> None:
+def test_two_pages_on_one_machine_do_not_log_each_other_out(web_ui: WebUi) -> None:
     """A browser sends cookies to every port of a machine."""
-    answer = page.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
+    answer = web_ui.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
     assert answer.headers["set-cookie"].startswith("sluicegate_8000=")
 
 
 @pytest.mark.parametrize("onward", ["//evil.example", "https://evil.example/", "/\\evil.example", "javascript:x"])
-def test_a_login_leads_to_pages_of_ours_only(page: Page, onward: str) -> None:
+def test_a_login_leads_to_pages_of_ours_only(web_ui: WebUi, onward: str) -> None:
     """A link with another page behind it ends at the queue."""
-    answer = page.browser().post("/login", data={"secret": "token-ken", "next": onward}, follow_redirects=False)
+    answer = web_ui.browser().post("/login", data={"secret": "token-ken", "next": onward}, follow_redirects=False)
     assert answer.headers["location"] == "/"
 
 
@@ -160,24 +160,24 @@ def test_a_login_leads_to_pages_of_ours_only(page: Page, onward: str) -> None:
         ("ada", "/playground", 200),
     ],
 )
-def test_roles_open_pages(page: Page, person: str, path: str, status: int) -> None:
+def test_roles_open_pages(web_ui: WebUi, person: str, path: str, status: int) -> None:
     """Leads and auditors see everybody's figures, operators the switches; auditors decide nothing."""
-    assert page.browser(person).get(path).status_code == status
+    assert web_ui.browser(person).get(path).status_code == status
 
 
-def test_an_auditor_reads_and_decides_nothing(page: Page) -> None:
+def test_an_auditor_reads_and_decides_nothing(web_ui: WebUi) -> None:
     """Neither by the form nor by the interface."""
-    page.desk.ask("r1")
-    assert send(page, "ada", "/requests/r1/approve").status_code == 403
-    answer = page.browser().post("/api/requests/r1/approve", headers={"authorization": "Bearer token-ada"})
+    web_ui.desk.ask("r1")
+    assert send(web_ui, "ada", "/requests/r1/approve").status_code == 403
+    answer = web_ui.browser().post("/api/requests/r1/approve", headers={"authorization": "Bearer token-ada"})
     assert answer.status_code == 403
-    assert page.done == []
+    assert web_ui.done == []
 
 
-def test_the_owner_is_told_why_somebody_else_decides(page: Page) -> None:
+def test_the_owner_is_told_why_somebody_else_decides(web_ui: WebUi) -> None:
     """No buttons stand there that the desk would refuse."""
-    page.desk.ask("r1", agent_owner="rosa")
-    text = page.browser("rosa").get("/requests/r1").text
+    web_ui.desk.ask("r1", agent_owner="rosa")
+    text = web_ui.browser("rosa").get("/requests/r1").text
     assert "You own this agent, so somebody else must decide." in text
     assert 'id="approve"' not in text
 
@@ -185,32 +185,32 @@ def test_the_owner_is_told_why_somebody_else_decides(page: Page) -> None:
 # --- what a page lets others do
 
 
-def test_forms_of_other_pages_are_refused(page: Page) -> None:
+def test_forms_of_other_pages_are_refused(web_ui: WebUi) -> None:
     """Without the session's own token, with that of another login, or sent from elsewhere: nothing is done."""
-    page.desk.ask("r1")
-    browser, other = page.browser("ken"), page.browser("mei")
+    web_ui.desk.ask("r1")
+    browser, other = web_ui.browser("ken"), web_ui.browser("mei")
     foreign = token_of(other.get("/").text)
     own = token_of(browser.get("/").text)
     assert browser.post("/requests/r1/approve", data={}).status_code == 403
     assert browser.post("/requests/r1/approve", data={"token": foreign}).status_code == 403
     elsewhere = {"origin": "https://evil.example"}
     assert browser.post("/requests/r1/approve", data={"token": own}, headers=elsewhere).status_code == 403
-    assert page.done == []
+    assert web_ui.done == []
 
 
-def test_a_name_that_was_made_to_point_here_gets_nothing(page: Page) -> None:
+def test_a_name_that_was_made_to_point_here_gets_nothing(web_ui: WebUi) -> None:
     """DNS rebinding: the web UI answers to the names of this machine."""
-    assert page.browser("ken").get("/", headers={"host": "evil.example"}).status_code == 421
+    assert web_ui.browser("ken").get("/", headers={"host": "evil.example"}).status_code == 421
 
 
-def test_every_answer_forbids_what_is_not_ours(page: Page) -> None:
+def test_every_answer_forbids_what_is_not_ours(web_ui: WebUi) -> None:
     """No inline script, no inline style, nothing from elsewhere, in no frame; also where something failed."""
-    browser = page.browser("ken")
+    browser = web_ui.browser("ken")
     for path in ("/", "/login", "/no/such/page", "/static/page.js", "/api/openapi.json"):
-        said = browser.get(path).headers["content-security-policy"]
-        assert "default-src 'none'" in said
-        assert "unsafe" not in said
-        assert "frame-ancestors 'none'" in said
+        expected = browser.get(path).headers["content-security-policy"]
+        assert "default-src 'none'" in expected
+        assert "unsafe" not in expected
+        assert "frame-ancestors 'none'" in expected
 
 
 def test_no_template_needs_what_the_policy_forbids() -> None:
@@ -231,29 +231,29 @@ def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -
             asked.append((headers.get("x-slack-signature"), body))
             return Reply(401, "not signed by Slack")
 
-    page = Page(tmp_path)
+    web_ui = WebUi(tmp_path)
     try:
-        assert page.browser().post("/slack/actions", content=b"payload=1").status_code == 405
-        page.world.clicks = Clicks()
-        app = TestClient(make_app(page.world, page.changes), base_url="http://127.0.0.1:8000")
+        assert web_ui.browser().post("/slack/actions", content=b"payload=1").status_code == 405
+        web_ui.world.slack_clicks = Clicks()
+        app = TestClient(make_app(web_ui.world, web_ui.changes), base_url="http://127.0.0.1:8000")
         answer = app.post("/slack/actions", content=b"payload=1", headers={"x-slack-signature": "v0=ab"})
         assert (answer.status_code, answer.text, asked) == (401, "not signed by Slack", [("v0=ab", b"payload=1")])
     finally:
-        page.close()
+        web_ui.close()
 
 
-def test_too_much_is_not_read(page: Page) -> None:
+def test_too_much_is_not_read(web_ui: WebUi) -> None:
     """A form has an end."""
-    answer = page.browser("ken").post("/login", content=b"x" * (BODY_BYTES_MAX + 1))
+    answer = web_ui.browser("ken").post("/login", content=b"x" * (BODY_BYTES_MAX + 1))
     assert answer.status_code == 413
 
 
 # --- what people see
 
 
-def test_what_agents_write_changes_nothing_of_the_page(page: Page) -> None:
+def test_what_agents_write_changes_nothing_of_the_page(web_ui: WebUi) -> None:
     """Markup is text, and what could hide or reorder others is spelt out, in every place an agent can write to."""
-    page.desk.ask(
+    web_ui.desk.ask(
         "r1",
         {HOSTILE: HOSTILE},
         agent_id=HOSTILE,
@@ -262,7 +262,7 @@ def test_what_agents_write_changes_nothing_of_the_page(page: Page) -> None:
         risk_tags=[HOSTILE],
         context=seal(json.dumps(HOSTILE).encode(), b"s" * 16),
     )
-    browser = page.browser("ken")
+    browser = web_ui.browser("ken")
     for path in ("/", "/requests/r1"):
         text = browser.get(path).text
         assert "<script>alert" not in text
@@ -271,167 +271,167 @@ def test_what_agents_write_changes_nothing_of_the_page(page: Page) -> None:
         assert "\\u202e" in text
 
 
-def test_what_cannot_be_shown_whole_cannot_be_approved(page: Page) -> None:
+def test_what_cannot_be_shown_whole_cannot_be_approved(web_ui: WebUi) -> None:
     """The button is off and says why; who sends the form all the same is refused; a denial stays possible."""
     sealed = Sealed(algorithm="AES-256-GCM", key_id="gone", nonce=b"n" * 12, content=b"?")
-    page.desk.ask("r1", context=sealed)
-    text = page.browser("ken").get("/requests/r1").text
+    web_ui.desk.ask("r1", context=sealed)
+    text = web_ui.browser("ken").get("/requests/r1").text
     assert re.search(r'<button[^>]*id="approve"[^>]* disabled', text)
     assert "You cannot see the whole request, so you cannot approve it." in text
-    refused = send(page, "ken", "/requests/r1/approve")
+    refused = send(web_ui, "ken", "/requests/r1/approve")
     assert refused.status_code == 400
     assert "cannot be approved" in refused.text
-    assert send(page, "ken", "/requests/r1/deny", reason="cannot be read").url.path == "/"
-    assert [done[1] for done in page.done] == ["claim", "deny"]
+    assert send(web_ui, "ken", "/requests/r1/deny", reason="cannot be read").url.path == "/"
+    assert [done[1] for done in web_ui.done] == ["claim", "deny"]
 
 
-def test_a_payload_is_set_against_the_last_approved_of_its_kind(page: Page) -> None:
+def test_a_payload_is_set_against_the_last_approved_of_its_kind(web_ui: WebUi) -> None:
     """What is new and what is gone stand out, not by colour alone."""
-    page.desk.ask("old", {"service": "web", "version": "1"})
-    page.desk.decide("old", "mei")
-    page.desk.ask("r1", {"service": "web", "version": "2"})
-    text = page.browser("ken").get("/requests/r1").text
+    web_ui.desk.ask("old", {"service": "web", "version": "1"})
+    web_ui.desk.decide("old", "mei")
+    web_ui.desk.ask("r1", {"service": "web", "version": "2"})
+    text = web_ui.browser("ken").get("/requests/r1").text
     assert re.search(r'(?s)<dt>version</dt>.*class="gone".*before: .*<mark>1</mark>', text)
     assert re.search(r'class="new".*new: .*<mark>2</mark>', text)
 
 
-def test_a_changed_policy_is_said(page: Page) -> None:
+def test_a_changed_policy_is_said(web_ui: WebUi) -> None:
     """An approval under another policy than it was asked under is judged again."""
-    page.desk.ask("r1", policy_snapshot="v0:000000")
-    assert "The policy has changed since this was requested" in page.browser("ken").get("/requests/r1").text
+    web_ui.desk.ask("r1", policy_snapshot="v0:000000")
+    assert "The policy has changed since this was requested" in web_ui.browser("ken").get("/requests/r1").text
 
 
 # --- what people do, without any script
 
 
-def test_an_approval_may_only_tighten(page: Page) -> None:
+def test_an_approval_may_only_tighten(web_ui: WebUi) -> None:
     """The form gives what was changed to the desk; what is wider comes back with the fault and all that was typed."""
-    page.desk.ask("r1")
-    wider = send(page, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "901"})
+    web_ui.desk.ask("r1")
+    wider = send(web_ui, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "901"})
     assert wider.status_code == 400
     assert "Limits can only be tightened" in wider.text
     assert ">now</textarea>" in wider.text
-    same = send(page, "ken", "/requests/r1/approve", **{"limit.max_runtime_sec": "900", "limit.max_amount_usd": ""})
+    same = send(web_ui, "ken", "/requests/r1/approve", **{"limit.max_runtime_sec": "900", "limit.max_amount_usd": ""})
     assert same.url.path == "/"
-    tighter = send(page, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "60"})
+    tighter = send(web_ui, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "60"})
     assert re.search(r"Approved\.</b>\s*<a [^>]*><code>job.deploy.web", tighter.text)
-    done = [each for each in page.done if each[1] == "approve"]
-    assert [each[4] for each in done] == [{}, {"max_runtime_sec": 60}]
+    done = [item for item in web_ui.done if item[1] == "approve"]
+    assert [item[4] for item in done] == [{}, {"max_runtime_sec": 60}]
     assert done[1][:4] == ("ken", "approve", "r1", "now")
 
 
-def test_hosts_can_be_taken_from_a_list_and_none_added(page: Page) -> None:
+def test_hosts_can_be_taken_from_a_list_and_none_added(web_ui: WebUi) -> None:
     """A browser sends only what is ticked."""
-    page.desk.ask("r1", constraints='{"network_allowlist":["a.example","b.example"]}')
+    web_ui.desk.ask("r1", constraints='{"network_allowlist":["a.example","b.example"]}')
     ticked = {"listed": "network_allowlist", "limit.network_allowlist": ["b.example", "evil.example"]}
-    send(page, "ken", "/requests/r1/approve", **ticked)
-    send(page, "ken", "/requests/r1/approve", listed="network_allowlist")
-    said = [each[4] for each in page.done if each[1] == "approve"]
-    assert said == [{"network_allowlist": ["b.example"]}, {"network_allowlist": []}]
+    send(web_ui, "ken", "/requests/r1/approve", **ticked)
+    send(web_ui, "ken", "/requests/r1/approve", listed="network_allowlist")
+    expected = [item[4] for item in web_ui.done if item[1] == "approve"]
+    assert expected == [{"network_allowlist": ["b.example"]}, {"network_allowlist": []}]
 
 
-def test_edits_and_permits_go_with_an_approval(page: Page) -> None:
+def test_edits_and_permits_go_with_an_approval(web_ui: WebUi) -> None:
     """Where the rule allows them; a permit is never longer than its rule's."""
     permit = Permit(uses_max=5, lasts_sec=600, budget_usd=None)
-    page.desk.ask("r1", editable=["version"], permit=permit)
-    send(page, "ken", "/requests/r1/approve", **{"edit.version": "1.4.3", "uses": "3", "minutes": "60"})
-    approved = next(each for each in page.done if each[1] == "approve")
+    web_ui.desk.ask("r1", editable=["version"], permit=permit)
+    send(web_ui, "ken", "/requests/r1/approve", **{"edit.version": "1.4.3", "uses": "3", "minutes": "60"})
+    approved = next(item for item in web_ui.done if item[1] == "approve")
     assert approved[6] == {"version": "1.4.3"}
     assert approved[7] == {"permit": Permit(uses_max=3, lasts_sec=600, budget_usd=None), "choice": None}
 
 
-def test_the_loser_of_two_is_told_who_was_first(page: Page) -> None:
+def test_the_loser_of_two_is_told_who_was_first(web_ui: WebUi) -> None:
     """Nobody believes that they have decided what somebody else has."""
-    page.desk.ask("r1")
-    page.desk.decide("r1", "mei")
-    page.answer = VerdictAnswer(
+    web_ui.desk.ask("r1")
+    web_ui.desk.decide("r1", "mei")
+    web_ui.answer = VerdictAnswer(
         request_id="r1", verdict_id="v", status="refused", code="already_resolved", winner="person/mei", winner_at_ms=1
     )
-    assert "Mei Tanaka decided first" in send(page, "ken", "/requests/r1/approve").text
+    assert "Mei Tanaka decided first" in send(web_ui, "ken", "/requests/r1/approve").text
 
 
-def test_several_are_answered_at_once_each_with_its_reason(page: Page) -> None:
+def test_several_are_answered_at_once_each_with_its_reason(web_ui: WebUi) -> None:
     """What was ticked, and nothing else; without a reason nothing is sent."""
     for name in ("r1", "r2", "r3"):
-        page.desk.ask(name)
-    assert page.browser("ken").get("/?several=yes").text.count('name="id"') == 3
-    assert "Enter a reason" in send(page, "ken", "/several", id=["r1"], word="deny").text
-    assert "Denied." in send(page, "ken", "/several", id=["r1", "r3"], word="deny", reason="a storm").text
-    assert page.done == [
+        web_ui.desk.ask(name)
+    assert web_ui.browser("ken").get("/?several=yes").text.count('name="id"') == 3
+    assert "Enter a reason" in send(web_ui, "ken", "/several", id=["r1"], word="deny").text
+    assert "Denied." in send(web_ui, "ken", "/several", id=["r1", "r3"], word="deny", reason="a storm").text
+    assert web_ui.done == [
         ("ken", "claim", "r1", 0),
         ("ken", "claim", "r3", 0),
         ("ken", "deny_many", ["r1", "r3"], "a storm"),
     ]
 
 
-def test_people_take_breaks_and_delegate_on_the_page(page: Page) -> None:
+def test_people_take_breaks_and_delegate_on_the_page(web_ui: WebUi) -> None:
     """Everybody for themselves, in one queue or in all; a lead starts the break of somebody else on the board."""
-    send(page, "ken", "/me/delegate", to="rosa", queue="ops-approvers", minutes="60")
-    send(page, "ken", "/me/rest", minutes="15")
-    assert 'name="person" value="ken"' in page.browser("mei").get("/board").text
-    lead = page.browser("mei")
+    send(web_ui, "ken", "/me/delegate", to="rosa", queue="ops-approvers", minutes="60")
+    send(web_ui, "ken", "/me/rest", minutes="15")
+    assert 'name="person" value="ken"' in web_ui.browser("mei").get("/board").text
+    lead = web_ui.browser("mei")
     form = {"token": token_of(lead.get("/board").text), "person": "ken", "minutes": "60"}
     assert lead.post("/me/rest", data=form).url.path == "/board"
-    assert [(done[0], done[1]) for done in page.done] == [("ken", "delegate"), ("ken", "rest"), ("mei", "rest")]
-    assert (page.done[0][2], page.done[0][4], page.done[2][4]) == ("rosa", ("ops-approvers",), "ken")
+    assert [(done[0], done[1]) for done in web_ui.done] == [("ken", "delegate"), ("ken", "rest"), ("mei", "rest")]
+    assert (web_ui.done[0][2], web_ui.done[0][4], web_ui.done[2][4]) == ("rosa", ("ops-approvers",), "ken")
 
 
-def test_every_kind_has_answers_of_its_own(page: Page) -> None:
+def test_every_kind_has_answers_of_its_own(web_ui: WebUi) -> None:
     """An output is released or kept back, a finished job is found right or wrong."""
-    page.desk.ask("out", kind="output", choices=["release_redacted", "destroy"], constraints="{}")
-    page.desk.ask("job", kind="audit", constraints="{}", ended="succeeded")
-    browser = page.browser("ken")
+    web_ui.desk.ask("out", kind="output", choices=["release_redacted", "destroy"], constraints="{}")
+    web_ui.desk.ask("job", kind="audit", constraints="{}", ended="succeeded")
+    browser = web_ui.browser("ken")
     output, audit = browser.get("/requests/out").text, browser.get("/requests/job").text
     assert "Release redacted" in output
     assert "Release in full" not in output
     assert "Harmful" in audit
-    send(page, "ken", "/requests/out/release-redacted", reason="fine")
-    bare = send(page, "ken", "/requests/job/wrong", reason="old price")
+    send(web_ui, "ken", "/requests/out/release-redacted", reason="fine")
+    bare = send(web_ui, "ken", "/requests/job/wrong", reason="old price")
     assert bare.status_code == 400
-    send(page, "ken", "/requests/job/wrong", reason="old price", error_class="outdated", severity="low")
-    assert [done[1] for done in page.done] == ["release", "find"]
+    send(web_ui, "ken", "/requests/job/wrong", reason="old price", error_class="outdated", severity="low")
+    assert [done[1] for done in web_ui.done] == ["release", "find"]
 
 
-def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(page: Page) -> None:
+def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(web_ui: WebUi) -> None:
     """The web UI has it for this one answer; opened anew it is masked again."""
-    page.desk.ask("out", {"token": "[REDACTED]"}, kind="output", constraints="{}")
-    assert "unmasked" in send(page, "ken", "/requests/out/view").text
-    assert page.done == [("ken", "view", "out")]
-    assert "unmasked" not in page.browser("ken").get("/requests/out").text
+    web_ui.desk.ask("out", {"token": "[REDACTED]"}, kind="output", constraints="{}")
+    assert "unmasked" in send(web_ui, "ken", "/requests/out/view").text
+    assert web_ui.done == [("ken", "view", "out")]
+    assert "unmasked" not in web_ui.browser("ken").get("/requests/out").text
 
 
-def test_that_a_request_was_opened_is_put_on_record(page: Page) -> None:
+def test_that_a_request_was_opened_is_put_on_record(web_ui: WebUi) -> None:
     """Once for the web UI, not for each part that is fetched anew; and how long it was looked at."""
-    page.desk.ask("r1")
-    browser = page.browser("ken")
+    web_ui.desk.ask("r1")
+    browser = web_ui.browser("ken")
     text = browser.get("/requests/r1").text
     browser.get("/requests/r1", headers={"hx-request": "true"})
     browser.post("/requests/r1/look", data={"token": token_of(text), "shown_ms": "4100"})
-    looks = {page.looks.get(timeout=5) for _ in range(2)}
+    looks = {web_ui.looks.get(timeout=5) for _ in range(2)}
     assert looks == {("ken", "r1", None), ("ken", "r1", 4100)}
-    assert page.looks.empty()
+    assert web_ui.looks.empty()
 
 
-def test_a_command_is_sent_only_after_its_reach_was_shown(page: Page) -> None:
+def test_a_command_is_sent_only_after_its_reach_was_shown(web_ui: WebUi) -> None:
     """The first answer counts what lies in the scope; the second sends it, signed for who is logged in."""
-    page.desk.ask("r1")
-    page.room.columns = ["job_id", "agent_id", "topic", "tags", "started", "ended"]
-    page.room.rows = [["job-9", "deployer", "job.deploy.web", ["prod"], 1, 0]]
+    web_ui.desk.ask("r1")
+    web_ui.auditor.columns = ["job_id", "agent_id", "topic", "tags", "started", "ended"]
+    web_ui.auditor.rows = [["job-9", "deployer", "job.deploy.web", ["prod"], 1, 0]]
     fields = {"word": "pause", "scope": "agent:deployer", "reason": "it repeats itself"}
-    shown = send(page, "rosa", "/control", **fields)
+    shown = send(web_ui, "rosa", "/control", **fields)
     assert "<b>1</b> waiting for approval" in shown.text
     assert "job-9" in shown.text
-    assert page.switches.thrown == []
-    send(page, "rosa", "/control", sure="yes", **fields)
-    assert page.switches.thrown == [("rosa", "pause", "agent:deployer", "it repeats itself")]
+    assert web_ui.switches.sent_commands == []
+    send(web_ui, "rosa", "/control", sure="yes", **fields)
+    assert web_ui.switches.sent_commands == [("rosa", "pause", "agent:deployer", "it repeats itself")]
 
 
-def test_the_playground_says_what_a_rule_would_do(page: Page) -> None:
+def test_the_playground_says_what_a_rule_would_do(web_ui: WebUi) -> None:
     """Beside the active layers, with the fault's line where the rule is none."""
     intent = 'job_id: x\nagent_id: supporter\ntopic: job.support.refund\npayload: {order: {id: "1", total_usd: 60}}\n'
     rule = "rules:\n  - match: {topics: [job.support.refund]}\n    decision: deny\n    reason: none today\n"
-    assert "<h2>Denied</h2>" in send(page, "ken", "/playground", rules=rule, intent=intent).text
-    wrong = send(page, "ken", "/playground", rules=rule.replace("deny", "denny"), intent=intent)
+    assert "<h2>Denied</h2>" in send(web_ui, "ken", "/playground", rules=rule, intent=intent).text
+    wrong = send(web_ui, "ken", "/playground", rules=rule.replace("deny", "denny"), intent=intent)
     assert wrong.status_code == 400
     assert "line 3" in wrong.text
 
@@ -439,14 +439,14 @@ def test_the_playground_says_what_a_rule_would_do(page: Page) -> None:
 # --- the interface
 
 
-def test_the_interface_has_the_same_rights_and_describes_itself(page: Page) -> None:
+def test_the_interface_has_the_same_rights_and_describes_itself(web_ui: WebUi) -> None:
     """A token does what its person may; each route of the document exists."""
-    page.desk.ask("r1")
-    browser = page.browser()
+    web_ui.desk.ask("r1")
+    browser = web_ui.browser()
     ken = {"authorization": "Bearer token-ken"}
-    assert [each["request_id"] for each in browser.get("/api/requests", headers=ken).json()] == ["r1"]
-    said = browser.post("/api/requests/r1/approve", headers=ken, json={"constraints": {"max_runtime_sec": 901}})
-    assert (said.status_code, "tightened" in said.json()["error"]) == (400, True)
+    assert [item["request_id"] for item in browser.get("/api/requests", headers=ken).json()] == ["r1"]
+    expected = browser.post("/api/requests/r1/approve", headers=ken, json={"constraints": {"max_runtime_sec": 901}})
+    assert (expected.status_code, "tightened" in expected.json()["error"]) == (400, True)
     assert browser.post("/api/requests/r1/approve", headers=ken, json={"reason": "x"}).json()["status"] == "accepted"
     assert browser.get("/api/board", headers=ken).status_code == 403
     assert browser.get("/api/board", headers={"authorization": "Bearer token-mei"}).json()["waiting"] == 1
@@ -455,15 +455,15 @@ def test_the_interface_has_the_same_rights_and_describes_itself(page: Page) -> N
     assert "Request" in document["components"]["schemas"]
 
 
-def test_a_page_hears_of_changes(page: Page) -> None:
+def test_a_page_hears_of_changes(web_ui: WebUi) -> None:
     """At once when it begins to listen, and whenever the desk says something."""
 
     async def listen() -> list[str]:
-        stream = aiter(page.changes.open_stream().body_iterator)
+        stream = aiter(web_ui.changes.open_stream().body_iterator)
         first = await anext(stream)
-        page.desk.ask("r1")
+        web_ui.desk.ask("r1")
         second = await anext(stream)
         return [str(first), str(second)]
 
-    heard = asyncio.run(listen())
-    assert ["event: changed" in each for each in heard] == [True, True]
+    lines = asyncio.run(listen())
+    assert ["event: changed" in item for item in lines] == [True, True]

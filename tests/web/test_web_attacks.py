@@ -8,22 +8,22 @@ from pathlib import Path
 import pytest
 from starlette.testclient import TestClient
 from test_web_app import send
-from web_world import Page
+from web_world import WebUi
 
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
-from sluicegate.web.access.guard import BODY_BYTES_MAX
+from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.app import make_app
 from sluicegate.web.slack_actions import Reply
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    found = Page(tmp_path)
-    yield found
-    found.close()
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    web_ui = WebUi(tmp_path)
+    yield web_ui
+    web_ui.close()
 
 
-def test_too_much_of_slack_is_not_read(page: Page) -> None:
+def test_too_much_of_slack_is_not_read(web_ui: WebUi) -> None:
     """Whoever sends has no login yet, and perhaps says no length."""
     taken: list[int] = []
 
@@ -34,46 +34,48 @@ def test_too_much_of_slack_is_not_read(page: Page) -> None:
             taken.append(len(body))
             return Reply(200)
 
-    page.world.clicks = Clicks()
-    app = TestClient(make_app(page.world, page.changes), base_url="http://127.0.0.1:8000")
+    web_ui.world.slack_clicks = Clicks()
+    app = TestClient(make_app(web_ui.world, web_ui.changes), base_url="http://127.0.0.1:8000")
     answer = app.post("/slack/actions", content=iter([b"x" * BODY_BYTES_MAX] * 3))
     assert (answer.status_code, taken) == (413, [])
 
 
-def test_a_second_person_is_not_told_the_first_verdict(page: Page) -> None:
+def test_a_second_person_is_not_told_the_first_verdict(web_ui: WebUi) -> None:
     """Where a job is looked at again afterwards, neither its story nor any document says who approved it, and why."""
-    page.desk.ask("r1", tier="medium")
-    page.desk.look_again("r1", "s1", "ken", "because it looks right")
-    page.room.rows = [["", "approval.events", 0, 1, "VerdictAccepted", "r1", "approve", "ken", "it looks right", "{}"]]
-    browser = page.browser("mei")
+    web_ui.desk.ask("r1", tier="medium")
+    web_ui.desk.look_again("r1", "s1", "ken", "because it looks right")
+    web_ui.auditor.rows = [
+        ["", "approval.events", 0, 1, "VerdictAccepted", "r1", "approve", "ken", "it looks right", "{}"]
+    ]
+    browser = web_ui.browser("mei")
     assert "s1" in browser.get("/").text
     for path in ("/requests/s1", "/requests/r1", "/jobs/job-r1"):
         assert "looks right" not in browser.get(path).text
     for path in ("/requests", "/requests/s1", "/requests/r1", "/jobs/job-r1/timeline"):
         assert "ken" not in browser.get(f"/api{path}").text
-    assert "looks right" in page.browser("ken").get("/jobs/job-r1").text
+    assert "looks right" in web_ui.browser("ken").get("/jobs/job-r1").text
 
 
-def test_what_no_page_shows_is_not_approved_among_others(page: Page) -> None:
+def test_what_no_page_shows_is_not_approved_among_others(web_ui: WebUi) -> None:
     """A text too long for a page is decided elsewhere, also where several are ticked; a denial goes."""
-    page.desk.ask("r1", tier="medium")
-    page.desk.ask("r2", {"text": "x" * 300_001}, tier="medium")
-    assert "cannot be approved" in send(page, "ken", "/several", id=["r1", "r2"], word="approve", reason="fine").text
-    assert page.done == []
-    assert "Denied." in send(page, "ken", "/several", id=["r1", "r2"], word="deny", reason="too long").text
-    assert page.done[-1] == ("ken", "deny_many", ["r1", "r2"], "too long")
+    web_ui.desk.ask("r1", tier="medium")
+    web_ui.desk.ask("r2", {"text": "x" * 300_001}, tier="medium")
+    assert "cannot be approved" in send(web_ui, "ken", "/several", id=["r1", "r2"], word="approve", reason="fine").text
+    assert web_ui.done == []
+    assert "Denied." in send(web_ui, "ken", "/several", id=["r1", "r2"], word="deny", reason="too long").text
+    assert web_ui.done[-1] == ("ken", "deny_many", ["r1", "r2"], "too long")
 
 
 @pytest.mark.parametrize("own", [True, False])
-def test_no_page_promises_limits_that_nobody_enforces(page: Page, own: bool) -> None:
+def test_no_page_promises_limits_that_nobody_enforces(web_ui: WebUi, own: bool) -> None:
     """Request and job say it if the agent runs the job itself."""
-    page.desk.ask("r1", facts=[RUN_BY_AGENT] * own)
+    web_ui.desk.ask("r1", facts=[RUN_BY_AGENT] * own)
     body = f'{{"pool": "{AGENT_POOL if own else "default"}"}}'
-    page.room.rows = [["", "job.decisions", 0, 1, "Decision", "r1", "REQUIRE_APPROVAL", "", "", body]]
-    request, job = (page.browser("ken").get(path).text for path in ("/requests/r1", "/jobs/job-r1"))
+    web_ui.auditor.rows = [["", "job.decisions", 0, 1, "Decision", "r1", "REQUIRE_APPROVAL", "", "", body]]
+    request, job = (web_ui.browser("ken").get(path).text for path in ("/requests/r1", "/jobs/job-r1"))
     assert (NOT_ENFORCED in request, NOT_ENFORCED in job, "A worker starts" not in request) == (own, own, own)
 
 
-def test_a_text_comes_back_as_it_was_typed(page: Page) -> None:
+def test_a_text_comes_back_as_it_was_typed(web_ui: WebUi) -> None:
     """Browsers send each line break as CR LF. The CR came back as an escape, so a second try failed."""
-    assert "a: 1\nb: 2</textarea>" in send(page, "ken", "/playground", intent="a: 1\r\nb: 2").text
+    assert "a: 1\nb: 2</textarea>" in send(web_ui, "ken", "/playground", intent="a: 1\r\nb: 2").text

@@ -45,10 +45,10 @@ index.apply(events(), {("job.decisions", 0): 9})
 
 @pytest.fixture
 def index(tmp_path: Path) -> Iterator[Index]:
-    with closing(Index(tmp_path, PROJECTIONS, int)) as found:
-        found.resume("log", SPANS)
-        found.apply(History().job("first", title="Pay |Ms MÜLLER|"), {PLACE: 3})
-        yield found
+    with closing(Index(tmp_path, PROJECTIONS, int)) as index:
+        index.resume("log", SPANS)
+        index.apply(History().job("first", title="Pay |Ms MÜLLER|"), {PLACE: 3})
+        yield index
 
 
 def state(index: Index) -> tuple[int, list[str]]:
@@ -194,9 +194,9 @@ def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, lat
     seen = []
     for keys.are in ("there", fate, "there"):
         now[0] += later_ms
-        found = having(index, titles, "müller pay")
+        actual = having(index, titles, "müller pay")
         titles.attach_titles(jobs)
-        seen.append((found, jobs[0].title is not None))
+        seen.append((actual, jobs[0].title is not None))
     assert seen == [(["first"], True), ([], False), (["first"], True)]
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 from starlette.testclient import TestClient
-from web_world import Page, journal
+from web_world import WebUi, journal
 from world import CODEC, PEOPLE, World, agent_key, policy_files
 
 from bench.page.history import DAY_MS, History, generate_history
@@ -42,9 +42,9 @@ NOON_MS = 1_798_113_600_000
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    with closing(Page(tmp_path)) as found:
-        yield found
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    with closing(WebUi(tmp_path)) as web_ui:
+        yield web_ui
 
 
 @cache
@@ -102,25 +102,25 @@ def payments() -> World:
 def timeline(job_id: str) -> Table:
     """The rows of `payments` that name a job, as ClickHouse has them."""
     rows = []
-    for record in sorted(payments().records(), key=lambda each: each.timestamp_ms):
+    for record in sorted(payments().records(), key=lambda record: record.timestamp_ms):
         if job_id.encode() in record.value and getattr(event := CODEC.decode(record.value), "job_id", "") == job_id:
             at, body = datetime.datetime.fromtimestamp(record.timestamp_ms / 1000, datetime.UTC), to_stored_body(event)
-            said = [body.get(name) or "" for name in ("agent_id", "request_id", "outcome", "by", "reason")]
+            messages = [body.get(name) or "" for name in ("agent_id", "request_id", "outcome", "by", "reason")]
             place = [at.isoformat(), record.topic, record.partition, record.offset, type(event).__name__]
-            rows.append([*place, *said, json.dumps(body), hashlib.sha256(record.value).hexdigest()])
+            rows.append([*place, *messages, json.dumps(body), hashlib.sha256(record.value).hexdigest()])
     return Table(
         "timestamp topic partition offset type agent_id request_id outcome by reason body hash".split(), [], rows
     )
 
 
 @pytest.fixture
-def auditor(page: Page, monkeypatch: pytest.MonkeyPatch) -> TestClient:
-    page.index.apply(event for topic in TOPICS for event in payments().events(topic, Event))
-    monkeypatch.setattr(page.room, "timeline", timeline)
-    return page.browser("ada")
+def auditor(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> TestClient:
+    web_ui.index.apply(event for topic in TOPICS for event in payments().events(topic, Event))
+    monkeypatch.setattr(web_ui.auditor, "timeline", timeline)
+    return web_ui.browser("ada")
 
 
-def found(browser: TestClient, query: str, column: str = "outcome") -> dict[str, Any]:
+def search_jobs(browser: TestClient, query: str, column: str = "outcome") -> dict[str, Any]:
     return {job["job_id"]: job[column] for job in browser.get(f"/api/jobs?{query}").json()["jobs"]}
 
 
@@ -129,22 +129,25 @@ def steps(text: str) -> list[str]:
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_payments_that_nobody_approved_are_exactly_those(page: Page, order: int) -> None:
+def test_payments_that_nobody_approved_are_exactly_those(web_ui: WebUi, order: int) -> None:
     """Whether the gate's journal is read first or the desk's."""
-    page.index.apply(event for topic in TOPICS[::order] for event in payments().events(topic, Event))
-    ada = page.browser("ada")
-    assert found(ada, "approved=nobody&amount_above=5,000", "basis") == {
+    web_ui.index.apply(event for topic in TOPICS[::order] for event in payments().events(topic, Event))
+    ada = web_ui.browser("ada")
+    assert search_jobs(ada, "approved=nobody&amount_above=5,000", "basis") == {
         **{name: name for name in ("policy", "timeout", "observe", "permit", "emergency")},
         "twice": "policy",
         "unreadable": "policy",
     }
-    assert found(ada, "approved=person&amount_above=5.000", "approved_by") == {"raised": ["ken"], "person": ["ken"]}
-    assert found(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "queued"}
+    assert search_jobs(ada, "approved=person&amount_above=5.000", "approved_by") == {
+        "raised": ["ken"],
+        "person": ["ken"],
+    }
+    assert search_jobs(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "queued"}
 
 
 def test_no_refusal_changes_a_job(auditor: TestClient) -> None:
     """One that the agent did not sign makes no job either."""
-    assert (found(auditor, "words=policy"), found(auditor, "outcome=refused")) == ({"policy": "queued"}, {})
+    assert (search_jobs(auditor, "words=policy"), search_jobs(auditor, "outcome=refused")) == ({"policy": "queued"}, {})
 
 
 def test_a_story_tells_each_step_of_this_job_only(auditor: TestClient) -> None:
@@ -168,39 +171,40 @@ def test_every_job_has_evidence_without_its_payload(auditor: TestClient) -> None
         assert document.json()["comparison"] == "same", address
         assert document.json()["records"]["rows"][0]["hash"] in printed.text
         assert all(
-            "No signature was checked" in each.text and "Secret" not in each.text for each in (document, printed)
+            "No signature was checked" in response.text and "Secret" not in response.text
+            for response in (document, printed)
         )
 
 
 @pytest.mark.parametrize("lost", ["Decision", "VerdictAccepted", "Closed"])
-def test_evidence_says_when_records_lack(page: Page, auditor: TestClient, monkeypatch: Any, lost: str) -> None:
+def test_evidence_says_when_records_lack(web_ui: WebUi, auditor: TestClient, monkeypatch: Any, lost: str) -> None:
     """ClickHouse may be behind."""
     whole = timeline("person")
     rows = [row for row in whole.rows if lost not in row]
-    monkeypatch.setattr(page.room, "timeline", lambda _: Table(whole.columns, [], rows))
+    monkeypatch.setattr(web_ui.auditor, "timeline", lambda _: Table(whole.columns, [], rows))
     assert auditor.get("/jobs/person?agent=deployer&as=json").json()["comparison"] == "different"
 
 
-def test_without_clickhouse_the_story_is_shorter(page: Page, auditor: TestClient, monkeypatch: Any) -> None:
+def test_without_clickhouse_the_story_is_shorter(web_ui: WebUi, auditor: TestClient, monkeypatch: Any) -> None:
     """Page and evidence say so."""
 
     def away(job_id: str) -> Table:
         raise Unavailable("no audit service")
 
-    monkeypatch.setattr(page.room, "timeline", away)
+    monkeypatch.setattr(web_ui.auditor, "timeline", away)
     text = auditor.get("/jobs/raised?events=yes").text
     assert "Approved by Ken Adeyemi" in steps(text)
     assert "ClickHouse does not answer" in text
     assert auditor.get("/jobs/raised?as=json").json()["comparison"] == "not_compared"
 
 
-def test_each_filter_finds_its_jobs(page: Page) -> None:
+def test_each_filter_finds_its_jobs(web_ui: WebUi) -> None:
     """Wildcards of SQL are plain characters, and a day is one of the reader's zone."""
-    job, ken = History().job, page.browser("ken")
-    page.index.apply(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
-    page.index.apply(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
-    page.index.apply(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
-    page.world.titles.catch_up()
+    job, ken = History().job, web_ui.browser("ken")
+    web_ui.index.apply(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
+    web_ui.index.apply(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
+    web_ui.index.apply(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
+    web_ui.world.titles.catch_up()
     expected = {
         **dict.fromkeys(("words=STRASSE+a_", "words=_", "quarantined=yes", "day=2026-12-24"), "a_1"),
         **dict.fromkeys(("agent=deployer", "topic=job.deploy.*", "outcome=denied", "decision=REQUIRE_APPROVAL"), "b"),
@@ -212,30 +216,30 @@ def test_each_filter_finds_its_jobs(page: Page) -> None:
         "rule=change-control/hold-production-changes": "b",
         f"from={NOON_MS}&to={NOON_MS + DAY_MS}": "a_1",
     }
-    assert {query: " ".join(found(ken, query)) for query in expected} == expected
+    assert {query: " ".join(search_jobs(ken, query)) for query in expected} == expected
     ken.cookies.set("sluicegate_zone", "Pacific/Auckland")
     assert "/jobs/a_1" in ken.get("/jobs?day=2026-12-25").text
 
 
-def test_pages_have_each_job_once_while_new_ones_come(page: Page) -> None:
+def test_pages_have_each_job_once_while_new_ones_come(web_ui: WebUi) -> None:
     """In every order."""
-    page.index.apply(generate_history(120))
-    ken = page.browser("ken")
+    web_ui.index.apply(generate_history(120))
+    ken = web_ui.browser("ken")
     for sort in ("newest", "oldest", "waited", "amount"):
         jobs: list[Any] = []
         after = ""
         while after is not None:
             answer = ken.get("/api/jobs", params={"sort": sort, "after": after}).json()
             jobs, after = jobs + answer["jobs"], answer["after"]
-            page.index.apply(History().job(f"new-{sort}-{len(jobs)}"))
+            web_ui.index.apply(History().job(f"new-{sort}-{len(jobs)}"))
         assert sorted(int(job["job_id"][2:]) for job in jobs if job["job_id"][0] == "j") == list(range(120))
     amounts = [job["amount_usd"] or 0 for job in jobs]
     assert amounts == sorted(amounts, reverse=True)
 
 
-def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(page: Page) -> None:
+def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(web_ui: WebUi) -> None:
     """No filter is ignored, which would give a wrong answer."""
-    ken = page.browser("ken")
+    ken = web_ui.browser("ken")
     bad = "outcome=x sort=x approved=x aproved=nobody amount_above=nan day=9999-12-31 day=x from=-1 after=1 rule=a%00"
     for query in (*bad.split(), f"to={'9' * 30}", f"topic={'x' * 301}"):
         answer = ken.get(f"/jobs?words=kept&{query}")
@@ -244,10 +248,12 @@ def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(page: Page) -> None
     assert {ken.get(f"/jobs{path}").status_code for path in odd} == {200}
 
 
-def test_an_agent_cannot_write_into_a_story(page: Page, auditor: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_agent_cannot_write_into_a_story(
+    web_ui: WebUi, auditor: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """ClickHouse copies whatever is sent to `job.intents`, also events that only the gate or the desk may write."""
     table, path = timeline("policy"), "/jobs/policy?agent=deployer&as="
-    monkeypatch.setattr(page.room, "timeline", lambda _: table)
+    monkeypatch.setattr(web_ui.auditor, "timeline", lambda _: table)
     before = steps(auditor.get(f"{path}print").text)
     body = json.dumps({"at_ms": 2**62, "queue": "q", "note": "", "output_safety_decision": "ALLOW", "classes": []})
     for kind in ("Result", "RequestEscalated", "VerdictAccepted"):
@@ -257,45 +263,45 @@ def test_an_agent_cannot_write_into_a_story(page: Page, auditor: TestClient, mon
     assert auditor.get(f"{path}json").json()["comparison"] == "same"
 
 
-def test_a_second_reviewer_learns_nothing_of_the_first_verdict(page: Page) -> None:
+def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) -> None:
     """Not from a list, a filter, another job's page or a download. The first reviewer and auditors see it."""
     history = History()
-    page.desk.see(*history.job("blind", fate="waiting"), *history.job("near"))
-    page.desk.look_again("r-supporter-blind", "s1", "ken", "looks right")
+    web_ui.desk.apply(*history.job("blind", fate="waiting"), *history.job("near"))
+    web_ui.desk.look_again("r-supporter-blind", "s1", "ken", "looks right")
     marks = {
         **dict.fromkeys(("/jobs", "/jobs?reviewer=ken", "/api/jobs", "/jobs/near"), r'jobs/blind|"blind"'),
-        **dict.fromkeys((f"/jobs/blind?{each}" for each in ("", "as=json", "as=print&agent=supporter")), "looks right"),
+        **dict.fromkeys((f"/jobs/blind?{item}" for item in ("", "as=json", "as=print&agent=supporter")), "looks right"),
     }
     for person, sees in (("mei", False), ("ken", True), ("ada", True)):
-        browser = page.browser(person)
+        browser = web_ui.browser(person)
         assert {bool(re.search(mark, browser.get(path).text)) for path, mark in marks.items()} == {sees}
 
 
-def test_a_job_is_hidden_while_its_second_review_comes_before_the_grant(page: Page) -> None:
+def test_a_job_is_hidden_while_its_second_review_comes_before_the_grant(web_ui: WebUi) -> None:
     """It is back when the request has ended."""
     *first, ended, _, _ = History().job("j", fate="approved")
     ids: dict[str, Any] = {**journal(NOON_MS), "request_id": "r-supporter-j", "job_id": "j", "agent_id": "supporter"}
-    page.desk.see(*first, SecondReviewDrawn(**ids, probability="1", drawn=True, epoch=1, before_grant=True))
-    mei = page.browser("mei")
-    assert not found(mei, "reviewer=ken")
-    page.desk.see(ended)
-    assert found(mei, "reviewer=ken")
+    web_ui.desk.apply(*first, SecondReviewDrawn(**ids, probability="1", drawn=True, epoch=1, before_grant=True))
+    mei = web_ui.browser("mei")
+    assert not search_jobs(mei, "reviewer=ken")
+    web_ui.desk.apply(ended)
+    assert search_jobs(mei, "reviewer=ken")
 
 
-def test_a_list_says_when_it_is_not_complete(page: Page) -> None:
+def test_a_list_says_when_it_is_not_complete(web_ui: WebUi) -> None:
     """An empty list must not pass for an answer then."""
-    ken = page.browser("ken")
+    ken = web_ui.browser("ken")
     assert "No jobs yet" in ken.get("/jobs").text
-    page.index_ms += 60_000
+    web_ui.index_ms += 60_000
     assert "The log cannot be read" in ken.get("/jobs").text
-    page.index.mark_alive()
+    web_ui.index.mark_alive()
     assert re.search("Still reading the log.*Nothing found so far", ken.get("/jobs").text, re.DOTALL)
 
 
-def test_what_an_agent_wrote_stays_text(page: Page) -> None:
+def test_what_an_agent_wrote_stays_text(web_ui: WebUi) -> None:
     """In a title, and in the id of a refused job, which nothing has checked."""
-    hostile, ken = '<img src=x>\u202e"\r\n/..', page.browser("ken")
-    page.index.apply(
+    hostile, ken = '<img src=x>\u202e"\r\n/..', web_ui.browser("ken")
+    web_ui.index.apply(
         [*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|", amount_usd=1e308)]
     )
     first, second = re.findall(r'class="name" href="(.*?)"', ken.get("/jobs").text.replace("&amp;", "&"))

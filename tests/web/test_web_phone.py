@@ -11,7 +11,7 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from test_web_app import send, token_of
-from web_world import Page, policy
+from web_world import WebUi, policy
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
 from sluicegate.web.access.devices import PER_PERSON_MAX, SUBSCRIPTION_TTL_MS, Device
@@ -23,17 +23,17 @@ CHROME = "https://fcm.googleapis.com/fcm/send/device"
 class Phones:
     """Ken's, that of Rosa who owns the agent, and that of Ada who only reads; and their push service."""
 
-    def __init__(self, page: Page) -> None:
-        self.page, self.status, self._pusher = page, 201, Pusher(page.world)
+    def __init__(self, web_ui: WebUi) -> None:
+        self.page, self.status, self._pusher = web_ui, 201, Pusher(web_ui.world)
         self._rang: list[str] = []
-        point = base64.urlsafe_b64decode(page.world.devices.public_key + "=")
+        point = base64.urlsafe_b64decode(web_ui.world.devices.public_key + "=")
         key, phones = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point), self
 
         class Service(Handler):
             def do_POST(self) -> None:  # noqa: N802  # the base class names it so
                 proof, named = self.headers["Authorization"].removeprefix("vapid t=").split(", k=")
                 jwt.decode(proof, key, ["ES256"], {"require": ["exp", "sub"]}, audience=origin)
-                assert (named, self.headers["Content-Length"]) == (page.world.devices.public_key, "0")
+                assert (named, self.headers["Content-Length"]) == (web_ui.world.devices.public_key, "0")
                 assert int(self.headers["TTL"]) > 0
                 phones._rang.append(self.path[1:])
                 self.answer(phones.status, b"", {})
@@ -41,10 +41,10 @@ class Phones:
         self.service = LoopbackServer(Service, 0, "")
         origin = f"http://127.0.0.1:{self.service.server_port}"
         for person in ("ken", "rosa", "ada"):
-            login, _ = page.world.sessions.begin(person, page.policy.tokens[person], page.world.clock())
-            page.world.devices.add(Device(f"{origin}/{person}", login))
+            login, _ = web_ui.world.sessions.begin(person, web_ui.policy.tokens[person], web_ui.world.clock())
+            web_ui.world.devices.add(Device(f"{origin}/{person}", login))
 
-    def ring_after(self, ms: int) -> list[str]:
+    def notified_after(self, ms: int) -> list[str]:
         """Whose phones ring in a round so much later."""
         now_ms, self._rang = self.page.world.clock() + ms, []
         self.page.world.clock = lambda: now_ms
@@ -53,62 +53,62 @@ class Phones:
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    with closing(Page(tmp_path)) as found:
-        yield found
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    with closing(WebUi(tmp_path)) as web_ui:
+        yield web_ui
 
 
 @pytest.fixture
-def phones(page: Page) -> Iterator[Phones]:
-    found = Phones(page)
-    with found.service:
-        found.service.start()
-        page.desk.ask("r1")
-        yield found
+def phones(web_ui: WebUi) -> Iterator[Phones]:
+    phones = Phones(web_ui)
+    with phones.service:
+        phones.service.start()
+        web_ui.desk.ask("r1")
+        yield phones
 
 
-def test_a_phone_rings_once_for_what_its_person_may_decide(page: Page, phones: Phones) -> None:
+def test_a_phone_rings_once_for_what_its_person_may_decide(web_ui: WebUi, phones: Phones) -> None:
     """What arrives within a minute is told after it. A push that failed is repeated."""
-    assert phones.ring_after(0) == ["ken"]
-    page.desk.ask("r2")
-    assert phones.ring_after(PUSH_GAP_MS - 1) == []
+    assert phones.notified_after(0) == ["ken"]
+    web_ui.desk.ask("r2")
+    assert phones.notified_after(PUSH_GAP_MS - 1) == []
     phones.status = 500
-    assert phones.ring_after(1) == ["ken"]
+    assert phones.notified_after(1) == ["ken"]
     phones.status = 201
-    assert phones.ring_after(PUSH_GAP_MS) == ["ken"]
-    assert phones.ring_after(PUSH_GAP_MS) == []
+    assert phones.notified_after(PUSH_GAP_MS) == ["ken"]
+    assert phones.notified_after(PUSH_GAP_MS) == []
 
 
 @pytest.mark.parametrize("why", ["gone", "new token", "old"])
-def test_a_phone_is_forgotten(page: Page, phones: Phones, why: str) -> None:
+def test_a_phone_is_forgotten(web_ui: WebUi, phones: Phones, why: str) -> None:
     """If its service no longer knows it, its login was replaced, or nobody has logged in on it for long."""
     phones.status = 410 if why == "gone" else 201
-    page.policy = policy(ken="another") if why == "new token" else page.policy
-    phones.ring_after(2 * SUBSCRIPTION_TTL_MS if why == "old" else 0)
-    assert "ken" not in [each.session.person for each in page.world.devices.list_all()]
+    web_ui.policy = policy(ken="another") if why == "new token" else web_ui.policy
+    phones.notified_after(2 * SUBSCRIPTION_TTL_MS if why == "old" else 0)
+    assert "ken" not in [device.session.person for device in web_ui.world.devices.list_all()]
 
 
-def test_the_page_pushes_to_push_services_only(page: Page) -> None:
+def test_the_page_pushes_to_push_services_only(web_ui: WebUi) -> None:
     """Nobody makes it call another address."""
     hosts = ("10.0.0.1", "fcm.googleapis.com.example.org", "fcm.googleapis.com@example.org", "x/.push.apple.com")
     for endpoint in (CHROME.replace("https", "http"), f"{CHROME}\nx", *(f"https://{host}/x" for host in hosts)):
-        assert send(page, "ken", "/settings/push", endpoint=endpoint).status_code == 400
-    assert page.world.devices.list_all() == []
+        assert send(web_ui, "ken", "/settings/push", endpoint=endpoint).status_code == 400
+    assert web_ui.world.devices.list_all() == []
 
 
-def test_devices_are_limited_and_end_with_their_logout(page: Page) -> None:
+def test_devices_are_limited_and_end_with_their_logout(web_ui: WebUi) -> None:
     """Those of other logins stay."""
-    send(page, "mei", "/settings/push", endpoint=CHROME)
-    browser = page.browser("ken")
+    send(web_ui, "mei", "/settings/push", endpoint=CHROME)
+    browser = web_ui.browser("ken")
     form = {"token": token_of(browser.get("/").text)}
     for number in range(PER_PERSON_MAX + 2):
         browser.post("/settings/push", data={**form, "endpoint": f"{CHROME}{number}"})
-    assert len(page.world.devices.list_all()) == 1 + PER_PERSON_MAX
+    assert len(web_ui.world.devices.list_all()) == 1 + PER_PERSON_MAX
     browser.post("/logout", data=form)
-    assert [each.endpoint for each in page.world.devices.list_all()] == [CHROME]
+    assert [device.endpoint for device in web_ui.world.devices.list_all()] == [CHROME]
 
 
-def test_only_static_files_are_compressed(page: Page) -> None:
+def test_only_static_files_are_compressed(web_ui: WebUi) -> None:
     """They are most of a first visit on a slow line. Pages have secrets beside the text of agents."""
-    browser = page.browser("ken")
+    browser = web_ui.browser("ken")
     assert [browser.get(path).headers.get("content-encoding") for path in ("/static/page.css", "/")] == ["gzip", None]

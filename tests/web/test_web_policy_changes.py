@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_world import InMemory, Tenancy
-from web_world import POLICY, Page
+from policy_world import InMemoryPublisher, PublishingTenant
+from web_world import POLICY, WebUi
 
 from bench.page.history import History
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -28,15 +28,15 @@ BY_LEAD = {"bundle.yaml": "sign_off: { roles: [lead] }"}
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    with closing(Page(tmp_path)) as found:
-        yield found
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    with closing(WebUi(tmp_path)) as web_ui:
+        yield web_ui
         reports_end()
 
 
 @pytest.fixture
-def tenant(page: Page) -> Tenancy:
-    return Tenancy(page)
+def tenant(web_ui: WebUi) -> PublishingTenant:
+    return PublishingTenant(web_ui)
 
 
 def reports_end() -> None:
@@ -48,8 +48,8 @@ def reports_end() -> None:
 class Tab:
     """A page that somebody has open; it sends its hidden fields back."""
 
-    def __init__(self, page: Page, person: str, path: str = "/policy/draft") -> None:
-        self.browser = page.browser(person)
+    def __init__(self, web_ui: WebUi, person: str, path: str = "/policy/draft") -> None:
+        self.browser = web_ui.browser(person)
         self._show(self.browser.get(path))
 
     def _show(self, answer: Any) -> Tab:
@@ -61,22 +61,22 @@ class Tab:
         return self._show(self.browser.post(f"/policy/{path}", data={**self.fields, **fields}))
 
     def upload(self, files: dict[str, Any]) -> Tab:
-        parts = [("files", each) for each in files.items()]
+        parts = [("files", item) for item in files.items()]
         return self._show(self.browser.post("/policy/upload", data=self.fields, files=parts))
 
     def download(self, path: str) -> dict[str, str]:
-        with zipfile.ZipFile(io.BytesIO(self.browser.get(path).content)) as found:
-            return {Path(name).name: found.read(name).decode() for name in found.namelist()}
+        with zipfile.ZipFile(io.BytesIO(self.browser.get(path).content)) as zip_file:
+            return {Path(name).name: zip_file.read(name).decode() for name in zip_file.namelist()}
 
 
-def drafted(page: Page) -> Tab:
-    return Tab(page, "rosa").upload({"exports.yaml": STOP})
+def drafted(web_ui: WebUi) -> Tab:
+    return Tab(web_ui, "rosa").upload({"exports.yaml": STOP})
 
 
-def test_an_operator_publishes_what_was_shown_under_their_own_name(page: Page, tenant: Tenancy) -> None:
+def test_an_operator_publishes_what_was_shown_under_their_own_name(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """With a reason. The gates' settings stay, the log verifies, and the download is that policy, with comments."""
     tenant.activate({**tenant.files, "bundle.yaml": "version: v2"}, open_requests_max=7)
-    tab = drafted(page)
+    tab = drafted(web_ui)
     digest = tab.fields["shown"].split(":")[1]
     assert "Enter a reason" in tab.send("publish", reason=" ").text
     assert "Not every gate has confirmed" in tab.send("publish", reason="a leak").text
@@ -87,20 +87,22 @@ def test_an_operator_publishes_what_was_shown_under_their_own_name(page: Page, t
     assert (files["exports.yaml"], tenant.verified().faults) == (STOP, [])
 
 
-def test_going_back_does_not_write_a_snapshot_twice(page: Page, tenant: Tenancy) -> None:
+def test_going_back_does_not_write_a_snapshot_twice(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """`verify` would report the copy."""
     first = tenant.policy.snapshot_digest
     tenant.activate({**tenant.files, "exports.yaml": STOP})
-    Tab(page, "rosa").send("files", remove="exports.yaml").send("publish", reason="back")
+    Tab(web_ui, "rosa").send("files", remove="exports.yaml").send("publish", reason="back")
     assert (tenant.policy.snapshot_digest, tenant.verified().faults) == (first, [])
 
 
 @pytest.mark.parametrize("what", ["active", "draft", "proposal", "last moment"])
-def test_nothing_is_published_if_something_changed_meanwhile(page: Page, tenant: Tenancy, what: str) -> None:
+def test_nothing_is_published_if_something_changed_meanwhile(
+    web_ui: WebUi, tenant: PublishingTenant, what: str
+) -> None:
     """The reason and the draft stay."""
-    tab, other = drafted(page), {**tenant.files, "bundle.yaml": "default: deny"}
+    tab, other = drafted(web_ui), {**tenant.files, "bundle.yaml": "default: deny"}
     if what == "draft":
-        Tab(page, "rosa").upload({"bundle.yaml": "default: allow"})
+        Tab(web_ui, "rosa").upload({"bundle.yaml": "default: allow"})
     elif what == "last moment":
         tenant.before_sending = lambda: tenant.activate(other)
     else:
@@ -110,123 +112,128 @@ def test_nothing_is_published_if_something_changed_meanwhile(page: Page, tenant:
     assert "exports" not in tenant.active().bundle.layers
 
 
-def test_a_draft_says_when_it_undoes_somebodys_change(page: Page, tenant: Tenancy) -> None:
+def test_a_draft_says_when_it_undoes_somebodys_change(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """Also one that became active while the editor was open."""
-    tab = Tab(page, "rosa", "/policy/file?name=bundle.yaml")
+    tab = Tab(web_ui, "rosa", "/policy/file?name=bundle.yaml")
     tenant.activate({**tenant.files, "bundle.yaml": "default: deny"})
     assert "Your draft replaces that change" in tab.send("file", text="default: allow").text
 
 
-def test_no_text_is_lost(page: Page) -> None:
+def test_no_text_is_lost(web_ui: WebUi) -> None:
     """Not to an error, a name that is taken, a second tab, or the button that discards."""
     wrong = "\n" + STOP.replace("deny", "denny") + "#\t</textarea>\n"
-    assert wrong in Tab(page, "rosa", "/policy/file").send("file", name="bundle.yaml", text=wrong).text
-    one = Tab(page, "rosa", "/policy/file").send("file", name="a.yaml", text=wrong)
-    assert ("a.yaml, line 6" in one.text, f">\n{wrong}</textarea>" in one.text) == (True, True)
-    assert one.browser.get("/policy/file?name=a.yaml").text.count("</textarea>") == 1
-    two = Tab(page, "rosa", "/policy/file?name=a.yaml").send("file", text=STOP)
-    assert (one.send("file", text="# mine").status, "# mine" in one.text) == (409, True)
+    assert wrong in Tab(web_ui, "rosa", "/policy/file").send("file", name="bundle.yaml", text=wrong).text
+    tab = Tab(web_ui, "rosa", "/policy/file").send("file", name="a.yaml", text=wrong)
+    assert ("a.yaml, line 6" in tab.text, f">\n{wrong}</textarea>" in tab.text) == (True, True)
+    assert tab.browser.get("/policy/file?name=a.yaml").text.count("</textarea>") == 1
+    two = Tab(web_ui, "rosa", "/policy/file?name=a.yaml").send("file", text=STOP)
+    assert (tab.send("file", text="# mine").status, "# mine" in tab.text) == (409, True)
     assert "a.yaml" not in two.send("files", all="discard").download("/policy/files.zip?of=draft")
     files = two.send("files", all="restore").send("files", remove="refund.yaml").download("/policy/files.zip?of=draft")
     assert (files["a.yaml"], "refund.yaml" in files) == (STOP, False)
 
 
-def test_a_file_comes_back_if_the_login_has_ended(page: Page) -> None:
+def test_a_file_comes_back_if_the_login_has_ended(web_ui: WebUi) -> None:
     """It is not saved."""
-    tab = Tab(page, "rosa", "/policy/file")
+    tab = Tab(web_ui, "rosa", "/policy/file")
     tab.browser.cookies.clear()
     assert (tab.send("file", name="a.yaml", text=STOP).status, STOP.strip() in tab.text) == (401, True)
-    assert ">a.yaml" not in Tab(page, "rosa").text
+    assert ">a.yaml" not in Tab(web_ui, "rosa").text
 
 
-def test_a_bad_upload_changes_nothing(page: Page) -> None:
+def test_a_bad_upload_changes_nothing(web_ui: WebUi) -> None:
     """Nor does one without the form's token."""
-    tab = Tab(page, "rosa")
+    tab = Tab(web_ui, "rosa")
     for name, content in (("../a.yaml", STOP), ("a.txt", STOP), ("a.yaml", b"\xff")):
         assert 'class="notice bad"' in tab.upload({"good.yaml": STOP, name: content}).text
     for kind in ("multipart/form-data", "multipart/form-data; boundary=x"):
         assert tab.browser.post("/policy/upload", content=b"junk", headers={"content-type": kind}).status_code == 400
     assert tab.browser.post("/policy/upload", files={"files": ("good.yaml", STOP)}).status_code == 403
-    assert "good.yaml" not in Tab(page, "rosa").text
+    assert "good.yaml" not in Tab(web_ui, "rosa").text
 
 
-def test_only_operators_reach_the_files(page: Page) -> None:
+def test_only_operators_reach_the_files(web_ui: WebUi) -> None:
     """Not even a lead."""
-    tab = Tab(page, "mei", "/policy")
+    tab = Tab(web_ui, "mei", "/policy")
     assert {tab.browser.get(f"/policy/{path}").status_code for path in ("draft", "file", "files.zip")} == {403}
     assert {tab.send(path).status for path in ("draft", "file", "files", "upload", "publish")} == {403}
 
 
-def test_a_policy_that_locks_everybody_out_is_refused(page: Page, tenant: Tenancy) -> None:
+def test_a_policy_that_locks_everybody_out_is_refused(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """As on the command line."""
-    tab = Tab(page, "rosa").upload({"bundle.yaml": "sign_off: { people: 3 }"}).send("publish", reason="safer")
+    tab = Tab(web_ui, "rosa").upload({"bundle.yaml": "sign_off: { people: 3 }"}).send("publish", reason="safer")
     assert (tab.status, "fewer people" in tab.text, tenant.state().proposed) == (409, True, None)
 
 
-def test_the_role_without_an_operators_key_gives_neither_publishing_nor_a_report(page: Page, tenant: Tenancy) -> None:
+def test_the_role_without_an_operators_key_gives_neither_publishing_nor_a_report(
+    web_ui: WebUi, tenant: PublishingTenant
+) -> None:
     """The command line refuses both, too."""
-    (page.run_dir / "keys" / "operator.rosa.key").unlink()
-    tab = drafted(page).send("publish", reason="a leak")
+    (web_ui.run_dir / "keys" / "operator.rosa.key").unlink()
+    tab = drafted(web_ui).send("publish", reason="a leak")
     assert (tab.status, "may not read the payloads" in tab.text, tenant.state().offset) == (409, True, 0)
 
 
-def test_an_enrolled_page_signs_nothing_and_gives_the_commands(page: Page, tenant: Tenancy) -> None:
+def test_an_enrolled_page_signs_nothing_and_gives_the_commands(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """Even if people's keys lie in its run folder."""
     tenant.activate(tenant.files | BY_LEAD)
     own = Enrolment(role="web", name="p", member_id="p-1", password="", files={}, path=Path("p.yaml"))
-    page.world.publishing = InMemory(tenant, tenant.settings.model_copy(update={"enrolment": own}))
+    web_ui.world.publishing = InMemoryPublisher(tenant, tenant.settings.model_copy(update={"enrolment": own}))
     before = tenant.state()
-    rosa, mei = drafted(page).send("publish", reason="x"), Tab(page, "mei", "/policy/proposal").send("sign-off")
+    rosa, mei = drafted(web_ui).send("publish", reason="x"), Tab(web_ui, "mei", "/policy/proposal").send("sign-off")
     assert tenant.state() is before
     assert all("This page is enrolled" in tab.text and "policy impact --policies" in tab.text for tab in (rosa, mei))
     assert re.search(r"sluicegate policy publish policy-\w{6} --reason", rosa.text)
     digest = mei.fields["shown"].split(":")[1]
     assert f"sluicegate policy sign-off {digest} --as mei" in mei.text
     assert parse_bundle(mei.download(f"/policy/proposal.zip?digest={digest}")).snapshot_digest == digest
-    assert page.browser("ken").get(f"/policy/proposal.zip?digest={digest}").status_code == 403
+    assert web_ui.browser("ken").get(f"/policy/proposal.zip?digest={digest}").status_code == 403
 
 
-def test_each_required_person_signs_off_once_and_never_the_proposer(page: Page, tenant: Tenancy) -> None:
+def test_each_required_person_signs_off_once_and_never_the_proposer(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """The last one activates it."""
-    rosa = Tab(page, "rosa").upload({"bundle.yaml": "sign_off: { people: 2 }"}).send("publish", reason="six eyes")
-    ken, mei, ada = (Tab(page, person, "/policy/proposal") for person in ("ken", "mei", "ada"))
+    rosa = Tab(web_ui, "rosa").upload({"bundle.yaml": "sign_off: { people: 2 }"}).send("publish", reason="six eyes")
+    ken, mei, ada = (Tab(web_ui, person, "/policy/proposal") for person in ("ken", "mei", "ada"))
     assert [tab.send("sign-off").status for tab in (rosa, ada, ken, ken)] == [409, 403, 200, 409]
     assert tenant.state().proposed is not None
     mei.send("sign-off")
     assert (tenant.policy.sign_off is not None, tenant.verified().faults) == (True, [])
 
 
-def test_a_sign_off_is_for_the_proposal_that_was_read(page: Page, tenant: Tenancy) -> None:
+def test_a_sign_off_is_for_the_proposal_that_was_read(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """What a proposal changes is computed, not taken from its command; and the role counts."""
     tenant.activate(tenant.files | BY_LEAD)
-    mei, again = (Tab(page, "mei", "/policy/proposal") for _ in range(2))
+    mei, again = (Tab(web_ui, "mei", "/policy/proposal") for _ in range(2))
     swapped = parse_bundle({**tenant.files, "bundle.yaml": BY_LEAD["bundle.yaml"] + "\ndefault: allow"})
     tenant.publish(swapped, {}, previous=tenant.policy.snapshot_name, difference=["only a typo"])
     assert "not the change that you saw" in again.send("proposal").text
-    assert (mei.send("sign-off").status, Tab(page, "ken", "/policy/proposal").send("sign-off").status) == (409, 409)
+    assert (mei.send("sign-off").status, Tab(web_ui, "ken", "/policy/proposal").send("sign-off").status) == (409, 409)
     assert ("default is now to allow" in mei.text, "a typo" in mei.text, tenant.policy.sign_off) == (True, False, None)
 
 
-def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(page: Page, tenant: Tenancy) -> None:
+def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """A job that waits for this person's second review is counted, but not listed."""
     for job_id, word in (("job-bad", "deny"), ("job-r1", "approve")):
         tenant.submit(job_id, "job.partner.invite")
         tenant.decide(job_id, word)
-    page.index.apply(History().job("job-bad", agent="deployer", amount_usd=4321))
-    page.desk.look_again(page.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
-    Tab(page, "rosa").upload({"bundle.yaml": "mode: observe"})
+    web_ui.index.apply(History().job("job-bad", agent="deployer", amount_usd=4321))
+    web_ui.desk.look_again(web_ui.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
+    Tab(web_ui, "rosa").upload({"bundle.yaml": "mode: observe"})
     reports_end()
-    text = Tab(page, "rosa").text
+    text = Tab(web_ui, "rosa").text
     assert "Of 2 jobs, it would have judged 2 less strictly" in text
     assert ("4,321" in text, "A person denied it" in text, "job-r1" in text) == (True, True, False)
 
 
-def test_the_report_includes_jobs_that_were_compared_with_others(tenant: Tenancy) -> None:
+def test_the_report_includes_jobs_that_were_compared_with_others(tenant: PublishingTenant) -> None:
     """The same policy holds the second refund of an order again."""
     for job_id in ("first", "second"):
         tenant.submit(job_id, "job.support.refund", b'{"order":{"id":"o","total_usd":5}}', "supporter", confidence=0.9)
-    found = tenant.report(tenant.active().bundle)
-    assert (found.skipped, found.after.decisions) == ({}, {"ALLOW_WITH_CONSTRAINTS": 1, "REQUIRE_APPROVAL": 1})
+    impact_report = tenant.report(tenant.active().bundle)
+    assert (impact_report.skipped, impact_report.after.decisions) == (
+        {},
+        {"ALLOW_WITH_CONSTRAINTS": 1, "REQUIRE_APPROVAL": 1},
+    )
 
 
 def test_one_report_runs_at_a_time_and_a_failure_frees_the_place() -> None:

@@ -8,19 +8,19 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from audit_world import audit_world, broken, lived, of_log
+from audit_world import audit_world, build_audited_world, of_log, use_break_glass
 from test_audits import WRONG
 from test_trust import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident, run, set_level
 from test_trust_review import ALL
 from world import World, decoded, ids
 
 from sluicegate.policies.trust.autonomy import TrustScore, get_counts
-from sluicegate.policies.trust.distance import LevelDistance, compute_distance
+from sluicegate.policies.trust.level_distance import LevelDistance, compute_distance
 from sluicegate.processors.gate.trust import Trust
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Breached, RequestOpened, Resolved
 from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.web.index import standing
+from sluicegate.web.index import agent_scores as standing
 from sluicegate.web.index.projections import PROJECTIONS, TOPICS
 from sluicegate.web.index.store import HOUR_MS, Index
 
@@ -45,8 +45,10 @@ class Follower:
 
     def score(self, world: World, domain: str = "") -> TrustScore:
         assert world.policy.autonomy is not None
-        level = standing.levels(self.follow(world), world.policy, ["deployer"])["deployer"][domain].level
-        return standing.standing(self.index, world.policy.autonomy, "deployer", domain, level, world.log.clock_ms).score
+        level = standing.load_levels(self.follow(world), world.policy, ["deployer"])["deployer"][domain].level
+        return standing.load_agent_score(
+            self.index, world.policy.autonomy, "deployer", domain, level, world.log.clock_ms
+        ).score
 
     def distance(self, world: World) -> LevelDistance:
         assert world.policy.autonomy is not None
@@ -60,75 +62,79 @@ class Follower:
         for name in (name for name in state if name.startswith("trust")):
             real, shown = get_decoder(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
             terms.forget(real, world.log.clock_ms * 1000, terms.slice_micros)
-            assert (get_counts(shown), shown.drift, shown.asked) == (get_counts(real), real.drift, real.asked)
+            assert (get_counts(shown), shown.drift, shown.requested_level) == (
+                get_counts(real),
+                real.drift,
+                real.requested_level,
+            )
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Follower]:
+def follower(tmp_path: Path) -> Iterator[Follower]:
     with closing(Index(tmp_path, PROJECTIONS, int)) as index:
         yield Follower(index)
 
 
-def answer(world: World, chance: random.Random) -> None:
+def answer(world: World, rng: random.Random) -> None:
     """Decide some of the open requests, of whatever kind."""
     over = {event.request_id for event in world.events("approval.events", Resolved)}
     for event in world.events("approval.events", RequestOpened):
-        if event.request_id not in over and chance.random() < 0.6:
-            good = chance.random() < (0.6 if event.kind in ("level", "output") else 0.9)
-            said = {"audit": (WRONG, {"choice": "correct"}), "output": ({"choice": "destroy"}, {"choice": "release"})}
-            more = {"request_id": event.request_id, **said.get(event.kind, ({}, {}))[good]}
+        if event.request_id not in over and rng.random() < 0.6:
+            good = rng.random() < (0.6 if event.kind in ("level", "output") else 0.9)
+            reply = {"audit": (WRONG, {"choice": "correct"}), "output": ({"choice": "destroy"}, {"choice": "release"})}
+            more = {"request_id": event.request_id, **reply.get(event.kind, ({}, {}))[good]}
             world.decide(event.job_id, "approve" if good else "deny", "mia", **more)
 
 
 @pytest.mark.parametrize("seed", [1, 24])
-def test_the_score_is_the_gates_after_every_step_of_a_random_life(page: Follower, seed: int) -> None:
+def test_the_score_is_the_gates_after_every_step_of_a_random_life(follower: Follower, seed: int) -> None:
     """Two domains, audits, second reviews, held outputs, sign-offs and new versions; much in the same millisecond."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     levels = (
         RICH.replace("_days: 1", '_days: 1\n  topics: ["job.crm.*", "job.pay.*"]') + 'domains: {pay: ["job.pay.*"]}'
     )
     policy = files(**{"levels.yaml": levels, "audit-policy.yaml": ALL, "contract.yaml": SECOND})
     world = World(policy)
     for number in range(36):
-        topic = chance.choices(["job.crm.read", "job.pay.bill", "job.other"], [8, 3, 1])[0]
-        run(world, f"j{number}", topic, LEAK if chance.random() < 0.2 else b"{}", succeeded=chance.random() < 0.9)
-        answer(world, chance)
-        match chance.randrange(30):
+        topic = rng.choices(["job.crm.read", "job.pay.bill", "job.other"], [8, 3, 1])[0]
+        run(world, f"j{number}", topic, LEAK if rng.random() < 0.2 else b"{}", succeeded=rng.random() < 0.9)
+        answer(world, rng)
+        match rng.randrange(30):
             case 0:
                 report_incident(world, f"i{number}")
             case 1:
                 world.submit(f"no{number}", "job.forbidden")
             case 2 | 3:
-                set_level(world, chance.randrange(3))
+                set_level(world, rng.randrange(3))
             case 4:
                 world.activate({**policy, "agents.yaml": policy["agents.yaml"].replace("'1'", f"'{number}'")})
             case 5 | 6 | 7:
                 world.advance(13 * 3600)
-        page.check(world)
+        follower.check(world)
     assert {"requested", "set"} <= {change for change, _, _ in changes(world)}
 
 
-def test_rare_ends_of_a_job_count_as_at_the_gate(page: Follower) -> None:
+def test_rare_ends_of_a_job_count_as_at_the_gate(follower: Follower) -> None:
     """Emergency access that was wrong is an error. A breach and an output that nobody decided count as nothing."""
     free = RICH.replace("require_approval", "allow")
     world = audit_world(**{"levels.yaml": free, "output-policy.yaml": OUTPUTS})
-    broken(world)
+    use_break_glass(world)
     world.submit("breach", "job.x")
     (grant,) = world.grants("breach")
     world.start(grant)
     breach = Breached(**ids(grant), worker_id="w1", constraint="network_allowlist", detail="x", prevented=True)
-    world.plain("job.starts", "deployer", breach)
+    world.write_unsigned("job.starts", "deployer", breach)
     world.finish(grant)
     world.decide("breach", "approve", choice="release")
     run(world, "left", content=LEAK)
     world.advance((world.request("left").expires_at_ms - world.log.clock_ms) / 1000)
-    page.check(world)
-    assert (page.score(world).successes, page.score(world).errors) == (1, 1)
+    follower.check(world)
+    assert (follower.score(world).successes, follower.score(world).errors) == (1, 1)
 
 
 @pytest.mark.parametrize(("level", "failures", "needed"), [(0, 1, (3, 0)), (0, 2, (6, 0)), (1, 0, (3, 6))])
 def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_names(
-    page: Follower, level: int, failures: int, needed: tuple[int, int]
+    follower: Follower, level: int, failures: int, needed: tuple[int, int]
 ) -> None:
     """Whichever is furthest: the number of successes, the error rate, or the evidence."""
     world = World(files(**{"levels.yaml": RICH}))
@@ -136,7 +142,7 @@ def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_na
     world.submit("first", "job.x")
     for number in range(failures):
         run(world, f"bad{number}", succeeded=False)
-    far = page.distance(world)
+    far = follower.distance(world)
     assert (far.successes, far.labels) == needed
     for number in range(max(needed)):
         assert ("requested", level, far.next_level) not in changes(world)
@@ -145,13 +151,13 @@ def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_na
 
 
 @pytest.mark.parametrize("levels", [AUTONOMY, RICH], ids=["rate", "drift"])
-def test_the_gate_demotes_after_exactly_the_errors_that_the_page_names(page: Follower, levels: str) -> None:
+def test_the_gate_demotes_after_exactly_the_errors_that_the_page_names(follower: Follower, levels: str) -> None:
     """By the error rate, which needs twenty jobs, or by drift."""
     world = World(files(**{"levels.yaml": levels}))
     set_level(world, 2)
     for number in range(4):
         run(world, f"j{number}", succeeded=number != 2)
-    far = page.distance(world)
+    far = follower.distance(world)
     assert (far.next_level, far.after_violation, far.after_incident) == (None, 0, 0)
     for number in range(far.errors or 0):
         assert changes(world)[-1][0] == "set"
@@ -159,23 +165,23 @@ def test_the_gate_demotes_after_exactly_the_errors_that_the_page_names(page: Fol
     assert changes(world)[-1] == ("demoted", 2, far.after_errors)
 
 
-def test_the_error_estimate_is_the_audit_reports(page: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_estimate_is_the_audit_reports(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
     """With too many samples it is the report's for a shorter period."""
-    world = lived(30)
+    world = build_audited_world(30)
     world.log.advance(HOUR_MS)
     run(world, "late", "job.deploy")
     for samples_max, begins in ((500, 0), (0, world.log.clock_ms // HOUR_MS * HOUR_MS)):
         monkeypatch.setattr(standing, "SAMPLES_MAX", samples_max)
-        found, since_ms = standing.error_rate(page.follow(world), "deployer", 0)
+        estimate, since_ms = standing.estimate_agent_error_rate(follower.follow(world), "deployer", 0)
         real = of_log(world.records(), begins, agent="deployer").whole
-        assert found is not None
-        assert (since_ms, found.population, found.judged, found.waiting) == (
+        assert estimate is not None
+        assert (since_ms, estimate.population, estimate.judged, estimate.waiting) == (
             begins,
             real.jobs,
             real.judged,
             real.waiting,
         )
-        assert (found.rate and float(found.rate), float(found.low), float(found.high)) == (
+        assert (estimate.rate and float(estimate.rate), float(estimate.low), float(estimate.high)) == (
             real.rate,
             real.low,
             real.high,

@@ -39,14 +39,14 @@ CHANGED: Final = "This call has not run, because its tool has changed since the 
 
 
 class CallCallbacks(NamedTuple):
-    """The callbacks of one call: ``run`` a tool, get its definition, and ``say`` to the user that a wait begins.
+    """The callbacks of one call: run a tool, get its definition, and tell the user that a wait begins.
 
-    ``run`` returns the server's response. ``define`` takes a name, and whether to bypass the cached list of tools.
+    ``run`` returns the server's response. ``get_definition`` takes a name, and whether to bypass the cache of tools.
     """
 
     run: Callable[[str, Any], Awaitable[Message]]
-    define: Callable[[str, bool], Awaitable[Message]]
-    say: Callable[[str], None]
+    get_definition: Callable[[str, bool], Awaitable[Message]]
+    report_progress: Callable[[str], None]
 
 
 class _ToolChanged(Failed):
@@ -118,7 +118,7 @@ class ToolJobs:
         """Run the permitted call and return the raw result. Raises Failed."""
 
         async def run_unless_changed() -> Message:
-            if not job_id.startswith(self._make_id_prefix(tool, await callbacks.define(tool, has_waited))):
+            if not job_id.startswith(self._make_id_prefix(tool, await callbacks.get_definition(tool, has_waited))):
                 raise _ToolChanged
             output = to_output(await callbacks.run(tool, payload))
             if self._output_schemas.get(tool) is not None:
@@ -153,7 +153,7 @@ class ToolJobs:
     async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
         tool = params["name"]
         async with self.notes.lock(tool, get_object(params, "arguments")) as note:
-            definition = await callbacks.define(tool, bool(note.job_id))
+            definition = await callbacks.get_definition(tool, bool(note.job_id))
             try:
                 before, status = (note.job_id, note.started), None
                 if note.started:
@@ -174,7 +174,7 @@ class ToolJobs:
                 raise
             if status.done:
                 return self._build_answer(status, tool, earlier=before == (note.job_id, note.started))
-        callbacks.say(status.message.partition(". ")[0])
+        callbacks.report_progress(status.message.partition(". ")[0])
         if (remaining_sec := deadline - time.monotonic()) > 0:
             status = await self._wait(status.job_id, tool, callbacks, remaining_sec)
         return self._build_answer(status, tool)

@@ -131,8 +131,8 @@ class HttpServer(Server):
             self._resolve(request_id, error)
         except TRANSPORT_ERRORS as error:  # its text may quote a header
             is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
-            why = "untrusted certificate; name your CA in SSL_CERT_FILE" if is_untrusted else type(error).__name__
-            self._resolve(request_id, NoAnswer(f"the MCP server gave no answer: {why}"))
+            reason = "untrusted certificate; name your CA in SSL_CERT_FILE" if is_untrusted else type(error).__name__
+            self._resolve(request_id, NoAnswer(f"the MCP server gave no answer: {reason}"))
         if method == "notifications/initialized":
             if self._listener is not None:
                 self._listener.cancel()

@@ -40,7 +40,7 @@ const originals = new WeakMap();
 // Whether the tool now passes the gate whenever it runs inside a gated tool, or needs none.
 function gateInPlace(tools, name) {
   const tool = tools[name];
-  if (originals.has(tool.execute) || !tool.execute) return !!tool.execute || !isProviders(tool);
+  if (originals.has(tool.execute) || !tool.execute) return !!tool.execute || !isProviderTool(tool);
   const original = tool.execute.bind(tool);
   const execute = (input, call) => (delegation.getStore()?.gate(name, original) ?? original)(input, call);
   originals.set(execute, original);
@@ -56,7 +56,7 @@ export function gated(group, tools, options = {}) {
   const fields = { correlation_id: runId, ...options.fields };
   const names = Object.keys(tools).filter((name) => !ungated.includes(name));
   const functionOf = (name) => originals.get(tools[name].execute) ?? tools[name].execute?.bind(tools[name]);
-  const topicOf = (name) => topics[name] ?? `job.${topicWord(group)}.${topicWord(name)}`;
+  const topicOf = (name) => topics[name] ?? `job.${toTopicSegment(group)}.${toTopicSegment(name)}`;
   // An id says whose job it is: the model must not run one tool with the permission of another.
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
   const waiting = new Set();
@@ -130,7 +130,7 @@ export function gated(group, tools, options = {}) {
     if (tool.execute) gateInPlace(tools, name); // for a tool that calls another one's `execute` itself
     const original = functionOf(name);
     if (!names.includes(name) && !original) return [name, tool];
-    if (isProviders(tool) && !original) {
+    if (isProviderTool(tool) && !original) {
       throw new ClientError("settings", `the provider runs \`${name}\` itself; remove it, or name it in \`ungated\``);
     }
     if (!original && !workers.includes(name)) {
@@ -167,7 +167,7 @@ export function gated(group, tools, options = {}) {
   return { ...Object.fromEntries(Object.entries(tools).map(wrap)), ...added };
 }
 
-const isProviders = (tool) => tool.type?.startsWith("provider");
+const isProviderTool = (tool) => tool.type?.startsWith("provider");
 
 // Providers reject a whole request if a picture in it is broken.
 function withoutBrokenMedia({ toModelOutput: original }) {
@@ -180,11 +180,11 @@ function withoutBrokenMedia({ toModelOutput: original }) {
 }
 
 // As `topic_word` in schemas/files/names.py.
-function topicWord(name) {
+function toTopicSegment(name) {
   const [head, ...rest] = name.split(/[^\0-\x7f]+/);
   if (rest.length) {
     let code = 0xcbf29ce484222325n;
-    for (const letter of name) code = BigInt.asUintN(64, (code ^ BigInt(letter.codePointAt(0))) * 0x100000001b3n);
+    for (const char of name) code = BigInt.asUintN(64, (code ^ BigInt(char.codePointAt(0))) * 0x100000001b3n);
     name = `${head.slice(0, 24)}_${code.toString(16).padStart(16, "0")}${rest.join("_").slice(-24)}`;
   }
   return name.replace(/[^\w-]/gu, "_").replace(/^(?![a-z0-9])/i, "x").toLowerCase();
@@ -199,6 +199,6 @@ async function digest(...parts) {
 async function last(result) {
   if (!result?.[Symbol.asyncIterator]) return result;
   let output;
-  for await (const each of result) output = each;
+  for await (const item of result) output = item;
   return output;
 }

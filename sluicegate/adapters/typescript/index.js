@@ -9,8 +9,8 @@ const PAUSE_SEC_MAX = 2;
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
 const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
 const OPEN_CALLS_MAX = 100; // how many calls that have not ended keep their objects in this process
-const KEPT_BY_THE_API = ["max_runtime_sec", "max_output_bytes"];
-const UNFIT = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
+const ENFORCED_BY_API = ["max_runtime_sec", "max_output_bytes"];
+const BAD_ARGUMENT_CODES = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
 const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 
 // The objects of this process's calls that have not ended. A server may make a new client for each request.
@@ -53,11 +53,11 @@ export class Client {
   }
 
   call(topic, payload, run, { jobId = crypto.randomUUID(), fields, ...options } = {}) {
-    return this.#live(jobId, { ...fields, topic, payload, job_id: jobId }, run, options);
+    return this.#runLifecycle(jobId, { ...fields, topic, payload, job_id: jobId }, run, options);
   }
 
   resume(jobId, run, options = {}) {
-    return this.#live(jobId, undefined, run, options);
+    return this.#runLifecycle(jobId, undefined, run, options);
   }
 
   get(jobId, waitSec = WAIT_SEC) {
@@ -76,21 +76,21 @@ export class Client {
     return this.#send("GET", "/v1/tools");
   }
 
-  async #live(jobId, submission, run, { waitSec = WAIT_SEC, enforces = [], signal }) {
+  async #runLifecycle(jobId, submission, run, { waitSec = WAIT_SEC, enforces = [], signal }) {
     const claim = crypto.randomUUID();
     const deadline = nowSec() + waitSec;
-    const left = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
+    const remainingSec = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
     const key = JSON.stringify([this.#url, this.#headers.Authorization, jobId]);
     const own = { ...openCalls.get(key), ...(submission && { submission }) };
     // The log may hold only the hash of a large argument, so each request has the payload.
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
-    const start = (path, more) => this.#send("POST", path, { ...more, payload, claim, wait_sec: left() }, { signal });
+    const start = (path, more) => this.#send("POST", path, { ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
       const first = submission && { ...submission, payload_types: types.length ? types : undefined };
       status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), first);
-      while (!status.done && status.state !== "permitted" && left()) status = await start(pathOf(jobId, "/start"));
+      while (!status.done && status.state !== "permitted" && remainingSec()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();
     } catch (error) {
       if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without an agent API the job expires
@@ -102,8 +102,8 @@ export class Client {
       status = answer = await this.#report(jobId, own.outcome);
     }
     try {
-      const get = () => this.#send("GET", pathOf(jobId), { wait_sec: left() }, { signal });
-      while (own.outcome && !status.done && left()) status = await get();
+      const get = () => this.#send("GET", pathOf(jobId), { wait_sec: remainingSec() }, { signal });
+      while (own.outcome && !status.done && remainingSec()) status = await get();
       // Only the answer to a report has the parts that are not in the log.
       const isReleased = status !== answer && ["passed", "redacted", "incomplete"].includes(status.review);
       if (own.outcome && isReleased) status = await this.#report(jobId, own.outcome);
@@ -138,7 +138,7 @@ export class Client {
     const send = (output) =>
       this.#send("POST", pathOf(jobId, "/output"), { output, succeeded, interrupted, wait_sec: 0 }, { patience: 6 });
     return send(output)
-      .catch((error) => (UNFIT.includes(error.code) ? send(unreviewable(error)) : Promise.reject(error)))
+      .catch((error) => (BAD_ARGUMENT_CODES.includes(error.code) ? send(unreviewable(error)) : Promise.reject(error)))
       .catch((error) => {
         throw new ClientError("unreported", `job \`${jobId}\` has run, but its output is not reported: ${error.message}`);
       });
@@ -153,13 +153,13 @@ export class Client {
     const request = { method, body, headers, redirect: "manual" };
     for (let pauseSec = 0.05, deadline; ; pauseSec = Math.min(2 * pauseSec, PAUSE_SEC_MAX)) {
       const limitSec = (given.wait_sec ?? 0) + ANSWER_SEC_MAX + (body?.length ?? 0) / REVIEWED_BYTES_PER_SEC_MIN;
-      const tried = await within(limitSec, signal, (signal) => exchange(url, { ...request, signal }));
-      if (tried.answer) return tried.answer;
+      const attempt = await withTimeout(limitSec, signal, (signal) => exchange(url, { ...request, signal }));
+      if (attempt.answer) return attempt.answer;
       signal?.throwIfAborted();
       deadline ??= nowSec() + this.#retrySec * patience;
-      const sec = tried.afterSec + (pauseSec * (1 + Math.random())) / 2; // so that clients do not return together
+      const sec = attempt.afterSec + (pauseSec * (1 + Math.random())) / 2; // so that clients do not return together
       if (nowSec() + sec > deadline) {
-        throw new ClientError("unavailable", `the agent API at \`${this.#url}\` is not available: ${tried.why}`);
+        throw new ClientError("unavailable", `the agent API at \`${this.#url}\` is not available: ${attempt.reason}`);
       }
       await new Promise((resolve) => setTimeout(resolve, sec * 1000));
     }
@@ -178,7 +178,7 @@ export function textOf(status) {
 }
 
 export function messageOf(error) {
-  if (UNFIT.includes(error?.code)) return `This call has not run, because of its arguments: ${error.message}`;
+  if (BAD_ARGUMENT_CODES.includes(error?.code)) return `This call has not run, because of its arguments: ${error.message}`;
   switch (error?.code) {
     case "unreported":
       return "This call has run, but its output could not be reviewed. Do not run it again. Tell the user.";
@@ -200,19 +200,19 @@ async function exchange(url, request) {
     response = await fetch(url, request);
     answer = await (response.headers.get("Content-Type")?.includes("json") ? response.json() : response.text());
   } catch (error) {
-    const why = `${error?.cause?.message || error?.message}; check SLUICEGATE_URL, and that \`sluicegate up\` runs`;
-    return { why, afterSec: 0 };
+    const reason = `${error?.cause?.message || error?.message}; check SLUICEGATE_URL, and that \`sluicegate up\` runs`;
+    return { reason, afterSec: 0 };
   }
   if (response.ok && (answer?.state || answer?.tools)) return { answer };
-  const why = answer?.detail ?? `HTTP ${response.status} is not the answer of an agent API; check SLUICEGATE_URL`;
+  const reason = answer?.detail ?? `HTTP ${response.status} is not the answer of an agent API; check SLUICEGATE_URL`;
   if (response.status < 500 && ![408, 429].includes(response.status)) {
-    throw new ClientError(answer?.code ?? "not_a_door", why);
+    throw new ClientError(answer?.code ?? "not_a_door", reason);
   }
-  return { why, afterSec: Number(response.headers.get("Retry-After")) || 0 };
+  return { reason, afterSec: Number(response.headers.get("Retry-After")) || 0 };
 }
 
 // Not AbortSignal.timeout: inside AbortSignal.any, Node can collect that before it fires.
-async function within(sec, signal, work) {
+async function withTimeout(sec, signal, work) {
   const limit = new AbortController();
   const timer = setTimeout(() => limit.abort(new Error("the time is up")), Math.min(sec * 1000, TIMER_MS_MAX));
   try {
@@ -223,11 +223,11 @@ async function within(sec, signal, work) {
 }
 
 async function outcomeOf(run, { payload, payload_types, constraints }, submission, enforces, signal) {
-  const unkept = Object.keys(constraints)
-    .filter((name) => !KEPT_BY_THE_API.includes(name) && !enforces.includes(name))
+  const unenforced = Object.keys(constraints)
+    .filter((name) => !ENFORCED_BY_API.includes(name) && !enforces.includes(name))
     .filter((name) => !(["read_only", "dry_run"].includes(name) && constraints[name] === false));
-  const notRun = (type, why) => interruption(type, `the call has not run: ${why}`);
-  if (unkept.length) return notRun("ConstraintUnenforceable", `the tool does not enforce ${unkept.join(", ")}`);
+  const notRun = (type, reason) => interruption(type, `the call has not run: ${reason}`);
+  if (unenforced.length) return notRun("ConstraintUnenforceable", `the tool does not enforce ${unenforced.join(", ")}`);
   if (!run) return notRun("NoFunction", "no worker runs it, and it has no function; give it one, or leave it ungated");
   let input;
   try {
@@ -239,7 +239,7 @@ async function outcomeOf(run, { payload, payload_types, constraints }, submissio
   }
   try {
     const work = (signal) => run(input, { constraints, signal });
-    return outcome(await within(constraints.max_runtime_sec ?? Infinity, signal, work), { succeeded: true });
+    return outcome(await withTimeout(constraints.max_runtime_sec ?? Infinity, signal, work), { succeeded: true });
   } catch (error) {
     return outcome({ error: describedError(error) }, { succeeded: false, interrupted: !!signal?.aborted, error });
   }

@@ -21,8 +21,8 @@ const FROM_JSON = {
 export function toJson(value, types = [], path = [], isInError = false) {
   isInError ||= value instanceof Error;
   const typed = (type, json) => (types.push([path, type]), json);
-  const part = (each, step) => toJson(each, types, [...path, step], isInError);
-  const fault = (what) => new TypeError(`\`${["$", ...path].join(".").slice(0, 200)}\` ${what}`);
+  const part = (item, step) => toJson(item, types, [...path, step], isInError);
+  const fault = (problem) => new TypeError(`\`${["$", ...path].join(".").slice(0, 200)}\` ${problem}`);
   if (value === undefined) return typed("undefined", null);
   if (typeof value === "bigint") return typed("bigint", String(value));
   if (typeof value === "number" && !Number.isFinite(value)) return typed("number", String(value));
@@ -45,13 +45,13 @@ export function toJson(value, types = [], path = [], isInError = false) {
   if (value instanceof Set && !Object.keys(value).length) return typed("Set", Array.from(value, part));
   const isMap = value instanceof Map && !Object.keys(value).length;
   if (isMap && [...value.keys()].some((key) => typeof key !== "string")) return typed("Map", Array.from(value, part));
-  const entries = (isMap ? [...value] : readable(value)).filter(([, each]) => each !== undefined);
-  const json = Object.fromEntries(entries.map(([key, each]) => [key, part(each, key)]));
+  const entries = (isMap ? [...value] : readableEntries(value)).filter(([, item]) => item !== undefined);
+  const json = Object.fromEntries(entries.map(([key, item]) => [key, part(item, key)]));
   return isMap ? typed("Map", json) : json;
 }
 
 // All that a function such as `toModelOutput` can read of an object: also hidden properties, getters and entries.
-function readable(value) {
+function readableEntries(value) {
   const names = Object.getOwnPropertyNames(value);
   for (let at = Object.getPrototypeOf(value); at && at !== Object.prototype; at = Object.getPrototypeOf(at)) {
     names.push(...Object.entries(Object.getOwnPropertyDescriptors(at)).flatMap(([name, { get }]) => (get ? [name] : [])));
@@ -83,10 +83,10 @@ export function restore(changed, sent, original, { isOutput }) {
   if (JSON.stringify(changed) === JSON.stringify(sent)) return original;
   const types = [];
   toJson(original, types);
-  if (!types.some(([path]) => !path.length) && [changed, sent].every((each) => each && typeof each === "object")) {
-    const part = (each, key) => (Object.hasOwn(sent, key) ? restore(each, sent[key], original[key], { isOutput }) : each);
+  if (!types.some(([path]) => !path.length) && [changed, sent].every((item) => item && typeof item === "object")) {
+    const part = (item, key) => (Object.hasOwn(sent, key) ? restore(item, sent[key], original[key], { isOutput }) : item);
     if (Array.isArray(changed)) return changed.length === sent.length ? changed.map(part) : changed;
-    const fields = Object.fromEntries(Object.entries(changed).map(([key, each]) => [key, part(each, key)]));
+    const fields = Object.fromEntries(Object.entries(changed).map(([key, item]) => [key, part(item, key)]));
     // It keeps its methods, unless one of them could give the old value, or a getter a field that was removed.
     const isInstance = Object.prototype.toString.call(original) === "[object Object]" && !original.toJSON;
     const keepsClass = isInstance && Object.keys(sent).every((key) => Object.hasOwn(changed, key));

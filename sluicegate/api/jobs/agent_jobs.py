@@ -18,13 +18,21 @@ from typing import Any, Final, ParamSpec, TypeVar
 import msgspec
 
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.jobs.job import Job, runner_of
+from sluicegate.api.jobs.job import Job, derive_runner_id
 from sluicegate.clients.grants.attempts import WorkerEvents, check_output
 from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
 from sluicegate.clients.grants.consumer import find_signature_fault
 from sluicegate.clients.handler.capabilities import OUTPUT
 from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
-from sluicegate.clients.handler.judging import REVOKED, EnforcedLimits, Judgement, Refuse, Start, Wait, judge_grant
+from sluicegate.clients.handler.grant_decision import (
+    REVOKED,
+    EnforcedLimits,
+    Judgement,
+    Refuse,
+    Start,
+    Wait,
+    judge_grant,
+)
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
@@ -33,7 +41,7 @@ from sluicegate.schemas.events import ApiReview, Event, Grant, Refused, Withdraw
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import Headers, Out, Record
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
@@ -44,7 +52,7 @@ INDEX_LAG_SEC_MAX: Final = 1.0
 """How long a call waits for what another agent API may have read first."""
 RECHECK_SEC: Final = 1.0
 """How often a paused grant is checked again."""
-HAND_OUT_MS_MAX: Final = 60_000
+PERMISSION_DELIVERY_MS_MAX: Final = 60_000
 """How long after the end of its grant a permission that was taken in time may still reach its caller."""
 THREADS_MAX: Final = 4
 """How many of the agent API's threads one agent may use at a time."""
@@ -86,7 +94,7 @@ class AgentJobs:
 
     def find_by_claim(self, claim: str, prefix: str = "") -> Job | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
-        job_id = self._backend.index.find_started_by(self.agent_id, runner_of(claim), prefix)
+        job_id = self._backend.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def find_last(self, prefix: str) -> Job | None:
@@ -197,11 +205,11 @@ class AgentJobs:
 
         ``check_caller`` raises if the caller may no longer have it.
         """
-        runner = runner_of(claim)
+        runner = derive_runner_id(claim)
 
         def is_available(job: Job) -> bool:
-            taken = job.state == "running" and job.runner == runner and job.grant is not None
-            return (job.state == "ready" or taken) and not job.closed
+            is_taken = job.state == "running" and job.runner == runner and job.grant is not None
+            return (job.state == "ready" or is_taken) and not job.closed
 
         # A decision and its grant are in two topics: an allowed job is `queued` for a moment.
         await self.wait_until(
@@ -233,7 +241,7 @@ class AgentJobs:
         if (fault := find_signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
             return Refuse(*fault)
         pool_args: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
-        at_ms = wall_clock.now_ms() - (HAND_OUT_MS_MAX if job.state == "running" else 0)
+        at_ms = wall_clock.now_ms() - (PERMISSION_DELIVERY_MS_MAX if job.state == "running" else 0)
         judgement = await self.run_in_thread(judge_grant, grant, at_ms, (), None, **pool_args)
         control = await self._backend.get_control()  # last, because asking for the key may take time
         if (revoked := describe_revocation(grant, control)) is not None:
@@ -286,10 +294,10 @@ class AgentJobs:
         if result.succeeded:
             result = msgspec.structs.replace(result, succeeded=succeeded, interrupted=interrupted, api_review=review)
         breaches = [events.build_breached(grant, 1, breach, record.headers) for breach in result.breaches]
-        outs = await self.run_in_thread(
+        outputs = await self.run_in_thread(
             events.build_output, result, record.headers, [breach.constraint for breach in result.breaches]
         )
-        return await self._send_to_outputs(job, *breaches, *outs)
+        return await self._send_to_outputs(job, *breaches, *outputs)
 
     async def withdraw(self, job_id: str) -> Job:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
@@ -330,10 +338,10 @@ class AgentJobs:
         events.set_signer(self._backend.pool_signer, wall_clock.now_ms)
         return events
 
-    async def _send_to_outputs(self, job: Job, *outs: Out) -> Job:
+    async def _send_to_outputs(self, job: Job, *outputs: OutputRecord) -> Job:
         """Publish these worker events, and wait until the job's state has changed."""
         publish = self._backend.publisher.publish
-        await self.run_in_thread(lambda: [publish(*msgspec.structs.astuple(out)) for out in outs])
+        await self.run_in_thread(lambda: [publish(*msgspec.structs.astuple(output)) for output in outputs])
 
         def has_changed(current: Job) -> bool:
             if job.runner is not None:  # a report; the time for it may end while it is under way

@@ -76,7 +76,7 @@ class Backend:
         return self._caught_up or not self._control.latest.first_token_at_ms
 
     @property
-    def _kept_ms(self) -> int:
+    def _retention_ms(self) -> int:
         return self._control.latest.settings.idempotency_window_sec * 1000 + KEPT_LONGER_MS
 
     async def get_control(self) -> ControlState:
@@ -137,7 +137,7 @@ class Backend:
             time.sleep(POLL_SEC)
             return
         if self._tail is None:
-            self._tail = self._open_tail(first_ms - self._kept_ms)
+            self._tail = self._open_tail(first_ms - self._retention_ms)
         records, positions = self._tail.poll(POLL_SEC), self._tail.positions()
         if records:
             self._index_records(records, positions)
@@ -168,7 +168,7 @@ class Backend:
             elif isinstance(event, (SubmissionEvent, Grant)):
                 entries.append((agent_id, job_id, Entry(record, event)))
         behind = [partition for partition, end in self._startup_end_offsets.items() if positions[partition] < end]
-        self.index.add(entries, positions, self._kept_ms, behind)
+        self.index.add(entries, positions, self._retention_ms, behind)
         self.replies.update(replies)  # only now: whoever sees a reply must see what came before it
         while len(self.replies) > REPLIES_MAX:
             self.replies.popitem(last=False)

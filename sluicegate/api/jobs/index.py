@@ -78,8 +78,8 @@ class JobIndex:
             reached_ms = 0
             for agent, job, (record, event) in entries:
                 runner = event.worker_id if isinstance(event, AttemptStarted) else None
-                place = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
-                row = (*place, record.timestamp_ms, get_outcome(event) is not None, runner, _encode_record(record))
+                row_key = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
+                row = (*row_key, record.timestamp_ms, get_outcome(event) is not None, runner, _encode_record(record))
                 db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
                 reached_ms = self._reached_ms[record.topic, record.partition] = record.timestamp_ms
             reached_ms = min([reached_ms, *(self._reached_ms.get(partition, 0) for partition in behind)])

@@ -30,7 +30,7 @@ class Entry(NamedTuple):
     event: Event
 
 
-def runner_of(claim: str) -> str:
+def derive_runner_id(claim: str) -> str:
     """The name in the log of the call that runs a job. It is a hash, because agents choose their claims."""
     return f"{AGENT_POOL}.{hashlib.sha256(claim.encode()).hexdigest()[:24]}"
 
@@ -47,7 +47,7 @@ class Job:
         self.fold = JobFold(Handle.of_job(agent_id, job_id), keys)
         entries = list(entries)
         for _, event in entries:
-            self.fold.see(event)
+            self.fold.apply(event)
         submission = self.fold.submission
         view = submission.view
         self.job_id, self.job_hash = job_id, submission.job_hash
@@ -62,9 +62,9 @@ class Job:
         self._overdue_at_ms = 0
         for record, event in entries:
             if isinstance(event, (Grant, SubmissionEvent)) and event.submission_seq == view.submission_seq:
-                self._see(record, event, view.attempt)
+                self._apply(record, event, view.attempt)
 
-    def _see(self, record: Record, event: Event, attempt: int) -> None:
+    def _apply(self, record: Record, event: Event, attempt: int) -> None:
         if isinstance(event, Grant) and event.attempt == attempt:
             self.grant, self.grant_record = event, record
         elif isinstance(event, (Quarantined, Result)):

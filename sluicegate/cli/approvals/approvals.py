@@ -17,7 +17,7 @@ from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.records import Severity, TierWord
+from sluicegate.schemas.records import RiskTier, Severity
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 
@@ -54,7 +54,7 @@ RequestsArgument = Annotated[list[str], Argument(metavar="REQUEST...", help="The
 def list_(
     queue: Annotated[str, Option(help="Only this queue.")] = "",
     mine: Annotated[bool, Option("--mine", help="Only what you have claimed.")] = False,
-    tier: Annotated[TierWord | None, Option(help="Only requests of this risk tier.")] = None,
+    tier: Annotated[RiskTier | None, Option(help="Only requests of this risk tier.")] = None,
     claim: Annotated[bool, Option("--next", help="Instead claim the most urgent request that you may decide.")] = False,
     person: AsPerson = "",
     as_json: JsonOption = False,
@@ -198,10 +198,10 @@ def _parse_permit(text: str) -> Permit:
     from sluicegate.schemas.events import Permit
 
     uses, _, rest = text.partition(",")
-    lasts, _, budget = rest.partition(",")
+    duration, _, budget = rest.partition(",")
     try:
         return Permit(
-            uses_max=int(uses), lasts_sec=parse_duration_sec(lasts), budget_usd=float(budget) if budget else None
+            uses_max=int(uses), lasts_sec=parse_duration_sec(duration), budget_usd=float(budget) if budget else None
         )
     except ValueError:
         raise BadInput(f"permit `{text}` is not USES,TIME[,USD]; write for example `10,8h,500`") from None

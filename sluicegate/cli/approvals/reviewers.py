@@ -80,7 +80,7 @@ def _summarize_reviewer(
         "queues": [queue for queue in terms.queues if terms.can_serve(record.person, queue)],
         "lead": terms.is_lead(record.person),
         "away": terms.is_away(record.person, now_ms),
-        "deputies": [*([] if deputy is None else [deputy]), *[acting.person for acting in record.deputies]],
+        "deputies": [*([] if deputy is None else [deputy]), *[delegation.person for delegation in record.deputies]],
         "holds": claim_count,
         "record": record,
         "disagreement_at_most": float(bound),

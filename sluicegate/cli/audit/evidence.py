@@ -49,7 +49,7 @@ def write_evidence(out: Output, job: str, folder: Path, agent: str, log: Path | 
     from sluicegate.streams.log.reading import get_time_order
 
     with out.show_status("reading the log"):
-        tenant, starts, records = _read_all_records(settings, log)
+        tenant, start_offsets, records = _read_all_records(settings, log)
         records.sort(key=get_time_order)
         codec = Codec(get_registry(settings.registry_url))
         evidence = collect_evidence(records, codec, tenant, job, agent, load_trusted_keys(settings))
@@ -59,17 +59,17 @@ def write_evidence(out: Output, job: str, folder: Path, agent: str, log: Path | 
         raise typer.Exit(output.NEGATIVE)
     evidence = _add_title(out, settings, evidence)
     files = build_files(evidence)
-    missing = describe_missing_ranges(starts)
+    missing = describe_missing_ranges(start_offsets)
     files[EXPLANATION_FILE] = render_explanation(evidence, tenant, missing).encode()
     sums = [f"{hashlib.sha256(content).hexdigest()}  {name}\n" for name, content in sorted(files.items())]
     files[CHECKSUMS_FILE] = "".join(sums).encode()
     _write_files(folder, files)
-    out.print_json({"job_id": job, "events": len(evidence.pieces), "folder": str(folder), "title": evidence.title})
+    out.print_json({"job_id": job, "events": len(evidence.records), "folder": str(folder), "title": evidence.title})
     if missing:
         out.note(
             f"warning: the beginning of the log is missing ({missing[0]}); if there is an archive, set `archive_dir`"
         )
-    out.say(f"{len(evidence.pieces)} events of job {escape_line(job)} written to {escape_line(str(folder))}")
+    out.say(f"{len(evidence.records)} events of job {escape_line(job)} written to {escape_line(str(folder))}")
     out.suggest(f"open {folder / EXPLANATION_FILE}")
 
 
@@ -85,17 +85,18 @@ def _add_title(out: Output, settings: Settings, evidence: JobEvidence) -> JobEvi
         return evidence
 
 
-def describe_missing_ranges(starts: Mapping[PartitionId, int]) -> list[str]:
+def describe_missing_ranges(start_offsets: Mapping[PartitionId, int]) -> list[str]:
     """The parts that are missing from topics that should be kept for ever."""
     from sluicegate.streams.contract.topics import FOREVER, get_topic_spec
 
     truncated = [
         partition_id
-        for partition_id, start in sorted(starts.items())
+        for partition_id, start in sorted(start_offsets.items())
         if start and get_topic_spec(partition_id[0]).retention_ms == FOREVER
     ]
     return [
-        f"{topic}, partition {partition}, before offset {starts[topic, partition]}" for topic, partition in truncated
+        f"{topic}, partition {partition}, before offset {start_offsets[topic, partition]}"
+        for topic, partition in truncated
     ]
 
 
@@ -107,22 +108,22 @@ def _read_all_records(settings: Settings, log: Path | None) -> tuple[str, Mappin
         return settings.tenant, whole_log.starts, whole_log.records
     from sluicegate.streams.log.copy import read_header, read_records
 
-    tenant, _, starts = read_header(log)
-    return tenant, starts, list(read_records(log))
+    tenant, _, start_offsets = read_header(log)
+    return tenant, start_offsets, list(read_records(log))
 
 
 def build_files(evidence: JobEvidence) -> dict[str, bytes]:
     """The files of a job's evidence by name, without the explanation and the checksums."""
     files = {
-        EVENTS_FILE: b"".join([_format_event_line(number, piece) for number, piece in enumerate(evidence.pieces, 1)])
+        EVENTS_FILE: b"".join([_format_event_line(number, item) for number, item in enumerate(evidence.records, 1)])
     }
-    for number, piece in enumerate(evidence.pieces, 1):
-        files[format_record_path(number, piece)] = piece.record.value
-        if piece.signature is not None and piece.signature.public_key is not None:
-            files[f"{format_signed_path(number)}.message"] = piece.signature.message
-            files[f"{format_signed_path(number)}.signature"] = piece.signature.signature
-            key = base64.b64encode(ED25519_DER + base64.b64decode(piece.signature.public_key)).decode()
-            files[format_key_path(piece)] = PEM.format(key).encode()
+    for number, item in enumerate(evidence.records, 1):
+        files[format_record_path(number, item)] = item.record.value
+        if item.signature is not None and item.signature.public_key is not None:
+            files[f"{format_signed_path(number)}.message"] = item.signature.message
+            files[f"{format_signed_path(number)}.signature"] = item.signature.signature
+            key = base64.b64encode(ED25519_DER + base64.b64decode(item.signature.public_key)).decode()
+            files[format_key_path(item)] = PEM.format(key).encode()
     for snapshot in evidence.snapshots.values():
         files |= _build_policy_files(snapshot)
     if evidence.title is not None:
@@ -144,10 +145,10 @@ def _build_policy_files(snapshot: SnapshotPublished) -> dict[str, bytes]:
     return files
 
 
-def _format_event_line(number: int, piece: EvidenceRecord) -> bytes:
+def _format_event_line(number: int, item: EvidenceRecord) -> bytes:
     from sluicegate.streams.log.tables import to_stored_body, to_text
 
-    record = piece.record
+    record = item.record
     line = {
         "number": number,
         "topic": record.topic,
@@ -155,11 +156,11 @@ def _format_event_line(number: int, piece: EvidenceRecord) -> bytes:
         "offset": record.offset,
         "appended_at_ms": record.timestamp_ms,
         "key": to_text(record.key),
-        "type": piece.kind,
-        "sha256": piece.sha256,
-        "file": format_record_path(number, piece),
-        "signed_by": None if piece.signature is None else piece.signature.key_id,
-        "event": to_stored_body(piece.event),
+        "type": item.kind,
+        "sha256": item.sha256,
+        "file": format_record_path(number, item),
+        "signed_by": None if item.signature is None else item.signature.key_id,
+        "event": to_stored_body(item.event),
     }
     return json.dumps(line, ensure_ascii=True).encode() + b"\n"
 
@@ -175,9 +176,9 @@ def _write_files(folder: Path, files: dict[str, bytes]) -> None:
         raise BadInput(f"`{folder}` cannot be written ({error.strerror}); give another folder") from None
 
 
-def format_record_path(number: int, piece: EvidenceRecord) -> str:
+def format_record_path(number: int, item: EvidenceRecord) -> str:
     """The file with the exact value of a record."""
-    record = piece.record
+    record = item.record
     return f"records/{number:04}-{record.topic}-{record.partition}-{record.offset}.avro"
 
 
@@ -186,12 +187,12 @@ def format_signed_path(number: int) -> str:
     return f"signed/{number:04}"
 
 
-def format_key_path(piece: EvidenceRecord) -> str:
+def format_key_path(item: EvidenceRecord) -> str:
     """The file with the public key of a signature. Whoever had two keys has two files."""
-    assert piece.signature is not None
-    assert piece.signature.public_key is not None
-    fingerprint = hashlib.sha256(piece.signature.public_key.encode()).hexdigest()[:6]
-    return f"keys/{sanitize_file_name(piece.signature.key_id)}-{fingerprint}.pem"
+    assert item.signature is not None
+    assert item.signature.public_key is not None
+    fingerprint = hashlib.sha256(item.signature.public_key.encode()).hexdigest()[:6]
+    return f"keys/{sanitize_file_name(item.signature.key_id)}-{fingerprint}.pem"
 
 
 def format_policy_path(snapshot: SnapshotPublished) -> str:

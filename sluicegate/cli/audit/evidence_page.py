@@ -39,35 +39,35 @@ VERIFIED: Final = "Signature Verified Successfully"
 class ShellCheck(msgspec.Struct, frozen=True):
     """A shell command for a reader, and what it prints if nothing was changed."""
 
-    about: str
+    description: str
     command: str
-    prints: str
+    expected_output: str
 
 
 def render_explanation(evidence: JobEvidence, tenant: str, gone: Sequence[str] = ()) -> str:
     """Render the HTML. Untrusted text is escaped and made visible. ``gone`` names the missing parts of the log."""
-    numbers = {id(piece): number for number, piece in enumerate(evidence.pieces, 1)}
+    numbers = {id(item): number for number, item in enumerate(evidence.records, 1)}
     template = load_template(
         TEMPLATE,
         moment=format_time,
         counted=format_count,
         sentence=describe_event,
-        number=lambda piece: numbers[id(piece)],
+        number=lambda item: numbers[id(item)],
     )
-    verdicts = {piece.event.verdict_id: piece for piece in evidence.pieces if isinstance(piece.event, Verdict)}
+    verdicts = {item.event.verdict_id: item for item in evidence.records if isinstance(item.event, Verdict)}
     return template.render(
-        case=evidence,
+        evidence=evidence,
         tenant=tenant,
         gone=gone,
         warning=NOT_ENFORCED
-        if any(getattr(piece.event, "pool", "") == AGENT_POOL for piece in evidence.of("Decision"))
+        if any(getattr(item.event, "pool", "") == AGENT_POOL for item in evidence.of("Decision"))
         else "",
         events_file=EVENTS_FILE,
         folders={name: format_policy_path(snapshot) for name, snapshot in evidence.snapshots.items()},
         rule_text=lambda name, rule: _format_rule(evidence.snapshots.get(name), rule),
         verdicts=verdicts,
         people=_find_named_people(evidence),
-        signed=[(numbers[id(piece)], piece) for piece in evidence.pieces if piece.signature is not None],
+        signed=[(numbers[id(item)], item) for item in evidence.records if item.signature is not None],
         checks=_build_checks(evidence, numbers),
     )
 
@@ -85,9 +85,9 @@ def _find_named_people(evidence: JobEvidence) -> list[dict[str, Any]]:
     """Everybody who is named in an event, as the newest snapshot describes them."""
     events_json = json.dumps(
         [
-            msgspec.to_builtins(piece.event, builtin_types=(bytes,))
-            for piece in evidence.pieces
-            if piece.kind != "SnapshotPublished"
+            msgspec.to_builtins(item.event, builtin_types=(bytes,))
+            for item in evidence.records
+            if item.kind != "SnapshotPublished"
         ],
         default=str,
     )
@@ -108,30 +108,32 @@ def _build_checks(evidence: JobEvidence, numbers: Mapping[int, int]) -> list[She
     ]
     for snapshot in evidence.snapshots.values():
         path = f"{format_policy_path(snapshot)}/snapshot.json"
-        about = f"The policy has the digest that the decision names, {snapshot.name}."
-        checks.append(ShellCheck(about, f"sha256sum {path}", f"{snapshot.digest}  {path}"))
-    for piece in evidence.of("Decision", "Resolution", "Result"):
-        number = numbers[id(piece)]
-        path = format_record_path(number, piece)
-        about = f"Event {number} ({piece.kind}) is the record in the log at {_format_position(piece)}, byte for byte."
-        checks.append(ShellCheck(about, f"sha256sum {path}", f"{piece.sha256}  {path}"))
-    for number, piece in enumerate(evidence.pieces, 1):
-        if piece.signature is None or piece.signature.public_key is None:
+        description = f"The policy has the digest that the decision names, {snapshot.name}."
+        checks.append(ShellCheck(description, f"sha256sum {path}", f"{snapshot.digest}  {path}"))
+    for item in evidence.of("Decision", "Resolution", "Result"):
+        number = numbers[id(item)]
+        path = format_record_path(number, item)
+        description = (
+            f"Event {number} ({item.kind}) is the record in the log at {_format_position(item)}, byte for byte."
+        )
+        checks.append(ShellCheck(description, f"sha256sum {path}", f"{item.sha256}  {path}"))
+    for number, item in enumerate(evidence.records, 1):
+        if item.signature is None or item.signature.public_key is None:
             continue
-        name, size = format_signed_path(number), len(piece.record.value)
-        files = f"-inkey {format_key_path(piece)} -rawin -in {name}.message -sigfile {name}.signature"
+        name, size = format_signed_path(number), len(item.record.value)
+        files = f"-inkey {format_key_path(item)} -rawin -in {name}.message -sigfile {name}.signature"
         checks.append(
             ShellCheck(
-                f"Event {number} ({piece.kind}) was signed by {piece.signature.key_id}.",
+                f"Event {number} ({item.kind}) was signed by {item.signature.key_id}.",
                 f"openssl pkeyutl -verify -pubin {files}",
                 VERIFIED,
             )
         )
-        about = "The signed message ends with the record."
-        checks.append(ShellCheck(about, f"tail -c {size} {name}.message | sha256sum", f"{piece.sha256}  -"))
+        description = "The signed message ends with the record."
+        checks.append(ShellCheck(description, f"tail -c {size} {name}.message | sha256sum", f"{item.sha256}  -"))
     return checks
 
 
-def _format_position(piece: EvidenceRecord) -> str:
-    record = piece.record
+def _format_position(item: EvidenceRecord) -> str:
+    record = item.record
     return f"{record.topic}, partition {record.partition}, offset {record.offset}"

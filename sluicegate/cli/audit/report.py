@@ -144,8 +144,8 @@ def describe_rate(rate: ErrorRate) -> str:
     if rate.jobs == 0:
         return "no job finished"
     if rate.rate is None:
-        why = f"{format_count(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
-        return f"unknown: no sample has been judged ({why})"
+        reason = f"{format_count(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
+        return f"unknown: no sample has been judged ({reason})"
     interval = f"at least {format_lower_bound(rate.low)} and at most {format_upper_bound(rate.high)} at 95 %"
     if rate.wrong == 0:
         return f"none found; at most {format_upper_bound(rate.high)} at 95 %"

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from importlib import resources
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.cli.audit import report as words
+from sluicegate.cli.audit import report as report_text
 from sluicegate.schemas.formatting import (
     format_count,
     format_lower_bound,
@@ -41,19 +41,19 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         at_least=_with_no_break_percent(format_lower_bound),
         at_most=_with_no_break_percent(format_upper_bound),
         counted=format_count,
-        lasted=words.format_span,
+        duration=report_text.format_span,
         thousands=lambda number: "never" if number is None else f"{number:,}",
         weight=lambda number: "-" if number is None else f"{number:.4f}",
-        across=lambda value, top: round(SCALE_LEFT + SCALE * value / top, 1) if top else SCALE_LEFT,
+        to_x=lambda value, top: round(SCALE_LEFT + SCALE * value / top, 1) if top else SCALE_LEFT,
     )
     return template.render(
         report=audit_report,
         evidence=audit_report.evidence,
         source=source,
         tenant=tenant,
-        meaning=_with_no_break_percent(words.describe_rate),
-        caution=words.describe_open_samples,
-        reviewed=words.REVIEW_TEXTS,
+        describe_rate=_with_no_break_percent(report_text.describe_rate),
+        describe_open_samples=report_text.describe_open_samples,
+        review_texts=report_text.REVIEW_TEXTS,
         advice=build_sampling_advice(audit_report.allocation, audit_report.agent_id),
         tables=(("agent", audit_report.agents), ("topic", audit_report.topics), ("stratum", audit_report.strata)),
         entries_max=ENTRIES_MAX,

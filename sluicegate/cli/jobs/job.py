@@ -230,11 +230,11 @@ def _wait_until_known(settings: Settings, handle: Handle, wait_sec: float) -> bo
 
     def mentions_job(records: list[Record]) -> bool:
         events = (codec.decode_or_none(record.value) for record in records if record.key == key)
-        return any(fold.see(event) for event in events if event is not None)
+        return any(fold.apply(event) for event in events if event is not None)
 
     deadline = time.monotonic() + wait_sec
     with closing(Tail(settings, user, (), start={})) as tail:
-        tail.assign(dict.fromkeys(tail.partitions_of((DECISIONS,), key), handle.decisions_from))
+        tail.assign(dict.fromkeys(tail.list_partitions((DECISIONS,), key), handle.decisions_from))
         is_known = any(map(mentions_job, tail.read_to()))
         while not is_known and time.monotonic() < deadline:
             is_known = mentions_job(tail.poll(POLL_SEC))

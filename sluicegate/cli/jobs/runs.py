@@ -9,7 +9,7 @@ import typer
 from sluicegate.cli import output
 from sluicegate.cli.output import Output
 from sluicegate.processors.reports.sentences import describe_event
-from sluicegate.schemas.events import Refused, RunChanged, RunEnded, RunStarted, RunWord
+from sluicegate.schemas.events import Refused, RunAction, RunChanged, RunEnded, RunStarted
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def show_run(out: Output, run_id: str, events: list[RunEvent]) -> None:
 
 
 def control_run(
-    out: Output, settings: Settings, run_id: str, action: RunWord, actor: str, reason: str, step: str = ""
+    out: Output, settings: Settings, run_id: str, action: RunAction, actor: str, reason: str, step: str = ""
 ) -> None:
     """Cancel, pause, resume or retry a run and print the answer. Exits 1 when it is refused.
 

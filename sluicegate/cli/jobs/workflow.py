@@ -89,7 +89,7 @@ def simulate(
     The script maps a step's name to `result: {...}`, `verdict: approve` or `deny`, `fails: true`, or `silent: true`,
     optionally with `after_sec`, and with `then:` for the next person asked. A list gives one answer per attempt.
     """
-    from sluicegate.policies.workflows.drawing import render_mermaid
+    from sluicegate.policies.workflows.mermaid import render_mermaid
     from sluicegate.policies.workflows.simulation import ScriptFault, read_script
     from sluicegate.policies.workflows.simulation import simulate as run
 

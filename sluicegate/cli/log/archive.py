@@ -52,8 +52,8 @@ def archive(
     out.print_json({**msgspec.structs.asdict(result), "stands": is_unchanged})
     out.say(f"archived {result.records} records in {result.segments} segments; hash of the archive: {result.head}")
     if is_unchanged is not None:
-        what = "unchanged since that run" if is_unchanged else "changed since that run"
-        out.say(f"{escape_line(since)}: {what}")
+        status_text = "unchanged since that run" if is_unchanged else "changed since that run"
+        out.say(f"{escape_line(since)}: {status_text}")
     for text in result.lost[:LINES_SHOWN]:
         out.say(f"lost, because Kafka had deleted it: {escape_line(text)}")
     for text in result.differing[:LINES_SHOWN]:

@@ -43,29 +43,29 @@ def dead_letters(
     if not letter:
         if replay:
             raise BadInput("--replay needs a letter; copy PARTITION/OFFSET from `sluicegate dead-letters`")
-        _print_list(out, _read_letters(out))
+        _print_list(out, _read_dead_letters(out))
     elif replay:
         _replay(out, letter, confirm=not yes and not as_json and out.on_terminal)
     else:
-        _print_letter(out, letter, _find_letter(out, letter))
+        _print_dead_letter(out, letter, _find_dead_letter(out, letter))
 
 
-def _print_list(out: Output, letters: dict[str, DeadLetter]) -> None:
-    summaries = [_summarize(position, letter) for position, letter in letters.items()]
+def _print_list(out: Output, dead_letters: dict[str, DeadLetter]) -> None:
+    summaries = [_summarize(position, dead_letter) for position, dead_letter in dead_letters.items()]
     out.print_json(summaries)
     columns = {
         name: itemgetter(name) for name in ("letter", "appended_at", "application", "cause", "reason", "message")
     }
     out.print_entries(summaries, columns, empty="no dead letters")
-    if letters:
-        out.suggest(f"sluicegate dead-letters {next(iter(letters))}")
+    if dead_letters:
+        out.suggest(f"sluicegate dead-letters {next(iter(dead_letters))}")
 
 
-def _print_letter(out: Output, position: str, letter: DeadLetter) -> None:
-    content = _unseal_value(letter)
-    headers = {name: value.decode("utf-8", "backslashreplace") for name, value in letter.headers.items()}
+def _print_dead_letter(out: Output, position: str, dead_letter: DeadLetter) -> None:
+    content = _unseal_value(dead_letter)
+    headers = {name: value.decode("utf-8", "backslashreplace") for name, value in dead_letter.headers.items()}
     size = {"size_bytes": len(content), "hex": content[:PREVIEW_BYTES].hex()}
-    fields = {**_summarize(position, letter), "headers": headers, **size}
+    fields = {**_summarize(position, dead_letter), "headers": headers, **size}
     out.print_json(fields)
     for name, value in fields.items():
         out.say(f"{name:13}{escape_line(value if isinstance(value, str) else output.to_json(value), 1200)}")
@@ -73,23 +73,25 @@ def _print_letter(out: Output, position: str, letter: DeadLetter) -> None:
 
 
 def _replay(out: Output, position: str, *, confirm: bool) -> None:
-    letter = _find_letter(out, position)
-    topic = letter.cause.topic
+    dead_letter = _find_dead_letter(out, position)
+    topic = dead_letter.cause.topic
     if get_topic_spec(topic).writers <= INTERNAL_WRITERS:  # `verify` would report a record that was put back there
         raise BadInput(f"only processors write to `{topic}`; fix the cause of the record instead")
     if confirm:
-        typer.confirm(f"write {_format_cause(letter)} to `{topic}` again?", abort=True)
+        typer.confirm(f"write {_format_cause(dead_letter)} to `{topic}` again?", abort=True)
     from sluicegate.streams.kafka.client import Publisher
     from sluicegate.streams.keys.logins import ADMIN
 
     with closing(Publisher(load_settings(), ADMIN)) as publisher:
-        written = publisher.publish(topic, letter.key, _unseal_value(letter), tuple(letter.headers.items()))
+        written = publisher.publish(
+            topic, dead_letter.key, _unseal_value(dead_letter), tuple(dead_letter.headers.items())
+        )
     out.print_json({"letter": position, "topic": topic, "partition": written.partition, "offset": written.offset})
     out.say(f"written to {topic}/{written.partition}/{written.offset}")
     out.suggest("sluicegate tail")
 
 
-def _read_letters(out: Output) -> dict[str, DeadLetter]:
+def _read_dead_letters(out: Output) -> dict[str, DeadLetter]:
     """The dead letters by PARTITION/OFFSET, oldest first."""
     from sluicegate.schemas.events import DeadLetter
 
@@ -101,31 +103,31 @@ def _read_letters(out: Output) -> dict[str, DeadLetter]:
     return {position: event for position, event in events.items() if isinstance(event, DeadLetter)}
 
 
-def _find_letter(out: Output, position: str) -> DeadLetter:
-    letter = _read_letters(out).get(position)
-    if letter is None:
+def _find_dead_letter(out: Output, position: str) -> DeadLetter:
+    dead_letter = _read_dead_letters(out).get(position)
+    if dead_letter is None:
         raise BadInput(f"no dead letter `{position}`; copy PARTITION/OFFSET from `sluicegate dead-letters`")
-    return letter
+    return dead_letter
 
 
-def _unseal_value(letter: DeadLetter) -> bytes:
+def _unseal_value(dead_letter: DeadLetter) -> bytes:
     from sluicegate.schemas.payload import unseal
 
-    return unseal(letter.value)[0]
+    return unseal(dead_letter.value)[0]
 
 
-def _format_cause(letter: DeadLetter) -> str:
-    return f"{letter.cause.topic}/{letter.cause.partition}/{letter.cause.offset}"
+def _format_cause(dead_letter: DeadLetter) -> str:
+    return f"{dead_letter.cause.topic}/{dead_letter.cause.partition}/{dead_letter.cause.offset}"
 
 
-def _summarize(position: str, letter: DeadLetter) -> dict[str, Any]:
-    appended_at = datetime.datetime.fromtimestamp(letter.appended_at_ms / 1000, datetime.UTC)
+def _summarize(position: str, dead_letter: DeadLetter) -> dict[str, Any]:
+    appended_at = datetime.datetime.fromtimestamp(dead_letter.appended_at_ms / 1000, datetime.UTC)
     return {
         "letter": position,
-        "application": letter.application,
-        "cause": _format_cause(letter),
+        "application": dead_letter.application,
+        "cause": _format_cause(dead_letter),
         "appended_at": appended_at.isoformat(timespec="seconds"),
-        "key": letter.key.decode("utf-8", "backslashreplace"),
-        "reason": letter.reason,
-        "message": letter.message,
+        "key": dead_letter.key.decode("utf-8", "backslashreplace"),
+        "reason": dead_letter.reason,
+        "message": dead_letter.message,
     }

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import CommandKind, StopAnswered
 from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.control.scopes import find_glass_scope_fault, find_scope_fault
+from sluicegate.streams.control.scopes import find_break_glass_scope_fault, find_scope_fault
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
@@ -187,7 +187,7 @@ def break_glass(
     from sluicegate.admin.active_policy import load_control_state
 
     _check_scope(scope)
-    fault = find_glass_scope_fault(scope)
+    fault = find_break_glass_scope_fault(scope)
     if fault is not None:
         raise BadInput(fault)
     if not reason.strip():
@@ -232,7 +232,7 @@ def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any
     """Return the control state for --json. ``comparison`` compares the active snapshot with the proposed one."""
     proposed = state.proposed
     return {
-        "break_glass": [access for access in state.glasses if access.until_ms > now_ms],
+        "break_glass": [access for access in state.break_glass_accesses if access.until_ms > now_ms],
         "paused": state.pauses,
         "stops": state.stops,
         "revocations": state.revocations,
@@ -256,7 +256,7 @@ def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any
 
 
 def _print_state(out: Output, state: ControlState, now_ms: int) -> None:
-    for access in state.glasses:
+    for access in state.break_glass_accesses:
         if access.until_ms > now_ms:
             details = f"{escape_line(access.scope)} until {format_time(access.until_ms)} by {escape_line(access.by)}"
             out.say(f"EMERGENCY ACCESS: {details}: {escape_line(access.reason)}")

@@ -128,7 +128,7 @@ def _build_client_config(
 
 def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> None:
     if drafted.new_rules:
-        rows = [[guess.topic, "runs" if guess.effect == "read" else "waits", guess.why] for guess in drafted.added]
+        rows = [[guess.topic, "runs" if guess.effect == "read" else "waits", guess.reason] for guess in drafted.added]
         out.print_table(("topic", "once enforced", "why"), sorted(rows, key=lambda row: row[1]))
     else:
         out.print_entries(
@@ -138,8 +138,8 @@ def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> 
     for topic, changed_fields in drafted.differing.items():
         advice = f"to accept that, check its rule in {name}.yaml, remove its entry from the actions, and draft again"
         out.note(f"warning: the server has changed {escape_line(', '.join(changed_fields))} of `{topic}`; {advice}")
-    for what in drafted.enforced:
-        out.note(f"warning: the folder still enforces {what}")
+    for enforced_part in drafted.enforced:
+        out.note(f"warning: the folder still enforces {enforced_part}")
     if drafted.files:
         out.say(f"wrote to {escape_line(str(folder))}: {', '.join(drafted.files)}")
     if drafted.new_rules:

@@ -91,20 +91,20 @@ def enrol(
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.schemas.events import MemberEnrolled
 
-    out, found = Output(as_json), load_settings()
-    found.refuse_if_enrolled("enrol others")
-    found = enrolment.add_existing_pools(found)
+    out, settings = Output(as_json), load_settings()
+    settings.refuse_if_enrolled("enrol others")
+    settings = enrolment.add_existing_pools(settings)
     subject = subject or {"worker": DEFAULT_POOL, "agent": name, "reviewer": name, "operator": name}.get(role, "")
-    pending = enrolment.build_enrolment(found, load_control_state(found), role, name, subject)
+    pending = enrolment.build_enrolment(settings, load_control_state(settings), role, name, subject)
     path = to or Path(f"{name}.yaml")
     enrolment.write_enrolment(pending, path)
     try:
         result = send_and_wait(
-            out, found, lambda client: client.change_member(MemberEnrolled, **pending.event), operator=OPERATOR
+            out, settings, lambda client: client.change_member(MemberEnrolled, **pending.event), operator=OPERATOR
         )
         if not print_refusals(out, result) and result.refused:
             raise typer.Exit(NEGATIVE)  # noqa: TRY301  # the file must go, as after any other failure
-        login_made = enrolment.add_login(found, pending)  # last, so that there is no login that `revoke` cannot name
+        login_made = enrolment.add_login(settings, pending)  # last, so that there is no login that `revoke` cannot name
     except BaseException:
         path.unlink()  # nobody has its key then
         raise

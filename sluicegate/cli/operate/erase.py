@@ -65,7 +65,7 @@ def erase(
     ) as operator_client:  # opened first: without an operator who can record it, nothing is erased
         by = f"operator/{operator}"
         client = create_key_client(settings, load_operator_signer(settings, operator))
-        units = client.ask(ErasureResult, verb="erase", erasure=Erasure(agent, job, months, reason)).units
+        units = client.request(ErasureResult, verb="erase", erasure=Erasure(agent, job, months, reason)).units
         try:
             command_id = operator_client.command(
                 "erase", scope, f"{reason} ({target})" if months or (agent and job) else reason

@@ -39,20 +39,20 @@ def plan(
     from sluicegate.streams.contract.topics import to_logical_name
 
     out = Output(as_json)
-    found, kafka_plan = _load_plan(policies)
+    settings, kafka_plan = _load_plan(policies)
     if only and terraform:
         raise BadInput("Terraform would remove what --only leaves out; print the whole plan")
     if only:
-        users = {to_logical_name(found.tenant, login): login for login in kafka_plan.logins}
+        users = {to_logical_name(settings.tenant, login): login for login in kafka_plan.logins}
         if unknown := [user for user in only if user not in users]:
             raise BadInput(f"the plan has no login `{unknown[0]}`; choose from {', '.join(users)}")
         kafka_plan = kafka_plan.filter_logins(users[user] for user in only)
     text = render_terraform(kafka_plan) if terraform else render_script(kafka_plan)
-    if is_self_managed(found):
+    if is_self_managed(settings):
         out.note("no passwords were made: without `bootstrap`, or with a login `admin`, `up` sets up Kafka itself")
-    elif count := make_passwords(found, kafka_plan):
-        out.note(f"new passwords in {found.logins_path}: {count}; whoever applies the plan needs this file")
-    if found.replication < 1 and kafka_plan.topics:
+    elif count := make_passwords(settings, kafka_plan):
+        out.note(f"new passwords in {settings.logins_path}: {count}; whoever applies the plan needs this file")
+    if settings.replication < 1 and kafka_plan.topics:
         out.note("warning: topics get the replicas of your Kafka's defaults; for production set `replication: 3`")
     out.say(text)
     topics = {name: topic._asdict() for name, topic in kafka_plan.topics.items()}
@@ -70,8 +70,8 @@ def check(policies: FolderOption = "", as_json: JsonOption = False) -> None:
     from sluicegate.infra.plan.check import find_gaps
 
     out = Output(as_json)
-    found, kafka_plan = _load_plan(policies)
-    differences = find_gaps(found, kafka_plan)
+    settings, kafka_plan = _load_plan(policies)
+    differences = find_gaps(settings, kafka_plan)
     out.print_json([gap._asdict() for gap in differences])
     for gap in differences:
         out.say(escape_line(gap.text, 600))

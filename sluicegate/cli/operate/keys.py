@@ -53,7 +53,7 @@ def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: J
     client = create_key_client(settings, load_service_signer(settings, AUDITOR_LOGIN), BACKUP_SEC_MAX)
     files = {
         TENANT_FILE: settings.tenant.encode(),
-        STORE_FILE: client.ask(StoreCopy, BACKUP_BYTES_MAX, verb="backup").content,
+        STORE_FILE: client.request(StoreCopy, BACKUP_BYTES_MAX, verb="backup").content,
     }
     buffer = io.BytesIO()
     try:

@@ -176,8 +176,8 @@ def check_kafka(out: Output, settings: Settings, state: ControlState, bundle: Bu
 
     pools, self_managed = find_pools_without_topic(settings, bundle), is_self_managed(settings)
     for pool in pools if self_managed else ():
-        why = "has no topic, so no job can run there; start `sluicegate up` again to create it"
-        out.note(f"warning: pool `{escape_line(pool)}` {why}")
+        problem = "has no topic, so no job can run there; start `sluicegate up` again to create it"
+        out.note(f"warning: pool `{escape_line(pool)}` {problem}")
     return {
         "pools_without_topic": pools,
         "kafka": [] if self_managed else warn_of_new_gaps(out, settings, state, bundle),
@@ -204,12 +204,12 @@ def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEn
             f"{', '.join(snapshot.digest for snapshot in matches)}"
         )
     if not matches:
-        what = f"`{name_or_digest}` was never active" if name_or_digest else "there is no earlier snapshot"
+        problem = f"`{name_or_digest}` was never active" if name_or_digest else "there is no earlier snapshot"
         if name_or_digest and len(state.activated) >= ACTIVATED_MAX:
-            what = (
+            problem = (
                 f"`{name_or_digest}` is not among the last {ACTIVATED_MAX} active policies, so publish its files again"
             )
-        raise BadInput(f"{what}; earlier snapshots: {names}")
+        raise BadInput(f"{problem}; earlier snapshots: {names}")
     return matches[0]
 
 

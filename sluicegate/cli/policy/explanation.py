@@ -22,8 +22,8 @@ def print_explanation(out: Output, intent: IntentDocument, explanation: Explanat
     out.say(f"{explanation.decision}: {escape_line(explanation.reason)}")
     out.say(f"  by {_format_rules(explanation.rules)} of {explanation.policy_snapshot}")
     if explanation.constraints:
-        what = "at most" if explanation.decision == "REQUIRE_APPROVAL" else "within"
-        out.say(f"  {what} {escape_line(to_json(explanation.constraints))}")
+        label = "at most" if explanation.decision == "REQUIRE_APPROVAL" else "within"
+        out.say(f"  {label} {escape_line(to_json(explanation.constraints))}")
     if explanation.missing:
         out.say(f"  missing facts: {escape_line(', '.join(explanation.missing))}")
     for error in explanation.errors:

@@ -295,7 +295,7 @@ def draw(
     """Show for each job how likely it is to be sampled, and whether it is."""
     from sluicegate.policies.snapshot.subject import build_audit_subject
     from sluicegate.policies.trust.histories import read_jobs
-    from sluicegate.policies.trust.sampling import drawn
+    from sluicegate.policies.trust.sampling import is_drawn
 
     out = Output(as_json)
     secret = _parse_hex_key(key)
@@ -307,13 +307,13 @@ def draw(
     for job, facts in read_jobs(str(jobs), read_text_file(jobs)):
         subject = build_audit_subject(policy, job, facts)
         inclusion = terms.inclusion(job.topic, frozenset(subject.risk_tags), subject.facts)
-        is_drawn = drawn(secret, job.agent_id, job.job_id, inclusion.probability)
-        queue = terms.choose_queue(policy.get_action(job.topic).category) if is_drawn else None
+        sampled = is_drawn(secret, job.agent_id, job.job_id, inclusion.probability)
+        queue = terms.choose_queue(policy.get_action(job.topic).category) if sampled else None
         fields = {"job_id": job.job_id, "stratum": inclusion.stratum, "probability": float(inclusion.probability)}
-        out.print_json({**fields, "mandatory": inclusion.mandatory, "drawn": is_drawn, "queue": queue})
+        out.print_json({**fields, "mandatory": inclusion.mandatory, "drawn": sampled, "queue": queue})
         cells = (
             "mandatory" if inclusion.mandatory else str(inclusion.probability),
-            "drawn" if is_drawn else "not drawn",
+            "drawn" if sampled else "not drawn",
         )
         rows.append((escape_line(job.job_id), inclusion.stratum, *cells, queue))
     out.print_table(("job", "stratum", "probability", "drawn", "queue"), rows, "no jobs")

@@ -31,14 +31,14 @@ def _get_title(cached: CachedTitle | None) -> Title | None:
 
 
 def _keep(
-    kept: CachedTitle | None, sealed: Sealed | None, decrypt: Callable[[CachedTitle], None]
+    cached: CachedTitle | None, sealed: Sealed | None, decrypt: Callable[[CachedTitle], None]
 ) -> CachedTitle | None:
-    if sealed is None or (kept is not None and kept.sealed == sealed):
-        return kept
-    kept = CachedTitle(sealed)
-    if kept.title is None:
-        decrypt(kept)
-    return kept
+    if sealed is None or (cached is not None and cached.sealed == sealed):
+        return cached
+    cached = CachedTitle(sealed)
+    if cached.title is None:
+        decrypt(cached)
+    return cached
 
 
 class Entry:
@@ -61,19 +61,23 @@ class Entry:
         """Return the request as ``reader`` may see it now, without encrypted texts; None if it is not known yet."""
         state = self._state
         if self._cached_view is None or now_ms >= self._cache_expires_at_ms:
-            if state.asked is None:
+            if state.request is None:
                 return None
             ends = [until_ms for until_ms in (*state.claims.values(), *state.snoozed.values()) if until_ms > now_ms]
             self._cached_view, self._cache_expires_at_ms = (
-                self._build_view(state.asked, now_ms),
+                self._build_view(state.request, now_ms),
                 min(ends, default=FOR_EVER_MS),
             )
         # "Approved" must never stand beside the title of a payload that was approved only with changes.
-        edited = state.ended is not None and state.ended.outcome == "approved" and state.is_edited
+        edited = state.resolved is not None and state.resolved.outcome == "approved" and state.is_edited
         title = _get_title(self.edited_title if edited else self.title)
         if self._cached_view.title is not title:
             self._cached_view = msgspec.structs.replace(self._cached_view, title=title)
-        if state.drawn is not None and state.ended is None and reader not in (None, *self._cached_view.excluded):
+        if (
+            state.second_review_draw is not None
+            and state.resolved is None
+            and reader not in (None, *self._cached_view.excluded)
+        ):
             return msgspec.structs.replace(self._cached_view, excluded=())  # it would name the first reviewer
         if reader is None or not state.is_blind or reader in state.voters:
             return self._cached_view
@@ -82,13 +86,13 @@ class Entry:
     def get_sealed_texts(self) -> SealedTexts | None:
         """Return the encrypted texts of the request; None if it is not known yet."""
         state = self._state
-        if state.asked is None:
+        if state.request is None:
             return None
         return SealedTexts(
             key_request_id=state.of_request_id or state.request_id,
-            payload=state.asked.payload,
-            context=state.asked.context,
-            output=state.asked.output,
+            payload=state.request.payload,
+            context=state.request.context,
+            output=state.request.output,
             answers=dict(state.answers),
         )
 
@@ -111,7 +115,7 @@ class Entry:
 
     def _build_view(self, request: ApprovalRequest, now_ms: int) -> Request:
         state = self._state
-        ended, opened = state.ended, state.opened
+        ended, opened = state.resolved, state.opened
         deadline_ms = state.expires_at_ms or request.expires_at_ms
         return Request(
             request_id=request.request_id,

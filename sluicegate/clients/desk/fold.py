@@ -45,9 +45,9 @@ class DeskFold(RequestsView):
         self._entries: dict[str, Entry] = {}
         self._answers: OrderedDict[tuple[int, int], VerdictAnswer] = OrderedDict()
 
-    def see(self, event: Event, appended_at_ms: int = 0) -> None:
+    def apply(self, event: Event, appended_at_ms: int = 0) -> None:
         """Process one event of this desk from `approval.requests` or `approval.events`."""
-        super().see(event, appended_at_ms)
+        super().apply(event, appended_at_ms)
         self._answer(event)
 
     def _on_cached(self, state: RequestState) -> None:
@@ -63,14 +63,14 @@ class DeskFold(RequestsView):
 
     def _answer(self, event: Event) -> None:
         """Keep the desk's answer to a record of `approval.verdicts`."""
-        found = _answer_of(event)
-        if found is None:
+        cause_and_answer = _to_answer(event)
+        if cause_and_answer is None:
             return
-        cause, answer = found
-        place = (cause.partition, cause.offset)
-        if cause.topic != VERDICTS or (place in self._answers and not isinstance(event, VerdictAccepted | Refused)):
+        cause, answer = cause_and_answer
+        position = (cause.partition, cause.offset)
+        if cause.topic != VERDICTS or (position in self._answers and not isinstance(event, VerdictAccepted | Refused)):
             return  # a verdict may cause further events, such as a claim or a break
-        self._answers[place] = answer
+        self._answers[position] = answer
         while len(self._answers) > ANSWERS_KEPT_MAX:
             self._answers.popitem(last=False)
 
@@ -91,7 +91,7 @@ class DeskFold(RequestsView):
         if voter is not None:
             states = (state for state in states if voter in state.voters)
         if topic is not None:
-            states = (state for state in states if state.asked is not None and state.asked.topic == topic)
+            states = (state for state in states if state.request is not None and state.request.topic == topic)
         return filter(None, (self._entries[state.request_id].get_view(now_ms, reader) for state in states))
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
@@ -104,15 +104,15 @@ class DeskFold(RequestsView):
         entry = self._entry(request_id)
         return None if entry is None else entry.get_sealed_texts()
 
-    def raw(self, request_id: str) -> Sealed | None:
+    def get_raw_output(self, request_id: str) -> Sealed | None:
         """The encrypted, unmasked output of a request, if it has one."""
         state = self.get(request_id)
-        return None if state is None or state.asked is None else state.asked.raw
+        return None if state is None or state.request is None else state.request.raw
 
     def key_id(self, request_id: str) -> str:
         """The id of the encryption key of a request's job; empty without encryption."""
         state = self.get(request_id)
-        return "" if state is None or state.asked is None else state.asked.payload.key_id
+        return "" if state is None or state.request is None else state.request.payload.key_id
 
     def second_reviews(self, *, now_ms: int = 0, reader: str | None = None) -> list[Request]:
         """The requests that wait for a second review, in no order; otherwise like `open`."""
@@ -132,7 +132,7 @@ class DeskFold(RequestsView):
         return self.people.build_records(now_ms)
 
 
-def _answer_of(event: Event) -> tuple[Cause, VerdictAnswer] | None:
+def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
     """The answer that an event gives to the writer of its cause."""
     match event:
         case VerdictAccepted():

@@ -10,7 +10,7 @@ import msgspec
 
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import Permit, RedactionDetail, Sealed, Threshold, TierWord, TimeoutWord
+from sluicegate.schemas.events import Permit, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import Keyring
@@ -158,9 +158,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     excluded: tuple[str, ...] = ()
     """People who may not decide this, besides the agent's owner and the person it acts for."""
     category: str | None = None
-    tier: TierWord = "high"
+    tier: RiskTier = "high"
     """The risk tier."""
-    on_timeout: TimeoutWord = "deny"
+    on_timeout: TimeoutAction = "deny"
     """What happens if nobody decides in time; with `deny` it expires."""
     thresholds: tuple[Threshold, ...] = ()
     """How many people each rule needs; a rule that is not listed needs one."""

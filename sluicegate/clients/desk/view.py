@@ -109,7 +109,7 @@ class DeskView:
             version = self._follower.version
         self._titles.wait()
 
-    def recall(self, request_id: str) -> DeskView:
+    def get_view_for(self, request_id: str) -> DeskView:
         """The view to ask about a request: this one, or one with ``history`` if this one lacks both.
 
         Call `refresh` first. Raises as that does.
@@ -131,16 +131,16 @@ class DeskView:
             self._changed.wait_for(lambda: self._version > since or self._follower.closed, timeout_sec)
             return self._version
 
-    def say(self, signer: Signer, event: Event, event_id: str, issued_at_ms: int) -> RecordMetadata:
+    def send(self, signer: Signer, event: Event, event_id: str, issued_at_ms: int) -> RecordMetadata:
         """Send a signed event to the desk; returns its offset. Raises like `Publisher.publish`."""
         key = self.desk.encode()
         return self._publisher.publish_signed(signer, self._codec, VERDICTS, key, event, event_id, issued_at_ms)
 
-    def await_answer(self, place: RecordMetadata, timeout_sec: float) -> VerdictAnswer | None:
+    def await_answer(self, position: RecordMetadata, timeout_sec: float) -> VerdictAnswer | None:
         """The desk's answer to the record at this offset; None if there is none in time."""
 
         def answer() -> VerdictAnswer | None:
-            return self._fold.answer(place.partition, place.offset)
+            return self._fold.answer(position.partition, position.offset)
 
         with self._changed:
             self._changed.wait_for(lambda: answer() is not None or self._follower.closed, timeout_sec)
@@ -155,17 +155,17 @@ class DeskView:
 
     def closed(
         self,
-        wanted: Callable[[Request], bool] = lambda _: True,
+        predicate: Callable[[Request], bool] = lambda _: True,
         *,
         topic: str | None = None,
         reader: str | None = None,
         voter: str | None = None,
         count_max: int = CLOSED_SHOWN_MAX,
     ) -> list[Request]:
-        """The latest closed requests that match ``wanted``; otherwise like `requests`."""
+        """The latest closed requests that match ``predicate``; otherwise like `requests`."""
         with self._changed:
-            found = self._fold.closed(topic=topic, voter=voter, now_ms=now_ms(), reader=reader)
-            return list(islice(filter(wanted, found), count_max))
+            requests = self._fold.closed(topic=topic, voter=voter, now_ms=now_ms(), reader=reader)
+            return list(islice(filter(predicate, requests), count_max))
 
     def find(self, request_id: str, keys: Keys | None = None, *, reader: str | None = None) -> Request | None:
         """One request, open or closed; with ``keys``, such as `Reviewer.keys`, also its texts."""
@@ -182,10 +182,10 @@ class DeskView:
             view, texts, keys(texts.key_request_id)
         )  # outside the lock, because the key service may be slow
 
-    def raw(self, request_id: str) -> Sealed | None:
+    def get_raw_output(self, request_id: str) -> Sealed | None:
         """The encrypted, unmasked output of a request, if it has one."""
         with self._changed:
-            return self._fold.raw(request_id)
+            return self._fold.get_raw_output(request_id)
 
     def key_id(self, request_id: str) -> str:
         """The id of the encryption key of a request's job; empty without encryption."""

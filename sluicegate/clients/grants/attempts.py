@@ -17,7 +17,7 @@ import msgspec
 from sluicegate.clients.handler.call import Call, Handler
 from sluicegate.clients.handler.capabilities import OUTPUT, RUNTIME
 from sluicegate.clients.handler.frames import ERROR_CHARS_MAX, OUTPUT_BYTES_MAX, Raised, Returned
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.monitor_process import Ended as ProcessEnded
 from sluicegate.clients.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, Breach, ExitInfo, HandlerProcess
 from sluicegate.clients.handler.stopping import StopResponse, StopTracker
@@ -28,7 +28,7 @@ from sluicegate.schemas.events import (
     ApiReview,
     Breached,
     Ended,
-    EndWord,
+    EndKind,
     Event,
     Grant,
     GrantRefused,
@@ -42,7 +42,7 @@ from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.traceparent import get_traceparent, log_fields
-from sluicegate.streams.contract.engine import Headers, Out, Record
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
 from sluicegate.streams.keys.identity import Signer
@@ -74,7 +74,7 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     api_review: ApiReview | None = None
 
     @property
-    def outcome(self) -> EndWord:
+    def outcome(self) -> EndKind:
         """How the attempt ended, for the `Ended` event."""
         if self.overran:
             return "overran"
@@ -90,11 +90,13 @@ def _build_failure(grant: Grant, kind: str, message: str, detail: str | None = N
 
 def finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
     """Build the outcome of a handler process that has ended; ``asked``: a stop command was sent to it."""
-    reply = exit_info.said
+    reply = exit_info.result
     if exit_info.overran:
         return _build_overrun(grant, exit_info, terms)
-    if exit_info.broken is not None:
-        return _build_failure(grant, "BadFrame", f"the handler's process sent an invalid message: {exit_info.broken}")
+    if exit_info.frame_error is not None:
+        return _build_failure(
+            grant, "BadFrame", f"the handler's process sent an invalid message: {exit_info.frame_error}"
+        )
     if isinstance(reply, Raised):
         # A `Stopped` without a stop command is a failure like any other. Any error after a stop command counts as
         # stopped, because the handler did not finish.
@@ -110,7 +112,7 @@ def finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked:
 
 def _build_overrun(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits) -> Finished:
     limit = f"`{RUNTIME}` of {terms.runtime_sec_max:g} s"
-    killed = exit_info.said is None and exit_info.ended.why != "itself"
+    killed = exit_info.result is None and exit_info.ended.reason != "itself"
     consequence = f"it was killed {KILL_AFTER_SEC:g} s later" if killed else "it was asked to stop"
     detail = f"the handler ran longer than {limit}; {consequence}"
     breach = Breach(RUNTIME, detail, prevented=False)
@@ -142,9 +144,9 @@ def check_output(grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes
 
 def _describe_crash(ended: ProcessEnded) -> tuple[str, str]:
     """Return the error kind and message for a process that ended without a result."""
-    if ended.why == "sandbox":
+    if ended.reason == "sandbox":
         return "NoProcess", f"the handler's sandbox failed: {ended.detail}"
-    if ended.why == "processes":
+    if ended.reason == "processes":
         return "TooManyProcesses", f"the handler was killed: it had more than {PROCESSES_MAX} processes and threads"
     if ended.signal is not None:
         with suppress(ValueError):
@@ -245,20 +247,20 @@ class WorkerEvents:
         """Sign all records from now on. The steps ignore unsigned reports from workers."""
         self._signing = signer, clock_ms
 
-    def _build_record(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> Out:
+    def _build_record(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> OutputRecord:
         source, value, key_bytes = f"worker/{self._worker_id}", self._codec.encode(event), key.encode()
         if self._signing is None:
-            return Out(topic, key_bytes, value, build_event_headers(event, source, record_id, extra))
+            return OutputRecord(topic, key_bytes, value, build_event_headers(event, source, record_id, extra))
         signer, clock_ms = self._signing
         kafka_topic = to_kafka_name(self._tenant, topic)
         headers = build_signed_headers(
             signer, kafka_topic, event, record_id, clock_ms(), key_bytes, value, extra, source
         )
-        return Out(topic, key_bytes, value, headers)
+        return OutputRecord(topic, key_bytes, value, headers)
 
     def _build_attempt_record(
         self, topic: str, grant: Grant, kind: Callable[..., Event], record_id: str, headers: Headers, **fields: Any
-    ) -> Out:
+    ) -> OutputRecord:
         """Build a record with an event of type ``kind`` about the attempt."""
         event = kind(
             job_id=grant.job_id,
@@ -271,7 +273,7 @@ class WorkerEvents:
         trace_headers = tuple(pair for pair in headers if pair[0] == "traceparent")
         return self._build_record(topic, grant.agent_id, event, record_id, trace_headers)
 
-    def build_started(self, grant: Grant, headers: Headers) -> Out:
+    def build_started(self, grant: Grant, headers: Headers) -> OutputRecord:
         """Build the record by which the worker takes a grant. `judge_grant` has verified the job's hash."""
         return self._build_attempt_record(
             STARTS,
@@ -285,19 +287,19 @@ class WorkerEvents:
             plan_hash=grant.plan_hash,
         )
 
-    def build_lapsed(self, grant: Grant, headers: Headers) -> Out:
+    def build_lapsed(self, grant: Grant, headers: Headers) -> OutputRecord:
         """Build the record for a grant that the worker saw after its start-by time."""
         fields = {"granted_seq": grant.granted_seq, "start_by_ms": grant.start_by_ms}
         return self._build_attempt_record(STARTS, grant, Lapsed, derive_id("lapsed", grant.grant_id), headers, **fields)
 
-    def build_refused(self, grant: Grant, code: str, message: str, record: Record) -> Out:
+    def build_refused(self, grant: Grant, code: str, message: str, record: Record) -> OutputRecord:
         """Build the record that refuses the grant in ``record``."""
         # The same grant may be refused in two records, so the id includes the offset.
         record_id = derive_id("grant_refused", grant.grant_id, record.topic, record.partition, record.offset)
         fields = {"granted_seq": grant.granted_seq, "code": code, "message": message}
         return self._build_attempt_record(STARTS, grant, GrantRefused, record_id, record.headers, **fields)
 
-    def build_unreadable(self, record: Record) -> Out:
+    def build_unreadable(self, record: Record) -> OutputRecord:
         """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key.
 
         It is an event, because a line in the worker's log file is no evidence.
@@ -317,9 +319,9 @@ class WorkerEvents:
         record_id = derive_id("grant_refused", "", record.topic, record.partition, record.offset)
         return self._build_record(STARTS, source, event, record_id)
 
-    def build_heartbeats(self, running: Iterable[Attempt], now: float, lease_sec: float) -> list[Out]:
+    def build_heartbeats(self, running: Iterable[Attempt], now: float, lease_sec: float) -> list[OutputRecord]:
         """Build the heartbeats that are due at the monotonic time ``now``: three per lease."""
-        heartbeats: list[Out] = []
+        heartbeats: list[OutputRecord] = []
         for attempt in running:
             attempt.schedule_heartbeat_by(now + lease_sec / 3)
             if attempt.is_heartbeat_due(now):
@@ -327,7 +329,7 @@ class WorkerEvents:
                 heartbeats.append(self.build_progressed(attempt.grant, number, note, attempt.headers))
         return heartbeats
 
-    def build_progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> Out:
+    def build_progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> OutputRecord:
         """Build a heartbeat. The handler's note is encrypted, or left out if the job's key is unavailable."""
         record_id, sealed = derive_id("progressed", grant.grant_id, number), None
         if note is not None:
@@ -335,18 +337,18 @@ class WorkerEvents:
                 sealed = self._keys.seal(note.encode(errors="replace"), os.urandom(SALT_BYTES), grant.payload.key_id)
         return self._build_attempt_record(STARTS, grant, Progressed, record_id, headers, note=sealed)
 
-    def build_ended(self, grant: Grant, outcome: EndWord, detail: str | None, headers: Headers) -> Out:
+    def build_ended(self, grant: Grant, outcome: EndKind, detail: str | None, headers: Headers) -> OutputRecord:
         """Build the record that ends the attempt."""
         fields = {"outcome": outcome, "detail": detail}
         return self._build_attempt_record(STARTS, grant, Ended, derive_id("ended", grant.grant_id), headers, **fields)
 
-    def build_breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> Out:
+    def build_breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> OutputRecord:
         """Build the record for a constraint that the handler violated or tried to."""
         detail, record_id = breach.detail[:ERROR_CHARS_MAX], derive_id("breached", grant.grant_id, number)
         fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
         return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
 
-    def build_output(self, result: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[Out]:
+    def build_output(self, result: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[OutputRecord]:
         """Build the encrypted output, which ends the attempt. Raises Unavailable while there is no key.
 
         A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
@@ -367,7 +369,7 @@ class WorkerEvents:
             # A missing report counts against the agent. So send an empty one; review sees its key is erased.
             sealed = msgspec.structs.replace(grant.payload, content=b"")
             result = msgspec.structs.replace(result, content=b"")
-        out = self._build_attempt_record(
+        output = self._build_attempt_record(
             OUTPUTS,
             grant,
             Output,
@@ -381,10 +383,12 @@ class WorkerEvents:
             breached=list(broken),
             api_review=result.api_review,
         )
-        return [out] if result.succeeded else [out, self.build_ended(grant, result.outcome, result.detail, headers)]
+        return (
+            [output] if result.succeeded else [output, self.build_ended(grant, result.outcome, result.detail, headers)]
+        )
 
-    def build_stop_answered(self, grant: Grant, response: StopResponse, headers: Headers) -> Out:
+    def build_stop_answered(self, grant: Grant, response: StopResponse, headers: Headers) -> OutputRecord:
         """Build the record that says what happened to the attempt after a stop command."""
         record_id = derive_id("stop", grant.grant_id, response.command_id)
-        fields = {"command_id": response.command_id, "answer": response.word, "detail": response.detail}
+        fields = {"command_id": response.command_id, "answer": response.answer, "detail": response.detail}
         return self._build_attempt_record(STARTS, grant, StopAnswered, record_id, headers, **fields)

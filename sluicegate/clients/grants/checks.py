@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from sluicegate.clients.grants.consumer import find_signature_fault
 from sluicegate.clients.grants.handlers import Handlers
 from sluicegate.clients.grants.partition_state import WaitingGrant
-from sluicegate.clients.handler.judging import Judgement, Refuse, Start, Wait, WorkerControl, judge_grant
+from sluicegate.clients.handler.grant_decision import Judgement, Refuse, Start, Wait, WorkerControl, judge_grant
 from sluicegate.schemas.events import Grant
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.keys.identity import Verifier

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from sluicegate.clients.handler.judging import WorkerControl
+from sluicegate.clients.handler.grant_decision import WorkerControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import ControlSource

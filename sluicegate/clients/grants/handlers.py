@@ -15,7 +15,7 @@ from sluicegate.clients.handler.capabilities import (
     check_credential_sets,
     plan_enforcement,
 )
-from sluicegate.clients.handler.judging import Refuse, Start
+from sluicegate.clients.handler.grant_decision import Refuse, Start
 from sluicegate.clients.handler.log import HandlerLog
 from sluicegate.clients.handler.process import HandlerProcess
 from sluicegate.clients.handler.sandbox import HiddenPath, Isolation, record_hidden_path
@@ -130,15 +130,15 @@ class Handlers:
             self._zygote,
             index,
             call_message,
-            start.terms,
+            start.limits,
             hidden=self._hidden_paths,
-            note=on_note,
+            on_note=on_note,
             log=None if self._log is None else self._log.write,
         )
 
     def get_credentials(self, start: Start) -> dict[str, str]:
         """Return the credentials that this job's constraints select."""
-        return self._credentials.get(start.terms.credential_set, {})
+        return self._credentials.get(start.limits.credential_set, {})
 
     def stop(self) -> None:
         """End the process and everything that still runs."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from sluicegate.clients.grants.attempts import Finished
-from sluicegate.streams.contract.engine import Out
+from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.kafka.transact import Transactor, WrittenRecord
 
 
@@ -41,10 +41,10 @@ class ResultQueue:
         return results
 
 
-class Outbox(list[Out]):
+class Outbox(list[OutputRecord]):
     """Records that wait for the next commit. They stay if it fails."""
 
-    def commit(self, transactor: Transactor, extra: Sequence[Out], *offsets: Any) -> list[WrittenRecord]:
+    def commit(self, transactor: Transactor, extra: Sequence[OutputRecord], *offsets: Any) -> list[WrittenRecord]:
         """Commit the queued records, then ``extra``; return the positions of the latter. Raises as the transactor."""
         count = len(self)
         written = transactor.commit([*self, *extra], *offsets)

@@ -80,15 +80,15 @@ class Ledger:
         """
         value = to_exact_decimal(amount)
         with self._lock:
-            left = self._remaining[self._require_budget(name)]
-            if left is None:
+            remaining = self._remaining[self._require_budget(name)]
+            if remaining is None:
                 return None
-            if value > left:
+            if value > remaining:
                 if name not in self._breaches:
                     self._breaches.append(name)
-                amounts = [to_printable(f"{quantity:f}", 40) for quantity in (value, left)]
+                amounts = [to_printable(f"{quantity:f}", 40) for quantity in (value, remaining)]
                 raise BudgetExceeded(f"`{name}` allows {amounts[1]} more, not {amounts[0]}")
-            remainder = self._remaining[name] = _EXACT.subtract(left, value)
+            remainder = self._remaining[name] = _EXACT.subtract(remaining, value)
             return remainder
 
     def _require_budget(self, name: str) -> str:

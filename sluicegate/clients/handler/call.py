@@ -85,13 +85,13 @@ class Budget:
         response = SpendResponse() if self._spender is None else self._spender.spend(self.name, amount)
         if response.refused is not None:
             raise (BudgetExceeded if response.exceeded else BadInput)(response.refused)
-        return response.left
+        return response.remaining
 
     @property
     def left(self) -> float:
         """What is left, in the constraint's unit; infinity if the grant has no such limit."""
-        left = self._request_spend("0")
-        return math.inf if left is None else int(left) if left.isdigit() else float(left)
+        remaining = self._request_spend("0")
+        return math.inf if remaining is None else int(remaining) if remaining.isdigit() else float(remaining)
 
     def spend(self, amount: float | Decimal) -> None:
         """Deduct an amount. Call this before the action that costs it.
@@ -199,8 +199,8 @@ def _open_nameless_file() -> int:
 class Channel:
     """The pipes to the worker: ``up`` for messages to it, ``down`` for the call and for its responses."""
 
-    def __init__(self, up: int, down: int) -> None:
-        self._write_fd, self._read_fd = up, down
+    def __init__(self, to_worker_fd: int, from_worker_fd: int) -> None:
+        self._write_fd, self._read_fd = to_worker_fd, from_worker_fd
         self._thread_lock = threading.Lock()
         self._lock_fd = _open_nameless_file()
 
@@ -299,9 +299,9 @@ class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     credentials: dict[str, str]
 
 
-def serve_call(handler: Handler, up: int, down: int, stop_fd: int) -> None:
+def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd: int) -> None:
     """The main function of a handler's process: read the call, run the handler, send the result."""
-    channel = Channel(up, down)
+    channel = Channel(to_worker_fd, from_worker_fd)
     os.register_at_fork(after_in_child=channel.reset_after_fork)
     _serve(handler, channel, stop_fd)
 
@@ -309,14 +309,14 @@ def serve_call(handler: Handler, up: int, down: int, stop_fd: int) -> None:
 def warm_up() -> None:
     """Serve calls of a handler that does nothing, so that a process that is forked later has little left to set up."""
     for _ in range(WARM_UP_CALLS):
-        (up_read, up), (down, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
+        (up_read, to_worker_fd), (from_worker_fd, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
         message = CallMessage(
             job_id="", topic="", payload={}, constraints={}, attempt=1, agent_id="", on_behalf_of=None, credentials={}
         )
         os.write(down_write, encode_frame(message))
-        with closing(Channel(up, down)) as channel:
+        with closing(Channel(to_worker_fd, from_worker_fd)) as channel:
             _serve(lambda _: {}, channel, stop_fd)
-        for descriptor in (up_read, up, down, down_write, stop_fd, stop_write):
+        for descriptor in (up_read, to_worker_fd, from_worker_fd, down_write, stop_fd, stop_write):
             os.close(descriptor)
 
 

@@ -23,7 +23,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.clients.handler.budget import to_exact_decimal
-from sluicegate.clients.handler.judging import EnforcedLimits, Refuse
+from sluicegate.clients.handler.grant_decision import EnforcedLimits, Refuse
 from sluicegate.clients.proxy.allowlist import find_allowlist_problem, to_printable
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.paths import MISSING, check_path, compile_path, read_path

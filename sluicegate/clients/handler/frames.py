@@ -68,7 +68,7 @@ class SpendResponse(msgspec.Struct, frozen=True):
     ``exceeded``: too little is left. Otherwise the budget or the amount was invalid.
     """
 
-    left: str | None = None
+    remaining: str | None = None
     refused: str | None = None
     exceeded: bool = False
 

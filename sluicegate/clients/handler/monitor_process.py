@@ -67,14 +67,14 @@ class Listening(msgspec.Struct, frozen=True, tag="listening"):
 class Ended(msgspec.Struct, frozen=True, tag="ended", kw_only=True):
     """All processes of the attempt have ended, the handler's own with this ``code`` or ``signal``.
 
-    ``again``: its sandbox is clean and waits for another attempt.
+    ``is_reusable``: its sandbox is clean and waits for another attempt.
     """
 
-    why: EndReason = "itself"
+    reason: EndReason = "itself"
     code: int | None = None
     signal: int | None = None
     detail: str = ""
-    again: bool = False
+    is_reusable: bool = False
 
 
 Report = Listening | Ended
@@ -84,7 +84,7 @@ decode_report: Final = msgspec.json.Decoder(Report).decode
 def decode_wait_status(status: int, reason: EndReason = "itself") -> Ended:
     """Convert a process's wait status to an `Ended` report."""
     code = os.waitstatus_to_exitcode(status)
-    return Ended(why=reason, code=code) if code >= 0 else Ended(why=reason, signal=-code)
+    return Ended(reason=reason, code=code) if code >= 0 else Ended(reason=reason, signal=-code)
 
 
 def supervise_process(
@@ -111,7 +111,7 @@ def supervise_process(
     with suppress(BlockingIOError):
         if data := os.read(error_read, REPORT_BYTES_MAX):
             child_report = msgspec.json.decode(data, type=Ended)
-            return child_report if reason == "itself" else msgspec.structs.replace(child_report, why=reason)
+            return child_report if reason == "itself" else msgspec.structs.replace(child_report, reason=reason)
     return decode_wait_status(wait_status, reason)
 
 
@@ -122,7 +122,7 @@ def run_in_fork(work: Callable[[], None], error_fd: int) -> NoReturn:
         work()
         code = 0
     except BaseException as error:  # noqa: BLE001  # the fork must not continue in the parent's code
-        report = Ended(why="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
+        report = Ended(reason="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
         with suppress(OSError):
             os.write(error_fd, msgspec.json.encode(report))
     finally:
@@ -187,10 +187,10 @@ def _list_descendants(handler_pid: int) -> list[int]:
 
 
 def _kill(pids: Sequence[int]) -> None:
-    for word in (signal.SIGSTOP, signal.SIGKILL):  # stop them first, so that none can fork
+    for signal_number in (signal.SIGSTOP, signal.SIGKILL):  # stop them first, so that none can fork
         for pid in pids:
             with suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, word)
+                os.kill(pid, signal_number)
 
 
 def _kill_descendants(handler_pid: int) -> None:
@@ -248,19 +248,19 @@ def _restrict_and_run(request: AttemptRequest, handler: Handler, alive_fd: int, 
 
 def run_handler(request: AttemptRequest, handler: Handler, pipes: list[int]) -> NoReturn:
     """Run in the handler's own process: drop everything it must not have, then call the handler."""
-    up, down, stop_fd, log = pipes
+    to_worker_fd, from_worker_fd, stop_fd, log = pipes
     os.setsid()  # signals to its process group must not reach the monitor process or other attempts
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     for standard_fd in (1, 2):
         os.dup2(log, standard_fd)
     code = EXIT_UNREPORTED
     try:
-        _close_all_but(up, down, stop_fd)
+        _close_all_but(to_worker_fd, from_worker_fd, stop_fd)
         os.environ.update(request.environment)
         sandbox.set_rlimits(request.processes_max if request.namespaces else None)
         sandbox.set_dumpable(True)
         sandbox.raise_oom_score()
-        serve_call(handler, up, down, stop_fd)
+        serve_call(handler, to_worker_fd, from_worker_fd, stop_fd)
         code = 0
     finally:
         os._exit(code)  # the pipe to the monitor process is closed, so no error may reach code that writes to it

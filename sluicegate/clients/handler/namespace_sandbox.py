@@ -85,7 +85,7 @@ def supervise_sandbox(
         for descriptor in pipes:
             os.close(descriptor)
         ended = _wait_or_kill(init_pid, init_socket, status, deadline)
-        if not ended.again:
+        if not ended.is_reusable:
             return ended
         status.send(msgspec.json.encode(ended))
         data, pipes, _, _ = socket.recv_fds(status, REQUEST_BYTES_MAX, REQUEST_FDS_MAX)
@@ -118,10 +118,12 @@ def _wait_or_kill(init_pid: int, init_socket: socket.socket, status: socket.sock
             wait_status = os.waitpid(init_pid, 0)[1]
             data = _receive_report(init_socket)
             report = msgspec.json.decode(data, type=Ended) if data else decode_wait_status(wait_status)
-            return msgspec.structs.replace(report, again=False, why=report.why if reason == "itself" else reason)
+            return msgspec.structs.replace(
+                report, is_reusable=False, reason=report.reason if reason == "itself" else reason
+            )
         if init_socket.fileno() in ready:
             data = _receive_report(init_socket, socket.MSG_PEEK)
-            if data and reason == "itself" and (report := msgspec.json.decode(data, type=Ended)).again:
+            if data and reason == "itself" and (report := msgspec.json.decode(data, type=Ended)).is_reusable:
                 os.close(pid_fd)
                 init_socket.recv(REPORT_BYTES_MAX)
                 return report
@@ -166,9 +168,9 @@ def _run_init(handlers: Sequence[Handler], init_socket: socket.socket, *, networ
             os.close(descriptor)
         ended = _reap_children(pid, request.processes_max)
         if sandbox.get_rlimits() != limits:
-            ended = msgspec.structs.replace(ended, again=False)
+            ended = msgspec.structs.replace(ended, is_reusable=False)
         init_socket.send(msgspec.json.encode(ended))
-        if not ended.again:
+        if not ended.is_reusable:
             return
 
 
@@ -199,11 +201,11 @@ def _reap_children(pid: int, processes_max: int) -> Ended:
                 ended = decode_wait_status(reaped[1]) if reaped[0] == pid else ended
         except ChildProcessError:  # every process in here is a child or has one as its parent: none is left
             assert ended is not None
-            return msgspec.structs.replace(ended, again=ended.code != EXIT_UNREPORTED)
+            return msgspec.structs.replace(ended, is_reusable=ended.code != EXIT_UNREPORTED)
         if ended is not None:
             return ended
         if count_threads(int(name) for name in os.listdir("/proc") if name.isdigit()) > processes_max:  # noqa: PTH208
-            return Ended(why="processes")
+            return Ended(reason="processes")
 
 
 def probe_namespaces(folder: Path) -> sandbox.Isolation:
@@ -221,7 +223,9 @@ def probe_namespaces(folder: Path) -> sandbox.Isolation:
     if not data:
         return sandbox.Isolation(namespaces=False, why="the test process ended without a report")
     ended = msgspec.json.decode(data, type=Ended)
-    return sandbox.Isolation(namespaces=ended.why == "itself", why=None if ended.why == "itself" else ended.detail)
+    return sandbox.Isolation(
+        namespaces=ended.reason == "itself", why=None if ended.reason == "itself" else ended.detail
+    )
 
 
 def _probe_outer(folder: str, report_fd: int) -> None:

@@ -35,7 +35,7 @@ from sluicegate.clients.handler.frames import (
     decode_message,
     encode_frame,
 )
-from sluicegate.clients.handler.judging import EnforcedLimits
+from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.messages import receive_message
 from sluicegate.clients.handler.monitor_process import (
     PROXY_VARIABLES,
@@ -71,24 +71,24 @@ class Breach(msgspec.Struct, frozen=True):
 
 
 class ExitInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """How a handler's process ended. ``broken`` describes an invalid message."""
+    """How a handler's process ended. ``frame_error`` describes an invalid message."""
 
-    said: Returned | Raised | None
+    result: Returned | Raised | None
     ended: Ended
     overran: bool
-    broken: str | None = None
+    frame_error: str | None = None
 
 
 def spend_from(ledger: Ledger, budget: str, amount: str) -> SpendResponse:
     """Deduct an amount, in decimal digits, from a budget; return the response. An amount of 0 only reads it."""
     try:
         value = Decimal(amount)
-        left = ledger.spend(budget, value) if value else ledger.get_remaining(budget)
+        remaining = ledger.spend(budget, value) if value else ledger.get_remaining(budget)
     except BudgetExceeded as error:
         return SpendResponse(refused=str(error), exceeded=True)
     except (BadInput, InvalidOperation) as error:
         return SpendResponse(refused=str(error))
-    return SpendResponse(left=None if left is None else f"{left:f}")
+    return SpendResponse(remaining=None if remaining is None else f"{remaining:f}")
 
 
 class HandlerProcess:
@@ -102,18 +102,18 @@ class HandlerProcess:
         zygote: Zygote,
         handler: int,
         call_message: CallMessage,
-        terms: EnforcedLimits,
+        limits: EnforcedLimits,
         *,
         hidden: Sequence[HiddenPath] = (),
-        note: Callable[[str], None] = lambda _: None,
+        on_note: Callable[[str], None] = lambda _: None,
         log: Callable[[bytes], None] | None = None,
         processes_max: int = PROCESSES_MAX,
     ) -> None:
-        self._zygote, self._handler, self._call_message, self._terms = zygote, handler, call_message, terms
-        self._hidden, self._on_note, self._log = hidden, note, log
+        self._zygote, self._handler, self._call_message, self._limits = zygote, handler, call_message, limits
+        self._hidden, self._on_note, self._log = hidden, on_note, log
         self._processes_max = processes_max
         self.breaches: queue.SimpleQueue[Breach] = queue.SimpleQueue()
-        self._ledger = Ledger(terms.budget)
+        self._ledger = Ledger(limits.budget)
         self._reported_budgets: set[str] = set()
         self._lock = threading.Lock()
         self._proxy: ForwardProxy | None = None
@@ -136,16 +136,16 @@ class HandlerProcess:
             self._call_message, CALL_BYTES_MAX
         )  # first, so that an error leaves nothing open
         self._outgoing_max = len(self._outgoing) + CHUNK_BYTES
-        if self._terms.network is not None:
-            self._proxy = ForwardProxy(self._terms.network, self._on_proxy_refusal)
+        if self._limits.network is not None:
+            self._proxy = ForwardProxy(self._limits.network, self._on_proxy_refusal)
             if not isolation.namespaces:
                 self._proxy.start()
                 environment |= dict.fromkeys(PROXY_VARIABLES, str(self._proxy.url))
-        runtime = self._terms.runtime_sec_max
+        runtime = self._limits.runtime_sec_max
         request = AttemptRequest(
             handler=self._handler,
             namespaces=isolation.namespaces,
-            network=self._terms.network is not None,
+            network=self._limits.network is not None,
             hidden=tuple(self._hidden),
             environment=environment,
             processes_max=self._processes_max,
@@ -154,8 +154,8 @@ class HandlerProcess:
         self._spawn(request)
 
     def _spawn(self, request: AttemptRequest) -> None:
-        self._read_fd, up = os.pipe()
-        down, self._write_fd = os.pipe()
+        self._read_fd, to_worker_fd = os.pipe()
+        from_worker_fd, self._write_fd = os.pipe()
         stop_read, stop_write = os.pipe()
         if self._log is None:
             log_write = os.open(os.devnull, os.O_WRONLY)
@@ -163,7 +163,7 @@ class HandlerProcess:
             self._log_fd, log_write = os.pipe()
         with self._lock:
             self._stop_fd = stop_write
-        child_fds = [up, down, stop_read, log_write]
+        child_fds = [to_worker_fd, from_worker_fd, stop_read, log_write]
         self.started_at = time.monotonic()
         try:
             status = self._zygote.fork(request, child_fds)
@@ -216,7 +216,7 @@ class HandlerProcess:
 
     def _serve(self) -> ExitInfo:
         ended: Ended | None = None
-        runtime = self._terms.runtime_sec_max
+        runtime = self._limits.runtime_sec_max
         deadline = None if runtime is None else self.started_at + runtime
         status = self._status
         assert status is not None
@@ -227,7 +227,9 @@ class HandlerProcess:
                 selector.register(self._log_fd, selectors.EVENT_READ)
             while ended is None:
                 self._flush_outgoing(selector)
-                wake_at = min((at for at in (deadline, self._exit_deadline) if at is not None), default=float("inf"))
+                wake_at = min(
+                    (due_at for due_at in (deadline, self._exit_deadline) if due_at is not None), default=float("inf")
+                )
                 ready = {key.fd for key, _ in selector.select(min(max(wake_at - time.monotonic(), 0), WAIT_SEC_MAX))}
                 if self._exit_deadline is not None and time.monotonic() >= self._exit_deadline:
                     self._exit_deadline = None
@@ -245,10 +247,10 @@ class HandlerProcess:
         self._drain(self._read_messages)
         if self._log_fd is not None:
             self._drain(self._copy_log)
-        self._close(reuse_sandbox=ended.again)
+        self._close(reuse_sandbox=ended.is_reusable)
         # The monitor process started its clock later, so if it killed at its deadline, the limit was exceeded.
-        overran = self._overran or ended.why == "deadline"
-        return ExitInfo(said=self._result, ended=ended, overran=overran, broken=self._frame_error)
+        overran = self._overran or ended.reason == "deadline"
+        return ExitInfo(result=self._result, ended=ended, overran=overran, frame_error=self._frame_error)
 
     def _drain(self, read_chunk: Callable[[], bool]) -> None:
         for _ in range(DRAIN_BYTES_MAX // CHUNK_BYTES):
@@ -270,10 +272,10 @@ class HandlerProcess:
             report = (
                 decode_report(data)
                 if data
-                else Ended(why="sandbox", detail="the process that supervises it was killed")
+                else Ended(reason="sandbox", detail="the process that supervises it was killed")
             )
         except (OSError, msgspec.MsgspecError) as error:
-            return Ended(why="sandbox", detail=f"the process that supervises it sent an invalid message: {error}")
+            return Ended(reason="sandbox", detail=f"the process that supervises it sent an invalid message: {error}")
         if not isinstance(report, Listening):
             return report
         listener = socket.socket(fileno=descriptors[0])
@@ -348,7 +350,7 @@ class HandlerProcess:
     def _close(self, *, reuse_sandbox: bool = False) -> None:
         with self._lock:
             if reuse_sandbox and self._status is not None and not self._kill_requested:
-                self._zygote.release_sandbox(self._status, network=self._terms.network is not None)
+                self._zygote.release_sandbox(self._status, network=self._limits.network is not None)
                 self._status = None
             proxy, self._proxy = self._proxy, None
             for descriptor in (self._read_fd, self._write_fd, self._stop_fd, self._log_fd):

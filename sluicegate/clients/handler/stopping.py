@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 if TYPE_CHECKING:
-    from sluicegate.schemas.events import StopWord
+    from sluicegate.schemas.events import StopAnswer
     from sluicegate.streams.control.scopes import Stop
 
 STOP_WITHIN_SEC: Final = 10.0
@@ -90,7 +90,7 @@ class StopResponse(msgspec.Struct, frozen=True):
     """The answer to one stop command for one attempt."""
 
     command_id: str
-    word: StopWord
+    answer: StopAnswer
     detail: str
 
 
@@ -100,8 +100,8 @@ class StopTracker:
     ``ask`` tells the handler to stop, with a reason; ``kill`` kills it.
     """
 
-    def __init__(self, ask: Callable[[str], None], kill: Callable[[], None]) -> None:
-        self._request_stop, self._kill = ask, kill
+    def __init__(self, request_stop: Callable[[str], None], kill: Callable[[], None]) -> None:
+        self._request_stop, self._kill = request_stop, kill
         self._deadlines: dict[str, float] = {}
         self._seen_command_ids: set[str] = set()
         self.killed = False
@@ -117,7 +117,7 @@ class StopTracker:
 
     def on_handler_ended(self, *, stopped: bool) -> list[StopResponse]:
         """Return the responses after the handler has ended; ``stopped`` means that it did not return."""
-        outcome: StopWord = "stopped" if stopped else "already_finished"
+        outcome: StopAnswer = "stopped" if stopped else "already_finished"
         detail = "the handler stopped" if stopped else "the handler had already finished, and its result counts"
         if stopped and self.killed:
             detail = f"the handler did not stop within {STOP_WITHIN_SEC:g} s and was killed"

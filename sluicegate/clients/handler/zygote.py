@@ -39,10 +39,10 @@ PARENT_CHECK_SEC: Final = 1.0
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
-    """The first message of the zygote. ``failed``: the error if a handler could not be loaded."""
+    """The first message of the zygote. ``load_error``: the error if a handler could not be loaded."""
 
     isolation: sandbox.Isolation
-    failed: str | None = None
+    load_error: str | None = None
     threads: int = 1
 
 
@@ -75,7 +75,7 @@ def _run_monitor(request: AttemptRequest, handlers: list[Handler], descriptors: 
             request, handlers, status, descriptors[1:]
         )
     except Exception as error:  # noqa: BLE001  # on any error, the handler must not run without its limits
-        ended = Ended(why="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
+        ended = Ended(reason="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
     with suppress(OSError):
         send_message(status, msgspec.json.encode(ended))
     os._exit(0)
@@ -118,7 +118,7 @@ def main() -> int:
         with suppress(ImportError):
             __import__("psutil")  # import once here instead of in every monitor process
     thread_count = max(count_threads([os.getpid()]), 1)
-    send_message(control, msgspec.json.encode(Hello(isolation=isolation, failed=load_error, threads=thread_count)))
+    send_message(control, msgspec.json.encode(Hello(isolation=isolation, load_error=load_error, threads=thread_count)))
     if load_error is not None:
         return 1
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the monitor processes

@@ -144,8 +144,8 @@ class Zygote:
                 command = f"{sys.executable} -m sluicegate.clients.handler.zygote"
                 raise Unavailable(f"the handler process exited with code {code}; try `{command}` to see why")
             self._hello = msgspec.json.decode(data, type=Hello)
-        if self._hello.failed is not None:
-            raise BadInput(self._hello.failed)
+        if self._hello.load_error is not None:
+            raise BadInput(self._hello.load_error)
         return self._hello
 
     def fork(self, request: AttemptRequest, pipes: Sequence[int]) -> socket.socket:

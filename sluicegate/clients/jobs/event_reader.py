@@ -31,7 +31,7 @@ class JobListener(Protocol):
 
     job_id: str
 
-    def see(self, event: Event) -> None: ...
+    def apply(self, event: Event) -> None: ...
 
     def fail(self, error: SluicegateError) -> None: ...
 
@@ -109,25 +109,30 @@ class AgentEventReader:
             self._tail.close()
 
     def _apply_rewinds(self) -> None:
-        wanted: dict[str, int] = {}
+        rewind_offsets: dict[str, int] = {}
         callbacks = []
         while not self._rewind_requests.empty():
             offsets, caught_up = self._rewind_requests.get()
-            wanted = {topic: min(offset, wanted.get(topic, offset)) for topic, offset in offsets.items()}
+            rewind_offsets = {
+                topic: min(offset, rewind_offsets.get(topic, offset)) for topic, offset in offsets.items()
+            }
             callbacks.append(caught_up)
         if callbacks:
             # The reader began at the end of the log. Unless it is catching up already, it is still there.
-            ends = self._tail.positions()
+            end_offsets = self._tail.positions()
             for earlier_ends, _ in self._catching_up:
-                ends = {place: max(end, earlier_ends[place]) for place, end in ends.items()}
-            self._catching_up += [(ends, caught_up) for caught_up in callbacks]
-            for topic, partition in ends:
-                self._tail.rewind(topic, partition, wanted[topic])
+                end_offsets = {
+                    topic_partition: max(end, earlier_ends[topic_partition])
+                    for topic_partition, end in end_offsets.items()
+                }
+            self._catching_up += [(end_offsets, caught_up) for caught_up in callbacks]
+            for topic, partition in end_offsets:
+                self._tail.rewind(topic, partition, rewind_offsets[topic])
 
     def _report_caught_up(self) -> None:
         while self._catching_up:
-            ends, caught_up = self._catching_up[0]
-            if not self._tail.has_reached(ends):
+            end_offsets, caught_up = self._catching_up[0]
+            if not self._tail.has_reached(end_offsets):
                 return
             del self._catching_up[0]
             caught_up()
@@ -145,7 +150,7 @@ class AgentEventReader:
         with self._lock:
             listeners = list(self._listeners.get(getattr(event, "job_id", None) or "", ()))
         for listener in listeners:
-            listener.see(event)
+            listener.apply(event)
 
     def find_closed(self, job_id: str, submission_seq: int) -> Closed | None:
         """Search the log backwards for the latest `Closed` event of a job, on a separate connection."""
@@ -157,12 +162,12 @@ class AgentEventReader:
 
     def fetch_result(self, cause: Cause, job_id: str) -> Result | None:
         """Fetch the `Result` at the offset of ``cause``. Return None unless it belongs to the job."""
-        place = (RESULTS, cause.partition)
+        topic_partition = (RESULTS, cause.partition)
         with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
-            if cause.offset not in range(*tail.fetch_offset_range(*place)):
+            if cause.offset not in range(*tail.fetch_offset_range(*topic_partition)):
                 return None
-            tail.assign({place: cause.offset})
-            record = next(tail.read_before({place: cause.offset + 1}), None)
+            tail.assign({topic_partition: cause.offset})
+            record = next(tail.read_before({topic_partition: cause.offset + 1}), None)
         event = None if record is None or record.key != self._key else self._codec.decode_or_none(record.value)
         if isinstance(event, Result) and (event.agent_id, event.job_id) == (self._agent_id, job_id):
             return event
@@ -177,8 +182,10 @@ def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
     """
     codec = Codec(get_registry(settings.registry_url))
     with closing(Tail(settings, f"agent.{agent_id}", (), start={}, once=True)) as tail:
-        decisions, results = tail.partitions_of((DECISIONS, RESULTS), agent_id.encode())
-        results_from, decisions_from = (tail.fetch_offset_range(*place)[1] for place in (results, decisions))
+        decisions, results = tail.list_partitions((DECISIONS, RESULTS), agent_id.encode())
+        results_from, decisions_from = (
+            tail.fetch_offset_range(*topic_partition)[1] for topic_partition in (results, decisions)
+        )
         first: Record | None = None
         for record, event in _search_decisions(tail, codec, agent_id, job_id):
             first = record
@@ -194,8 +201,8 @@ def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
 def _search_decisions(tail: Tail, codec: Codec, agent_id: str, job_id: str) -> Iterator[tuple[Record, Event]]:
     """Yield the gate's events about a job id, the newest first."""
     key, encoded_id = agent_id.encode(), job_id.encode(errors="replace")
-    (place,) = tail.partitions_of((DECISIONS,), key)
-    for record in chain.from_iterable(tail.read_backwards(place)):
+    (topic_partition,) = tail.list_partitions((DECISIONS,), key)
+    for record in chain.from_iterable(tail.read_backwards(topic_partition)):
         # Looking for the bytes is many times faster than decoding.
         event = codec.decode_or_none(record.value) if record.key == key and encoded_id in record.value else None
         if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):

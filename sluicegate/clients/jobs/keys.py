@@ -79,7 +79,7 @@ class ServiceKeyring(LeafKeyring):
         ``records_looks`` is as in `KeyIssued`.
         """
         self._client, self._retry_sec_max = client, patience_sec
-        self._creates, self._request_id, self._records_looks = creates, request_id, records_looks
+        self._may_create, self._request_id, self._records_looks = creates, request_id, records_looks
         self._last_failure: tuple[float, str] = (0.0, "")
         self._lock = threading.Lock()
         self._cache: OrderedDict[str, tuple[float, bytes]] = OrderedDict()
@@ -90,7 +90,7 @@ class ServiceKeyring(LeafKeyring):
 
     def leaf_to_seal(self, key_id: str) -> bytes:
         """As `leaf`; may create the key."""
-        return self._get_key(key_id, create=self._creates)
+        return self._get_key(key_id, create=self._may_create)
 
     def _get_key(self, key_id: str, *, create: bool) -> bytes:
         now = time.monotonic()
@@ -115,7 +115,7 @@ class ServiceKeyring(LeafKeyring):
         deadline = time.monotonic() + self._retry_sec_max
         while True:
             try:
-                return self._client.ask(
+                return self._client.request(
                     KeyResponse,
                     key_id=key_id,
                     create=create,

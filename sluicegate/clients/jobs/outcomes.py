@@ -21,7 +21,7 @@ from sluicegate.schemas.events import (
     Closed,
     Compared,
     Decision,
-    DecisionWord,
+    DecisionKind,
     Event,
     Grant,
     Granted,
@@ -33,7 +33,7 @@ from sluicegate.schemas.events import (
     Refused,
     Repeated,
     Result,
-    SafetyWord,
+    SafetyDecision,
     Sealed,
     SubmissionEvent,
 )
@@ -73,7 +73,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     job_id: str
-    decision: DecisionWord
+    decision: DecisionKind
     reason: str
     rules: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
@@ -120,7 +120,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     reason: str | None = None
     by: str | None = None
     code: str | None = None
-    review: SafetyWord | None = None
+    review: SafetyDecision | None = None
     redactions: tuple[RedactionDetail, ...] = ()
     done: Literal[True] = True
 
@@ -237,7 +237,7 @@ class Submission:
         self.job_hash = ""
         """That of the submitted content, even if a reviewer has edited it; empty until an event names it."""
         self.decision: Decision | None = None
-        self.titled: Decision | Held | Compared | None = None
+        self.title_event: Decision | Held | Compared | None = None
         self.closed: Closed | None = None
         self.result: Result | None = None
         self.granted_seq = 0
@@ -245,22 +245,22 @@ class Submission:
         self.questions: dict[str, Questioned] = {}
         self.answered: set[str] = set()
 
-    def see(self, event: SubmissionEvent | Grant) -> None:
+    def apply(self, event: SubmissionEvent | Grant) -> None:
         """Process one of its events."""
         self.view = apply(self.view, event)
         if isinstance(event, TITLED_EVENTS):
-            self.titled = _later(self.titled, event)
+            self.title_event = _pick_later(self.title_event, event)
         match event:
             case Decision():
-                self.decision, self.job_hash = _later(self.decision, event), event.submitted_hash or event.job_hash
+                self.decision, self.job_hash = _pick_later(self.decision, event), event.submitted_hash or event.job_hash
             case Held() if event.cause.topic == INTENTS or not self.job_hash:
                 self.job_hash = event.job_hash
             case Granted():
                 self.granted_seq = max(self.granted_seq, event.seq)
             case Closed():
-                self.closed = _later(self.closed, event)
+                self.closed = _pick_later(self.closed, event)
             case Result():
-                self.result = _later(self.result, event)
+                self.result = _pick_later(self.result, event)
             case Questioned():
                 self.questions[event.question_id] = event
             case Answered():
@@ -269,7 +269,7 @@ class Submission:
                 pass
 
 
-def _later(known: E | None, event: E) -> E:
+def _pick_later(known: E | None, event: E) -> E:
     return event if known is None or event.seq >= known.seq else known
 
 
@@ -290,36 +290,36 @@ class JobFold:
         self._is_result_absent = False
         self._withdrawals: dict[tuple[int, int], NotCancelled | None] = {}
 
-    def _mine(self, cause: Cause) -> bool:
+    def _is_own(self, cause: Cause) -> bool:
         return _is(cause, INTENTS, self.handle.partition, self.handle.offset)
 
     def withdrawal_sent(self, partition: int, offset: int) -> None:
         """Remember the offset of a withdrawal of this job."""
         self._withdrawals.setdefault((partition, offset), None)
 
-    def see(self, event: Event) -> bool:
+    def apply(self, event: Event) -> bool:
         """Process one event; returns whether it is news of this job."""
         if not isinstance(event, (SubmissionEvent, Grant, Refused, NotWithdrawn)):
             return False
         if (event.agent_id, event.job_id) != (self.handle.agent_id, self.handle.job_id):
             return False
-        if isinstance(event, Refused) and self._mine(event.cause):
+        if isinstance(event, Refused) and self._is_own(event.cause):
             self._refused = event
         elif isinstance(event, Refused):
             self._refuse_withdrawal(event.cause, event.code, event.message)
         elif isinstance(event, NotWithdrawn):
             self._refuse_withdrawal(event.cause, NOT_WITHDRAWN, event.reason)
         else:
-            self._submissions.setdefault(event.submission_seq, Submission()).see(event)
-            if isinstance(event, (Decision, Held, Compared, Repeated)) and self._mine(event.cause):
+            self._submissions.setdefault(event.submission_seq, Submission()).apply(event)
+            if isinstance(event, (Decision, Held, Compared, Repeated)) and self._is_own(event.cause):
                 self._own_seq = event.submission_seq
                 self._repeated = event if isinstance(event, Repeated) else self._repeated
         return True
 
     def _refuse_withdrawal(self, cause: Cause, code: str, reason: str) -> None:
-        place = (cause.partition, cause.offset)
-        if cause.topic == INTENTS and place in self._withdrawals:
-            self._withdrawals[place] = NotCancelled(job_id=self.handle.job_id, code=code, reason=reason)
+        position = (cause.partition, cause.offset)
+        if cause.topic == INTENTS and position in self._withdrawals:
+            self._withdrawals[position] = NotCancelled(job_id=self.handle.job_id, code=code, reason=reason)
 
     @property
     def submission(self) -> Submission:
@@ -336,7 +336,7 @@ class JobFold:
     @property
     def title(self) -> Sealed | None:
         """The encrypted title, if the job has one."""
-        titled = self.submission.titled
+        titled = self.submission.title_event
         return None if titled is None else titled.title
 
     @property
@@ -350,19 +350,19 @@ class JobFold:
         job_id = self.handle.job_id
         if self._refused is not None:
             return Judged(job_id=job_id, decision="DENY", reason=self._refused.message, code=self._refused.code)
-        if (found := self.submission.decision) is not None:
+        if (decision := self.submission.decision) is not None:
             return Judged(
                 job_id=job_id,
-                decision=found.decision,
-                reason=found.reason,
-                rules=tuple(f"{rule.layer}/{rule.id}" for rule in found.rules),
-                missing=tuple(found.missing),
-                constraints=json.loads(found.constraints),
-                request_id=found.request_id,
-                policy_snapshot=found.policy_snapshot,
-                mode=found.mode,
-                break_glass=found.break_glass,
-                permit_id=found.permit_id,
+                decision=decision.decision,
+                reason=decision.reason,
+                rules=tuple(f"{rule.layer}/{rule.id}" for rule in decision.rules),
+                missing=tuple(decision.missing),
+                constraints=json.loads(decision.constraints),
+                request_id=decision.request_id,
+                policy_snapshot=decision.policy_snapshot,
+                mode=decision.mode,
+                break_glass=decision.break_glass,
+                permit_id=decision.permit_id,
                 again=self._repeated is not None,
             )
         if self._repeated is not None and self._repeated.decision is not None:
@@ -382,7 +382,7 @@ class JobFold:
         ]
         if not waiting or submission.view.state != "waiting":
             return None
-        first = min(waiting, key=lambda each: each.seq)
+        first = min(waiting, key=lambda event: event.seq)
         return OpenQuestion(
             job_id=first.job_id, request_id=first.request_id, question_id=first.question_id, text=first.text
         )
@@ -414,7 +414,7 @@ class JobFold:
         return Outcome(job_id=job_id, outcome="denied", reason=None if judged is None else judged.reason, by="policy")
 
     def _with_result(self, result: Result, closed: Closed | None) -> Outcome:
-        value, erased = self._value_of(result)
+        value, erased = self._decrypt_output(result)
         failure = value.get("error") if isinstance(value, dict) and not result.succeeded else None
         reason = closed.reason if closed is not None and closed.outcome != "unknown" else None
         if reason is None and isinstance(failure, dict):
@@ -433,7 +433,7 @@ class JobFold:
             redactions=tuple(result.redaction_details),
         )
 
-    def _value_of(self, result: Result) -> tuple[Any, str | None]:
+    def _decrypt_output(self, result: Result) -> tuple[Any, str | None]:
         """The released output, decrypted once; or None and the reason, if its key was erased. Raises Unavailable."""
         if result.output is None:
             return None, None

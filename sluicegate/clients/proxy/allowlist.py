@@ -128,7 +128,7 @@ def is_special(address: Address) -> bool:
 class _Entry(msgspec.Struct, frozen=True):
     ports: frozenset[int]
     name: str | None = None
-    below: str | None = None
+    parent_domain: str | None = None
     network: Network | None = None
 
     def allows(self, address: Address) -> bool:
@@ -189,7 +189,9 @@ def find_allowlist_problem(entries: Iterable[str]) -> str | None:
 
 
 def _matches_name(entry: _Entry, name: str) -> bool:
-    return entry.name == name or (entry.below is not None and name.endswith(entry.below) and name != entry.below)
+    return entry.name == name or (
+        entry.parent_domain is not None and name.endswith(entry.parent_domain) and name != entry.parent_domain
+    )
 
 
 def _parse_entry(text: str) -> _Entry:
@@ -210,7 +212,7 @@ def _parse_host_and_ports(text: str) -> _Entry:
         parsed = parse_host(host[2:])
         if not isinstance(parsed, str):
             raise InvalidTarget("`*.` cannot be used with an address; use a block like `192.0.2.0/24`")
-        return _Entry(ports, below=f".{parsed}")
+        return _Entry(ports, parent_domain=f".{parsed}")
     parsed = parse_host(host)
     if isinstance(parsed, str):
         return _Entry(ports, name=parsed)

@@ -83,7 +83,7 @@ def parse_request(head: bytes) -> Request:
 def _redact_target(raw_target: str) -> str:
     """Strip path, query and user information from a target, because they may be secret."""
     scheme, mark, rest = raw_target.rpartition("://") if raw_target.count("://") == 1 else ("", "", raw_target)
-    host = rest[: min((at for char in "/?#" if (at := rest.find(char)) >= 0), default=len(rest))]
+    host = rest[: min((position for char in "/?#" if (position := rest.find(char)) >= 0), default=len(rest))]
     return to_printable(f"{scheme}{mark}{host.rpartition('@')[2]}", 100)
 
 

@@ -35,10 +35,10 @@ LOCK_TIMEOUT_SEC: Final = 10.0
 @dataclass
 class _OidcSession:
     issuer: str
-    told: Identity
+    identity: Identity
     checked_at_ms: int
     until_ms: int
-    asking: threading.Lock = field(default_factory=threading.Lock)
+    refresh_lock: threading.Lock = field(default_factory=threading.Lock)
 
 
 class OidcSessions:
@@ -66,7 +66,9 @@ class OidcSessions:
         account = terms.accounts.get(terms.find_person_by_subject(identity.subject) or "")
         if account is None:
             is_due = bool(
-                terms.with_logins([Account(subject=identity.subject, groups=identity.groups, page_key="")]).accounts
+                terms.with_logins(
+                    [Account(subject=identity.subject, groups=identity.groups, web_public_key="")]
+                ).accounts
             )
         else:
             is_due = account.groups != identity.groups or now_ms - account.at_ms >= oidc.valid_sec * 1000 // 2
@@ -88,7 +90,7 @@ class OidcSessions:
         with self._lock:
             sessions = {nonce: entry for nonce, entry in self._sessions.items() if entry.until_ms > now_ms}
             sessions[session.nonce] = _OidcSession(oidc.issuer, identity, now_ms, session.until_ms)
-            for nonce in [nonce for nonce, entry in sessions.items() if entry.told.subject == identity.subject][
+            for nonce in [nonce for nonce, entry in sessions.items() if entry.identity.subject == identity.subject][
                 :-SESSIONS_MAX
             ]:
                 del sessions[nonce]
@@ -107,17 +109,17 @@ class OidcSessions:
         entry = self._sessions.get(session.nonce)
         if entry is None or entry.issuer != oidc.issuer:
             return None
-        if not entry.asking.acquire(timeout=LOCK_TIMEOUT_SEC):
+        if not entry.refresh_lock.acquire(timeout=LOCK_TIMEOUT_SEC):
             raise Unavailable("the login provider does not answer; try again later")
         try:
             if abs(now_ms - entry.checked_at_ms) >= oidc.recheck_sec * 1000:  # the clock may have been set back
-                entry.told = self.provider.refresh(oidc, entry.told)
-                self.record_login(oidc, entry.told, now_ms)
+                entry.identity = self.provider.refresh(oidc, entry.identity)
+                self.record_login(oidc, entry.identity, now_ms)
                 entry.checked_at_ms = now_ms
         except BadInput as error:
             log.info("the session of `%s` ends: %s", session.person, error)
             self.end(session)
             return None
         finally:
-            entry.asking.release()
-        return self._get_terms().find_person_by_subject(entry.told.subject)
+            entry.refresh_lock.release()
+        return self._get_terms().find_person_by_subject(entry.identity.subject)

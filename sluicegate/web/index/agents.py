@@ -46,11 +46,11 @@ def _scored(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
     sign_off = (score.level_asked_for, score.request_id)
     db.execute("REPLACE INTO agent_scores VALUES (?,?,?,?,?,?,?,?,?)", (*key, *counts, *sign_off))
     for part in score.changed_slices:
-        place = (*key, part.start_us)
+        row_key = (*key, part.start_us)
         if part.successes or part.errors:
-            db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?)", (*place, part.successes, part.errors))
+            db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?)", (*row_key, part.successes, part.errors))
         else:
-            db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", place)
+            db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", row_key)
 
 
 def _count_problem(

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from sluicegate.web.index.jobs import ITS_REQUEST
+from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL
 from sluicegate.web.index.store import Index, Projection
 
 PROJECTION: Final = Projection(
@@ -119,7 +119,7 @@ class BoardQueries:
         """Return the requests of all spans, longest wait first, each with the `id` of its job as `job`."""
         order = "opened_ms - ended_ms" if metric == "decided" else "+opened_ms"
         condition = _METRIC_CONDITIONS[metric].replace("since", ":from").replace("until", ":to")
-        sql = f"""SELECT *, (SELECT max(id) FROM jobs WHERE {ITS_REQUEST}) AS job
+        sql = f"""SELECT *, (SELECT max(id) FROM jobs WHERE {REQUEST_OF_JOB_SQL}) AS job
         FROM (SELECT * {_FROM} {condition}
         ORDER BY {order}, request_id LIMIT :count OFFSET :skip) AS r"""
         return self._query(sql, of=subject, skip=offset, count=limit)

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.web.index.jobs import ITS_REQUEST
+from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL
 from sluicegate.web.index.search import Job, load_jobs
 from sluicegate.web.index.store import Index
 
@@ -45,7 +45,7 @@ def load_job_details(index: Index, job: Job) -> JobDetails:
     def fetch_rows(sql: str) -> Rows:
         return [dict(row) for row in index.rows(f"{sql} LIMIT {ROWS_MAX}", (job.id,))]
 
-    requests_sql = f"FROM jobs CROSS JOIN requests r ON jobs.id = ? AND {ITS_REQUEST}"
+    requests_sql = f"FROM jobs CROSS JOIN requests r ON jobs.id = ? AND {REQUEST_OF_JOB_SQL}"
     [neighbours] = fetch_rows(
         """SELECT max(iif(o.id < j.id, o.ended_ms, NULL)) AS earlier_ms,
             min(iif(o.id > j.id, o.at_ms, NULL)) AS later_ms

@@ -65,14 +65,14 @@ CREATE INDEX verdicts_by_request ON verdicts(request_id);
 CREATE TABLE judgements(job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, rules TEXT, snapshot TEXT, would TEXT);
 CREATE INDEX judgements_by_job ON judgements(job);
 """
-ITS_REQUEST: Final = "r.job_id = jobs.job_id AND r.agent = jobs.agent AND r.submission_seq = jobs.submission_seq"
+REQUEST_OF_JOB_SQL: Final = "r.job_id = jobs.job_id AND r.agent = jobs.agent AND r.submission_seq = jobs.submission_seq"
 """Whether the request `r` is about a row of `jobs`."""
 _JOIN: Final = f"""
 UPDATE jobs SET
-    quarantined = EXISTS (SELECT 1 FROM requests r WHERE {ITS_REQUEST} AND +r.kind = 'output'),
+    quarantined = EXISTS (SELECT 1 FROM requests r WHERE {REQUEST_OF_JOB_SQL} AND +r.kind = 'output'),
     reviewers = (
         SELECT ' ' || group_concat(person, ' ') || ' ' FROM requests r JOIN verdicts USING (request_id)
-        WHERE {ITS_REQUEST}),
+        WHERE {REQUEST_OF_JOB_SQL}),
     basis = coalesce((
         SELECT iif(r.ended_by GLOB 'policy:*', 'timeout', 'person') FROM requests r
         WHERE jobs.basis = 'request' AND r.request_id = jobs.request_id AND r.outcome = 'approved'), basis)
@@ -113,7 +113,7 @@ def _join(db: Connection, agent: str, job_id: str) -> None:
         db.execute(_JOIN, (agent, job_id))
 
 
-def _way(event: Decision) -> str:
+def _classify_basis(event: Decision) -> str:
     if event.break_glass:
         return "emergency"
     if event.permit_id:
@@ -129,7 +129,7 @@ def _decided(db: Connection, event: Decision) -> None:
         **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
         **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
         "job": job,
-        "way": _way(event),
+        "way": _classify_basis(event),
         "request_id": event.request_id,
         "amount_rank": UNREADABLE if rank is None else rank,
     }
@@ -137,8 +137,8 @@ def _decided(db: Connection, event: Decision) -> None:
     would = event.observed
     rules = dict.fromkeys(f"{rule.layer}/{rule.id}" for rule in (*event.rules, *(would.rules if would else ())))
     db.executemany("INSERT OR IGNORE INTO job_rules VALUES (?, ?)", [(rule, job) for rule in rules])
-    said = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, would.decision if would else None)
-    db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *said))
+    columns = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, would.decision if would else None)
+    db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *columns))
     if get_outcome(event) is not None:
         db.execute(_ENDED, (event.at_ms, "policy", event.reason, job))
     if event.request_id or event.decision == "DENY":
@@ -170,12 +170,12 @@ def _reopened(db: Connection, event: Reopened) -> None:
 def _refused(db: Connection, event: Refused) -> None:
     """Anybody can cause a refusal under an agent's name, so only signed ones count. None changes a known job."""
     if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= NAME_CHARS_MAX:
-        why = event.message[:MESSAGE_CHARS_MAX]
+        reason = event.message[:MESSAGE_CHARS_MAX]
         db.execute(
             """INSERT INTO jobs(agent, job_id, at_ms, ended_ms, outcome, ended_by, ended_reason)
             SELECT :agent, :job, :at, :at, 'refused', :code, :why
             WHERE NOT EXISTS (SELECT 1 FROM jobs WHERE agent = :agent AND job_id = :job)""",
-            {"agent": event.agent_id, "job": event.job_id, "at": event.at_ms, "code": event.code, "why": why},
+            {"agent": event.agent_id, "job": event.job_id, "at": event.at_ms, "code": event.code, "why": reason},
         )
 
 
@@ -194,9 +194,11 @@ def _opened(db: Connection, event: RequestOpened) -> None:
         db.execute(_JOIN, (event.agent_id, event.job_id))
 
 
-def _said(db: Connection, event: VerdictAccepted) -> None:
-    said = (event.verdict, event.reason, event.choice, ", ".join(event.edited))
-    db.execute("INSERT INTO verdicts VALUES (?,?,?,?,?,?,?)", (event.request_id, event.approver_id, event.at_ms, *said))
+def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
+    columns = (event.verdict, event.reason, event.choice, ", ".join(event.edited))
+    db.execute(
+        "INSERT INTO verdicts VALUES (?,?,?,?,?,?,?)", (event.request_id, event.approver_id, event.at_ms, *columns)
+    )
     for job in db.execute("SELECT agent, job_id FROM requests WHERE request_id = ?", (event.request_id,)).fetchall():
         db.execute(_JOIN, job)
 
@@ -209,7 +211,7 @@ def _resolved(db: Connection, event: Resolved) -> None:
     db.execute(_JOIN, (event.agent_id, event.job_id))
 
 
-AREA: Final = Projection(
+PROJECTION: Final = Projection(
     _TABLES,
     {
         Decision: _decided,
@@ -221,7 +223,7 @@ AREA: Final = Projection(
         Closed: _closed,
         Refused: _refused,
         RequestOpened: _opened,
-        VerdictAccepted: _said,
+        VerdictAccepted: _on_verdict_accepted,
         Resolved: _resolved,
     },
     version=2,

@@ -7,5 +7,5 @@ from sluicegate.web.index import agents, board, jobs, rules, titles
 
 TOPICS: Final = (DECISIONS, APPROVAL_EVENTS, AUTONOMY, AUDITS)
 """Only the gate and the desk can write these, so their events need no signature check."""
-PROJECTIONS: Final = (jobs.AREA, titles.PROJECTION, agents.PROJECTION, board.PROJECTION, rules.PROJECTION)
+PROJECTIONS: Final = (jobs.PROJECTION, titles.PROJECTION, agents.PROJECTION, board.PROJECTION, rules.PROJECTION)
 """Each event is folded in this order."""

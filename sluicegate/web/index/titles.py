@@ -48,7 +48,7 @@ class TitleIndex:
         """For each row of `jobs` from `_first_row` on."""
         self._first_row = self._last_number = self._confirmed_ms = 0
         self._generation = (index.generation, "")
-        self.away = False
+        self.keys_unavailable = False
         """Whether the key service did not answer last time. Pages do not wait for it then."""
         self.complete = False
         """Whether a search looks at every title."""
@@ -66,9 +66,9 @@ class TitleIndex:
         ids = msgspec.json.encode([job.id for job in jobs]).decode()
         rows = self._index.rows("SELECT * FROM titles WHERE job IN (SELECT value FROM json_each(?))", (ids,))
         try:
-            titles = {} if self.away else self._decrypt(rows)
+            titles = {} if self.keys_unavailable else self._decrypt(rows)
         except Unavailable:
-            self.away, titles = True, {}
+            self.keys_unavailable, titles = True, {}
         for job in jobs:
             job.title = titles.get(job.id)
 
@@ -84,11 +84,11 @@ class TitleIndex:
         try:
             has_more = self._load_next_batch()
         except Unavailable:
-            self.away, self.complete = True, False
+            self.keys_unavailable, self.complete = True, False
             if self._clock() - self._confirmed_ms > UNCONFIRMED_SEC_MAX * 1000:
                 self._clear()
             return False
-        self.away, self.complete = False, not (has_more or self._first_row)
+        self.keys_unavailable, self.complete = False, not (has_more or self._first_row)
         return has_more
 
     def _clear(self) -> None:

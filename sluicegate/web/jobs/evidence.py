@@ -38,7 +38,7 @@ class AuditRecords(msgspec.Struct):
     rows: Rows = []
     as_of_ms: int = 0
     truncated: bool = False
-    away: bool = False
+    unavailable: bool = False
 
     def get_bodies(self, event_type: str) -> Rows:
         """Return the bodies of the events of one type."""
@@ -52,12 +52,12 @@ def _parse_time_ms(timestamp: str | None) -> int:
 def fetch_audit_records(ctx: RequestContext, job_id: str, agent: str, details: JobDetails | None) -> AuditRecords:
     """Fetch the records of an agent's job; without ``agent``, those of all jobs with this id."""
     if not _QUERY_SLOTS.acquire(blocking=False):
-        return AuditRecords(away=True)
+        return AuditRecords(unavailable=True)
     try:
         table = ctx.app_state.auditor.timeline(job_id)
     except (BadInput, Unavailable) as error:
         log.warning("cannot read the records of a job: %s", error)
-        return AuditRecords(away=True)
+        return AuditRecords(unavailable=True)
     finally:
         _QUERY_SLOTS.release()
     rows = [
@@ -102,7 +102,7 @@ def _links(row: dict[str, Any]) -> list[object]:
 
 def compare_with_index(details: JobDetails, records: AuditRecords) -> Comparison:
     """Check whether ClickHouse has the same decisions, verdicts and outcome as the index."""
-    if records.away:
+    if records.unavailable:
         return "not_compared"
 
     def extract(rows: Rows, *names: str) -> list[str]:

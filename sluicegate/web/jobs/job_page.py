@@ -70,8 +70,8 @@ def show_job(ctx: RequestContext) -> Response:
     return ctx.render(
         "job_unknown.html",
         job_id=job_id,
-        uses=jobs,
-        blind=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
+        jobs=jobs,
+        blind_review_notice=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
         records=records,
         warning=_(NOT_ENFORCED) if AGENT_POOL in pools else "",
         progress=index.progress,
@@ -81,11 +81,11 @@ def show_job(ctx: RequestContext) -> Response:
 def _build_context(ctx: RequestContext, details: JobDetails, records: AuditRecords | None) -> dict[str, Any]:
     steps = [  # the desk's view forgets old requests, and a link would lead nowhere
         step if ctx.app_state.desk.find(step.request_id or "") else msgspec.structs.replace(step, request_id=None)
-        for step in build_timeline(details, records or AuditRecords(), ctx.policy.name_of)
+        for step in build_timeline(details, records or AuditRecords(), ctx.policy.get_display_name)
     ]
     return {
         "job": details.job,
-        "case": details,
+        "job_details": details,
         "records": records,
         "steps": steps,
         "warning": _(NOT_ENFORCED) if details.job.pool == AGENT_POOL else "",

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.index.search import Cursor, JobQuery
-from sluicegate.web.site.job_words import DECISIONS, OUTCOMES
-from sluicegate.web.site.language import N_, _, reader
+from sluicegate.web.site.job_text import DECISIONS, OUTCOMES
+from sluicegate.web.site.language import N_, _, get_locale
 
 CHARS_MAX: Final = 300
 WORDS_MAX: Final = 6
@@ -92,6 +92,6 @@ def _parse_time_ms(text: str) -> int:
 def _parse_midnight_ms(day: str, days_later: int) -> int:
     try:
         date = datetime.date.fromisoformat(day) + datetime.timedelta(days_later)
-        return max(0, int(datetime.datetime.combine(date, datetime.time(), reader().zone).timestamp()) * 1000)
+        return max(0, int(datetime.datetime.combine(date, datetime.time(), get_locale().zone).timestamp()) * 1000)
     except (ValueError, OverflowError):
         raise BadInput(_("`{text}` is no day; write it like 2026-12-24", text=day)) from None

@@ -10,8 +10,8 @@ import msgspec
 from sluicegate.web.index.job_details import JobDetails
 from sluicegate.web.index.search import Job
 from sluicegate.web.jobs.evidence import AuditRecords
-from sluicegate.web.site import words
-from sluicegate.web.site.job_words import BASES, DECISIONS, OUTCOMES, TONES
+from sluicegate.web.site import ui_text
+from sluicegate.web.site.job_text import BASIS_LABELS, DECISIONS, OUTCOMES, TONES
 from sluicegate.web.site.language import N_, _
 
 _REQUEST_HEADINGS: Final = {
@@ -74,7 +74,8 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         heading, text = _(_REQUEST_HEADINGS.get(request["kind"], N_("Sent to reviewers"))), _("Nobody has decided yet.")
         if request["ended_ms"]:
             text = _(
-                "Waiting time: {time}", time=words.format_duration((request["ended_ms"] - request["opened_ms"]) / 1000)
+                "Waiting time: {time}",
+                time=ui_text.format_duration((request["ended_ms"] - request["opened_ms"]) / 1000),
             )
         yield TimelineEntry(request["opened_ms"], heading, "wait", text, request_id=request["request_id"])
         if request["outcome"] == "expired":
@@ -83,7 +84,7 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         name, approved = name_of(verdict["person"]), verdict["verdict"] == "approve"
         heading = _("Approved by {name}", name=name) if approved else _("Denied by {name}", name=name)
         if verdict["choice"]:
-            heading = f"{name}: {words.outcome(verdict['choice'])}"
+            heading = f"{name}: {ui_text.get_outcome_label(verdict['choice'])}"
         text = _("Changed in the payload: {paths}", paths=verdict["edited"]) if verdict["edited"] else ""
         tone = "good" if approved and verdict["choice"] not in ("wrong", "harmful") else "bad"
         yield TimelineEntry(verdict["at_ms"], heading, tone, text, verdict["reason"])
@@ -99,7 +100,11 @@ def _describe_hold_and_grant(job: Job) -> Iterator[TimelineEntry]:
     if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout"):
         permit_request_id = job.request_id if job.basis == "permit" else None
         yield TimelineEntry(
-            job.granted_ms, _(BASES[job.basis]), "wait", _("No person approved this job."), request_id=permit_request_id
+            job.granted_ms,
+            _(BASIS_LABELS[job.basis]),
+            "wait",
+            _("No person approved this job."),
+            request_id=permit_request_id,
         )
     elif job.granted_ms:
         yield TimelineEntry(job.granted_ms, _("Permitted to run"), "good")

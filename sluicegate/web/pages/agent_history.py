@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import cache
 from typing import Final, NamedTuple
 
-from sluicegate.web.index.standing import topics_of
+from sluicegate.web.index.agent_scores import list_latest_topics
 from sluicegate.web.site.commands import AcceptedCommand
 from sluicegate.web.site.language import N_, _, ngettext
 from sluicegate.web.site.request_context import RequestContext
@@ -47,8 +47,10 @@ class HistoryEntry(NamedTuple):
 
 def make_scope_matcher(ctx: RequestContext, agent_id: str) -> Callable[[str], bool]:
     """Return a predicate: does a scope cover the agent, one of its jobs, or its recent topics and tags?"""
-    index, is_in_scope = ctx.app_state.index, ctx.app_state.switches.is_in_scope
-    recent_work = [(row["topic"], tuple(row["tags"].split())) for row in topics_of(index, agent_id)[:TOPICS_MAX]]
+    index, is_in_scope = ctx.app_state.index, ctx.app_state.control.is_in_scope
+    recent_work = [
+        (row["topic"], tuple(row["tags"].split())) for row in list_latest_topics(index, agent_id)[:TOPICS_MAX]
+    ]
     sql = "SELECT code FROM agent_troubles WHERE agent = ? AND kind = 'held' ORDER BY hour DESC LIMIT ?"
     known_scopes = {EVERYTHING, f"agent:{agent_id}", *(row[0] for row in index.rows(sql, (agent_id, HELD_MAX)))}
 
@@ -121,6 +123,6 @@ def _format_signer(ctx: RequestContext, key_id: str) -> str:
     """Return a display name for a key id. Operators choose key names freely, so the key id is shown, too."""
     kind, _slash, name = key_id.partition("/")
     if kind == "person":
-        return ctx.policy.name_of(name)
+        return ctx.policy.get_display_name(name)
     is_known_person = kind == "operator" and ctx.policy.desk.get_person(name) is not None
-    return f"{ctx.policy.name_of(name)} ({key_id})" if is_known_person else key_id
+    return f"{ctx.policy.get_display_name(name)} ({key_id})" if is_known_person else key_id

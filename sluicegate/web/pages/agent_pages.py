@@ -12,11 +12,11 @@ from starlette.responses import Response
 
 from sluicegate.policies.documents.models import AgentEntry
 from sluicegate.policies.trust.autonomy import FINISHED_MIN, TrustScore
-from sluicegate.policies.trust.distance import LevelDistance, compute_distance
+from sluicegate.policies.trust.level_distance import LevelDistance, compute_distance
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.web.index.agent_scores import AgentScore, estimate_agent_error_rate, load_agent_score, load_levels
 from sluicegate.web.index.search import JobQuery
-from sluicegate.web.index.standing import Standing, error_rate, levels, standing
 from sluicegate.web.index.store import HOUR_MS
 from sluicegate.web.pages import control_pages
 from sluicegate.web.pages.agent_history import (
@@ -27,7 +27,7 @@ from sluicegate.web.pages.agent_history import (
     make_scope_matcher,
 )
 from sluicegate.web.pages.paging import PAGE_ROWS, parse_page_number
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import ControlAction
 from sluicegate.web.site.charts import build_day_buckets
 from sluicegate.web.site.commands import AcceptedCommand
@@ -49,7 +49,7 @@ class DomainTrust(NamedTuple):
     """An agent's standing in one domain. ``pending``: the gate applies this level only at the agent's next job."""
 
     domain: str
-    standing: Standing
+    agent_score: AgentScore
     distance: LevelDistance
     pending: bool
 
@@ -71,13 +71,13 @@ def _get_level_names(ctx: RequestContext) -> dict[int, str]:
 def show_agents(ctx: RequestContext) -> Response:
     """List agents: the user's own first, then paused ones. They can be searched by id, owner or class."""
     paused, terms = (
-        set(ctx.app_state.switches.get_state().paused),
+        set(ctx.app_state.control.get_state().paused),
         set(ctx.query_param("words").casefold().split()[:LONG_LIST_MAX]),
     )
     agents, index = _collect_agents(ctx), ctx.app_state.index
 
     def is_match(agent: AgentEntry) -> bool:
-        text = f"{agent.id} {agent.owner} {ctx.policy.name_of(agent.owner)} {agent.agent_class}".casefold()
+        text = f"{agent.id} {agent.owner} {ctx.policy.get_display_name(agent.owner)} {agent.agent_class}".casefold()
         return all(term in text for term in terms)
 
     matching = sorted(
@@ -92,12 +92,12 @@ def show_agents(ctx: RequestContext) -> Response:
         "agents.html",
         agents=page_agents,
         total=len(agents),
-        wanted=ctx.query_param("words"),
+        search_text=ctx.query_param("words"),
         page=page,
         more=len(matching) > page * PAGE_ROWS,
         paused=paused,
         wider=sorted(scope for scope in paused if not scope.startswith(("agent:", "job:")))[:SHORT_LIST_MAX],
-        levels=levels(index, ctx.policy.compiled, ids),
+        levels=load_levels(index, ctx.policy.compiled, ids),
         jobs={
             row[0]: row[1] for row in index.rows(sql, (build_day_buckets(ctx.now_ms, 7)[0].from_ms, json.dumps(ids)))
         },
@@ -111,7 +111,7 @@ def _compute_trust(ctx: RequestContext, agent: AgentEntry, commands: Sequence[Ac
     if terms is None:
         return []
     domains = []
-    for domain, recorded in levels(index, policy, [agent.id])[agent.id].items():
+    for domain, recorded in load_levels(index, policy, [agent.id])[agent.id].items():
         is_new_version = recorded.version not in (None, agent.version)
         level = (policy.get_initial_level(agent.id, domain) or 0) if is_new_version else recorded.level
         level_command = next(
@@ -126,9 +126,9 @@ def _compute_trust(ctx: RequestContext, agent: AgentEntry, commands: Sequence[Ac
             level = level_command.level or 0
         pending = is_new_version or level != recorded.level
         current = (
-            Standing(TrustScore(level), None)
+            AgentScore(TrustScore(level), None)
             if pending
-            else standing(index, terms, agent.id, domain, level, ctx.now_ms)
+            else load_agent_score(index, terms, agent.id, domain, level, ctx.now_ms)
         )
         domains.append(DomainTrust(domain, current, compute_distance(terms, current.score), pending))
     return domains
@@ -166,7 +166,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
         raise HttpError(HTTPStatus.NOT_FOUND, message)
     matches_scope, from_ms = make_scope_matcher(ctx, agent_id), build_day_buckets(ctx.now_ms, 7)[0].from_ms
     commands = [accepted for accepted in ctx.app_state.commands.list_latest() if matches_scope(accepted.scope)]
-    paused = list(filter(matches_scope, ctx.app_state.switches.get_state().paused))
+    paused = list(filter(matches_scope, ctx.app_state.control.get_state().paused))
     hidden_ids = {job_id for job_agent, job_id in hidden_pairs if job_agent == agent_id}
     entries, has_older = build_history(
         ctx, agent_id, commands, hidden_ids, LONG_LIST_MAX if ctx.query_param("more") else SHORT_LIST_MAX
@@ -184,7 +184,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
         trust=[] if agent is None else _compute_trust(ctx, agent, commands),
         finished_min=FINISHED_MIN,
         level_names=_get_level_names(ctx),
-        error_rate=error_rate(index, agent_id, ctx.now_ms - ERROR_RATE_WINDOW_MS),
+        error_rate=estimate_agent_error_rate(index, agent_id, ctx.now_ms - ERROR_RATE_WINDOW_MS),
         from_ms=from_ms,
         week={
             row[0]: row[1] for row in index.rows(_WEEK_OUTCOMES_SQL, (json.dumps(list(hidden_ids)), agent_id, from_ms))
@@ -209,11 +209,11 @@ def handle_command_form(ctx: RequestContext) -> Response:
         if action is None:
             raise BadInput(_("choose a command"))
         notice = control_pages.send_command(
-            ctx, control_pages.Switching(action, f"agent:{agent_id}", ctx.form_field("reason"))
+            ctx, control_pages.CommandBody(action, f"agent:{agent_id}", ctx.form_field("reason"))
         )
     except SluicegateError as error:
         status = HTTPStatus.SERVICE_UNAVAILABLE if isinstance(error, Unavailable) else HTTPStatus.BAD_REQUEST
-        return show_agent(ctx, status=status, notice=Notice(words.sentence(str(error)), "bad"))
+        return show_agent(ctx, status=status, notice=Notice(ui_text.to_sentence(str(error)), "bad"))
     if notice.tone == "bad":
         return show_agent(ctx, status=HTTPStatus.CONFLICT, notice=notice)
     return ctx.redirect(f"/agents/{quote(agent_id)}", notice)

@@ -12,10 +12,10 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.index.board import BoardQueries, query_held_share
 from sluicegate.web.index.search import load_jobs
 from sluicegate.web.index.store import HOUR_MS
-from sluicegate.web.pages.metrics import Wait, compute_median_and_p95
+from sluicegate.web.pages.metrics import WaitMetric, compute_median_and_p95
 from sluicegate.web.pages.paging import PAGE_ROWS, parse_int_param, parse_page_number
 from sluicegate.web.pages.people_pages import collect_board_metrics
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.charts import LINES_MAX, Chart, Line, TimeBucket, build_day_buckets, build_hour_buckets
 from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import N_, _
@@ -49,7 +49,7 @@ LIST_HEADINGS: Final = {
 _TONES: Final = ("accent", "wait", "good", "", "bad")
 
 
-def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Sequence[Wait]) -> dict[str, Chart]:
+def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Sequence[WaitMetric]) -> dict[str, Chart]:
     queries = BoardQueries(ctx.app_state.index, [bucket[:2] for bucket in buckets], find_hidden_jobs(ctx))
 
     def build_count_line(name: str, tone: str, metric: str, subject: str = "") -> Line:
@@ -104,10 +104,10 @@ def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Seq
     }
 
 
-def _format_wait_label(wait: Wait) -> str:
+def _format_wait_label(wait: WaitMetric) -> str:
     if wait.target_sec is None:
         return _(wait.name)
-    return _("{name} (target {time})", name=_(wait.name), time=words.format_duration(wait.target_sec))
+    return _("{name} (target {time})", name=_(wait.name), time=ui_text.format_duration(wait.target_sec))
 
 
 def show_board(ctx: RequestContext) -> Response:
@@ -123,7 +123,7 @@ def show_board(ctx: RequestContext) -> Response:
             with ctx.app_state.index.reading():
                 context["charts"] = _build_charts(ctx, build_buckets(ctx.now_ms, count), context["waits"])
     except Unavailable as error:
-        context["fault"] = words.sentence(str(error))
+        context["fault"] = ui_text.to_sentence(str(error))
     return ctx.render("board.html", period=period, periods=PERIODS, progress=ctx.app_state.index.progress, **context)
 
 
@@ -141,7 +141,9 @@ def show_point_requests(ctx: RequestContext) -> Response:
     (count,) = queries.count_requests(metric, subject)
     jobs = load_jobs(index, [row["job"] for row in rows if row["job"]])
     ctx.app_state.titles.attach_titles(jobs)
-    name = _(OUTCOMES[subject][0]) if metric == "ended" and subject in OUTCOMES else ctx.policy.name_of(subject)
+    name = (
+        _(OUTCOMES[subject][0]) if metric == "ended" and subject in OUTCOMES else ctx.policy.get_display_name(subject)
+    )
     return ctx.render(
         "board_jobs.html",
         heading=_(LIST_HEADINGS[metric], name=name),

@@ -11,7 +11,7 @@ from starlette.responses import Response
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import ControlAction
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import Notice, RequestContext
@@ -38,7 +38,7 @@ _ACTIVE_GRANTS_SQL: Final = (
 """Jobs with a grant and neither an end nor an output: they run, or may start."""
 
 
-class Switching(msgspec.Struct, forbid_unknown_fields=True):
+class CommandBody(msgspec.Struct, forbid_unknown_fields=True):
     """One command. ``scope`` is `everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`."""
 
     word: ControlAction
@@ -52,13 +52,13 @@ class AffectedWork(msgspec.Struct, frozen=True, kw_only=True):
     waiting: list[Request]
     running: list[str]
     permitted: list[str]
-    known: bool
+    is_known: bool
     """Whether ClickHouse could say what runs."""
 
 
 def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
     """Find what a scope covers now: open requests, running jobs, and jobs that may start."""
-    is_in_scope = ctx.app_state.switches.is_in_scope
+    is_in_scope = ctx.app_state.control.is_in_scope
     waiting = [
         request
         for request in ctx.app_state.desk.requests()
@@ -67,7 +67,7 @@ def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
     try:
         rows: list[dict[str, Any]] = ctx.app_state.auditor.query(_ACTIVE_GRANTS_SQL).dicts()
     except SluicegateError:
-        return AffectedWork(waiting=waiting, running=[], permitted=[], known=False)
+        return AffectedWork(waiting=waiting, running=[], permitted=[], is_known=False)
     matching = [
         row for row in rows if is_in_scope(scope, row["agent_id"], row["topic"], tuple(row["tags"]), row["job_id"])
     ]
@@ -75,12 +75,12 @@ def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
         waiting=waiting,
         running=[row["job_id"] for row in matching if row["started"]],
         permitted=[row["job_id"] for row in matching if not row["started"]],
-        known=True,
+        is_known=True,
     )
 
 
-def _validate_command(ctx: RequestContext, body: Switching) -> Switching:
-    fault = ctx.app_state.switches.validate_scope(body.scope)
+def _validate_command(ctx: RequestContext, body: CommandBody) -> CommandBody:
+    fault = ctx.app_state.control.validate_scope(body.scope)
     if fault is not None:
         raise BadInput(fault)
     if not body.reason.strip():
@@ -90,13 +90,13 @@ def _validate_command(ctx: RequestContext, body: Switching) -> Switching:
 
 def get_state_json(ctx: RequestContext) -> Response:
     """Return the control state as JSON."""
-    return ctx.json(ctx.app_state.switches.get_state())
+    return ctx.json(ctx.app_state.control.get_state())
 
 
 def send_command_json(ctx: RequestContext) -> Response:
     """Send the command in the JSON body."""
-    body = _validate_command(ctx, ctx.parse_json(Switching))
-    return ctx.json(ctx.app_state.switches.send_command(ctx.me.id, body.word, body.scope, body.reason))
+    body = _validate_command(ctx, ctx.parse_json(CommandBody))
+    return ctx.json(ctx.app_state.control.send_command(ctx.me.id, body.word, body.scope, body.reason))
 
 
 def show_control(ctx: RequestContext, **context: Any) -> Response:
@@ -104,10 +104,10 @@ def show_control(ctx: RequestContext, **context: Any) -> Response:
     form_values = {name: ctx.form_field(name) or ctx.query_param(name) for name in ("word", "scope", "reason")}
     return ctx.render(
         "control.html",
-        switched=ctx.app_state.switches.get_state(),
+        control_status=ctx.app_state.control.get_state(),
         effects=EFFECTS,
-        asked=form_values,
-        **{"found": None, **context},
+        form_values=form_values,
+        **{"affected": None, **context},
     )
 
 
@@ -115,19 +115,19 @@ def handle_command_form(ctx: RequestContext) -> Response:
     """First show what it would affect; send it when the person confirms."""
     fields = {name: ctx.form_field(name) for name in ("word", "scope", "reason")}
     try:
-        body = _validate_command(ctx, from_builtins(fields, Switching))
+        body = _validate_command(ctx, from_builtins(fields, CommandBody))
     except (BadInput, msgspec.ValidationError) as error:
         text = str(error) if isinstance(error, BadInput) else _("choose a command")
-        return show_control(ctx, status=400, notice=Notice(words.sentence(text), "bad"))
+        return show_control(ctx, status=400, notice=Notice(ui_text.to_sentence(text), "bad"))
     if ctx.form_field("sure") != "yes":
-        return show_control(ctx, found=find_affected_work(ctx, body.scope))
+        return show_control(ctx, affected=find_affected_work(ctx, body.scope))
     return ctx.redirect("/control", send_command(ctx, body))
 
 
-def send_command(ctx: RequestContext, body: Switching) -> Notice:
+def send_command(ctx: RequestContext, body: CommandBody) -> Notice:
     """Send a command in the user's name; return a notice with the result. Raises BadInput or Unavailable."""
     _validate_command(ctx, body)
-    result = ctx.app_state.switches.send_command(ctx.me.id, body.word, body.scope, body.reason)
+    result = ctx.app_state.control.send_command(ctx.me.id, body.word, body.scope, body.reason)
     if result.refused:
         return Notice(_("Refused: {why}.", why=result.refused), "bad")
     if result.missing:

@@ -21,18 +21,18 @@ from sluicegate.schemas.codec import from_builtins
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.pages import control_pages, people_pages
-from sluicegate.web.pages.metrics import Load, QueueLoad, Wait
+from sluicegate.web.pages.metrics import QueueLoad, ReviewerLoad, WaitMetric
 from sluicegate.web.pages.people_pages import DutyChange
 from sluicegate.web.policy.playground import explain_trial
 from sluicegate.web.review import batch, queue_page, request_page
 from sluicegate.web.review.actions import ACTIONS, perform_action
-from sluicegate.web.site.app_state import CommandResult, Switched
+from sluicegate.web.site.app_state import CommandResult, ControlStatus
 from sluicegate.web.site.request_context import HttpError, RequestContext, Route
 
 PREFIX: Final = "/api"
 
 
-class Me(msgspec.Struct):
+class CurrentUser(msgspec.Struct):
     """Who is logged in, and their rights."""
 
     id: str
@@ -42,7 +42,7 @@ class Me(msgspec.Struct):
     record: ReviewerRecord
 
 
-class Shown(msgspec.Struct):
+class RequestDetails(msgspec.Struct):
     """One request in full. ``hidden`` says why it cannot be approved here; empty if it can."""
 
     request: Request
@@ -54,14 +54,14 @@ class Board(msgspec.Struct):
     """The figures of the board."""
 
     waiting: int
-    waits: list[Wait]
+    waits: list[WaitMetric]
     queues: list[QueueLoad]
-    people: list[Load]
+    people: list[ReviewerLoad]
     second_reviews: int
     disagreements: int
 
 
-class Trial(msgspec.Struct, forbid_unknown_fields=True):
+class PlaygroundBody(msgspec.Struct, forbid_unknown_fields=True):
     """An intent to test, in YAML or JSON; optionally with another rules document and facts."""
 
     intent: str
@@ -71,7 +71,7 @@ class Trial(msgspec.Struct, forbid_unknown_fields=True):
 
 def _get_me(ctx: RequestContext) -> Response:
     me = ctx.me
-    return ctx.json(Me(me.id, me.name, sorted(me.rights), list(me.queues), ctx.app_state.desk.record(me.id)))
+    return ctx.json(CurrentUser(me.id, me.name, sorted(me.rights), list(me.queues), ctx.app_state.desk.record(me.id)))
 
 
 def _list_requests(ctx: RequestContext) -> Response:
@@ -81,12 +81,16 @@ def _list_requests(ctx: RequestContext) -> Response:
 def _get_request(ctx: RequestContext) -> Response:
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
     request_page.record_look(ctx, request, whole=request.whole)
-    return ctx.json(Shown(request, request_page.hidden(request), request_page.past(ctx, request).similar))
+    return ctx.json(
+        RequestDetails(
+            request, request_page.explain_hidden(request), request_page.find_similar_requests(ctx, request).similar
+        )
+    )
 
 
 def _make_action_handler(action_name: str) -> Callable[[RequestContext], Response]:
     def handle(ctx: RequestContext) -> Response:
-        _, desk_answer = perform_action(ctx, action_name, ctx.parse_json(ACTIONS[action_name].takes))
+        _, desk_answer = perform_action(ctx, action_name, ctx.parse_json(ACTIONS[action_name].body_type))
         status_codes = {"accepted": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT, "unanswered": HTTPStatus.ACCEPTED}
         return ctx.json(desk_answer, status_codes[desk_answer.status])
 
@@ -94,7 +98,7 @@ def _make_action_handler(action_name: str) -> Callable[[RequestContext], Respons
 
 
 def _decide_batch(ctx: RequestContext) -> Response:
-    return ctx.json(batch.decide_batch(ctx, ctx.parse_json(batch.Several)))
+    return ctx.json(batch.decide_batch(ctx, ctx.parse_json(batch.BatchBody)))
 
 
 def _change_duty(ctx: RequestContext) -> Response:
@@ -111,7 +115,7 @@ def _get_timeline(ctx: RequestContext) -> Response:
 
 
 def _explain(ctx: RequestContext) -> Response:
-    trial = ctx.parse_json(Trial)
+    trial = ctx.parse_json(PlaygroundBody)
     try:
         explanation, _ = explain_trial(ctx.policy.bundle, trial.rules, trial.intent, trial.facts)
     except PolicyFaults as error:
@@ -126,25 +130,31 @@ def _get_openapi(ctx: RequestContext) -> Response:
 def _make_route(
     method: Any, path: str, handler: Callable[[RequestContext], Response], summary: str, **options: Any
 ) -> Route:
-    return Route(method=method, path=PREFIX + path, answer=handler, about=summary, **options)
+    return Route(method=method, path=PREFIX + path, handler=handler, description=summary, **options)
 
 
 API_ROUTES: Final = (
-    _make_route("GET", "/openapi.json", _get_openapi, "This document", right=None, gives=dict[str, Any]),
-    _make_route("GET", "/me", _get_me, "Who you are, and your rights", gives=Me),
     _make_route(
-        "GET", "/requests", _list_requests, "The open requests; `queue`, `kind` and `words` filter", gives=list[Request]
+        "GET", "/openapi.json", _get_openapi, "This document", required_right=None, response_type=dict[str, Any]
     ),
-    _make_route("GET", "/requests/{request_id}", _get_request, "One request in full", gives=Shown),
+    _make_route("GET", "/me", _get_me, "Who you are, and your rights", response_type=CurrentUser),
+    _make_route(
+        "GET",
+        "/requests",
+        _list_requests,
+        "The open requests; `queue`, `kind` and `words` filter",
+        response_type=list[Request],
+    ),
+    _make_route("GET", "/requests/{request_id}", _get_request, "One request in full", response_type=RequestDetails),
     *[
         _make_route(
             "POST",
             f"/requests/{{request_id}}/{action_name}",
             _make_action_handler(action_name),
-            action.about,
-            right="decide",
-            takes=action.takes,
-            gives=VerdictAnswer,
+            action.description,
+            required_right="decide",
+            request_type=action.body_type,
+            response_type=VerdictAnswer,
         )
         for action_name, action in ACTIONS.items()
     ],
@@ -153,36 +163,60 @@ API_ROUTES: Final = (
         "/several",
         _decide_batch,
         "One answer to several requests; each is checked separately",
-        right="decide",
-        takes=batch.Several,
-        gives=list[VerdictAnswer],
+        required_right="decide",
+        request_type=batch.BatchBody,
+        response_type=list[VerdictAnswer],
     ),
     _make_route(
         "POST",
         "/duty/{word}",
         _change_duty,
         "`rest`, `back`, `delegate` or `undelegate`",
-        right="decide",
-        takes=DutyChange,
-        gives=VerdictAnswer,
-    ),
-    _make_route("GET", "/board", _get_board, "Waiting times, queues and people", right="oversee", gives=Board),
-    _make_route(
-        "GET", "/jobs", list_page.list_jobs_json, "Jobs, with the filters of the page `/jobs`", gives=list_page.JobList
+        required_right="decide",
+        request_type=DutyChange,
+        response_type=VerdictAnswer,
     ),
     _make_route(
-        "GET", "/jobs/{job_id:path}/timeline", _get_timeline, "Every event about a job", gives=list[dict[str, Any]]
+        "GET", "/board", _get_board, "Waiting times, queues and people", required_right="oversee", response_type=Board
     ),
-    _make_route("POST", "/explain", _explain, "What would be decided, and why", takes=Trial, gives=Explanation),
-    _make_route("GET", "/control", control_pages.get_state_json, "What is paused", right="operate", gives=Switched),
+    _make_route(
+        "GET",
+        "/jobs",
+        list_page.list_jobs_json,
+        "Jobs, with the filters of the page `/jobs`",
+        response_type=list_page.JobList,
+    ),
+    _make_route(
+        "GET",
+        "/jobs/{job_id:path}/timeline",
+        _get_timeline,
+        "Every event about a job",
+        response_type=list[dict[str, Any]],
+    ),
+    _make_route(
+        "POST",
+        "/explain",
+        _explain,
+        "What would be decided, and why",
+        request_type=PlaygroundBody,
+        response_type=Explanation,
+    ),
+    _make_route(
+        "GET",
+        "/control",
+        control_pages.get_state_json,
+        "What is paused",
+        required_right="operate",
+        response_type=ControlStatus,
+    ),
     _make_route(
         "POST",
         "/control",
         control_pages.send_command_json,
         "Pause, resume, stop or revoke a scope",
-        right="operate",
-        takes=control_pages.Switching,
-        gives=CommandResult,
+        required_right="operate",
+        request_type=control_pages.CommandBody,
+        response_type=CommandResult,
     ),
 )
 
@@ -191,7 +225,10 @@ API_ROUTES: Final = (
 def build_openapi() -> dict[str, Any]:
     """Build the OpenAPI document from the routes above."""
     body_types = [
-        body_type for route in API_ROUTES for body_type in (route.takes, route.gives) if body_type is not None
+        body_type
+        for route in API_ROUTES
+        for body_type in (route.request_type, route.response_type)
+        if body_type is not None
     ]
     schemas, components = msgspec.json.schema_components(body_types, ref_template="#/components/schemas/{name}")
     schemas_by_type = dict(zip(map(repr, body_types), schemas, strict=True))
@@ -213,7 +250,7 @@ def build_openapi() -> dict[str, Any]:
 
 def _build_operation(route: Route, schemas_by_type: dict[str, Any]) -> dict[str, Any]:
     operation: dict[str, Any] = {
-        "summary": route.about,
+        "summary": route.description,
         "parameters": [
             {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
             for name in re.findall(r"\{(\w+)", route.path)
@@ -221,14 +258,16 @@ def _build_operation(route: Route, schemas_by_type: dict[str, Any]) -> dict[str,
         "responses": {
             "200": {
                 "description": "done",
-                "content": {"application/json": {"schema": schemas_by_type[repr(route.gives)]}},
+                "content": {"application/json": {"schema": schemas_by_type[repr(route.response_type)]}},
             },
             "default": {"description": "`error` says what went wrong and what to do"},
         },
-        "x-right": route.right or "anybody",
+        "x-right": route.required_right or "anybody",
     }
-    if route.takes is not None:
-        operation["requestBody"] = {"content": {"application/json": {"schema": schemas_by_type[repr(route.takes)]}}}
-    if route.right is None:
+    if route.request_type is not None:
+        operation["requestBody"] = {
+            "content": {"application/json": {"schema": schemas_by_type[repr(route.request_type)]}}
+        }
+    if route.required_right is None:
         operation["security"] = []
     return operation

@@ -22,7 +22,7 @@ SAMPLE_WINDOW_MS: Final = 3_600_000
 CONFIDENCE: Final = Fraction(95, 100)
 
 
-class Wait(msgspec.Struct, frozen=True):
+class WaitMetric(msgspec.Struct, frozen=True):
     """A measured wait and its target; each None if there is none."""
 
     name: str
@@ -35,7 +35,7 @@ class Wait(msgspec.Struct, frozen=True):
         return self.seconds is not None and self.target_sec is not None and self.seconds > self.target_sec
 
 
-class Load(msgspec.Struct, frozen=True, kw_only=True):
+class ReviewerLoad(msgspec.Struct, frozen=True, kw_only=True):
     """One person's share of the work."""
 
     person: str
@@ -56,7 +56,7 @@ class QueueLoad(msgspec.Struct, frozen=True, kw_only=True):
     people: int
 
 
-def measure_waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[Wait]:
+def measure_waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[WaitMetric]:
     """Measure the median and 95th percentile time to decide. ``closed`` are ended requests, latest first."""
     decided = [request for request in closed if request.outcome in ("approved", "denied") and request.ended_at_ms]
     recent = [request for request in decided if now_ms - (request.ended_at_ms or 0) < SAMPLE_WINDOW_MS]
@@ -66,8 +66,8 @@ def measure_waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) 
     )
     terms = policy.desk
     return [
-        Wait(N_("Median time to decide"), median, _to_seconds(terms.target_median_wait_ms)),
-        Wait(N_("95 % decided within"), p95, _to_seconds(terms.target_p95_wait_ms)),
+        WaitMetric(N_("Median time to decide"), median, _to_seconds(terms.target_median_wait_ms)),
+        WaitMetric(N_("95 % decided within"), p95, _to_seconds(terms.target_p95_wait_ms)),
     ]
 
 
@@ -81,7 +81,9 @@ def _to_seconds(ms: int | None) -> float | None:
     return None if ms is None else ms / 1000
 
 
-def compute_loads(records: Iterable[ReviewerRecord], requests: Iterable[Request], policy: ActivePolicy) -> list[Load]:
+def compute_loads(
+    records: Iterable[ReviewerRecord], requests: Iterable[Request], policy: ActivePolicy
+) -> list[ReviewerLoad]:
     """Return the load of everybody who can decide, most claims first."""
     claim_counts = Counter(claim.person for request in requests for claim in request.claims)
     records_by_person = {record.person: record for record in records}
@@ -92,11 +94,11 @@ def compute_loads(records: Iterable[ReviewerRecord], requests: Iterable[Request]
     return sorted(reviewer_loads, key=lambda load: (-load.holds, -load.record.decisions, load.name))
 
 
-def compute_load(record: ReviewerRecord, name: str, claim_count: int) -> Load:
+def compute_load(record: ReviewerRecord, name: str, claim_count: int) -> ReviewerLoad:
     """Compute one person's load."""
     count = record.second_reviews
     bound = float(compute_upper_bound(record.disagreements, count, CONFIDENCE)) if count else None
-    return Load(person=record.person, name=name, holds=claim_count, record=record, wrong_at_most=bound)
+    return ReviewerLoad(person=record.person, name=name, holds=claim_count, record=record, wrong_at_most=bound)
 
 
 def compute_queue_loads(requests: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[QueueLoad]:

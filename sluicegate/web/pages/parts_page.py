@@ -22,5 +22,5 @@ def show_components(ctx: RequestContext) -> Response:
         Line("Denied", [2, 0, 5, 14, 3, 0, 1], "/jobs?decision=DENY", "bad"),
     ]
     return ctx.render(
-        "parts_page.html", example=EXAMPLE_TITLE, drawn=Chart("Jobs", "", build_day_buckets(ctx.now_ms, 7), lines)
+        "parts_page.html", example=EXAMPLE_TITLE, chart_data=Chart("Jobs", "", build_day_buckets(ctx.now_ms, 7), lines)
     )

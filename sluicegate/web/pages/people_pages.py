@@ -16,7 +16,7 @@ from sluicegate.streams.views.reviewers import READING_FLOOR_MS
 from sluicegate.web.pages.metrics import compute_load, compute_loads, compute_queue_loads, measure_waits
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
 from sluicegate.web.review.queue_page import build_queue_view
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -56,7 +56,9 @@ def change_duty(ctx: RequestContext, action_name: str, body: DutyChange) -> Verd
     """Send a break or delegation change to the desk. Raises HttpError for an unknown action."""
     if action_name not in _DUTY_ACTIONS:
         raise HttpError(HTTPStatus.NOT_FOUND, f"unknown action `{action_name}`; use one of {', '.join(_DUTY_ACTIONS)}")
-    return _DUTY_ACTIONS[action_name][1](ctx.app_state.hand(ctx.me.id), body, ctx.now_ms + body.minutes * 60_000)
+    return _DUTY_ACTIONS[action_name][1](
+        ctx.app_state.reviewer_for(ctx.me.id), body, ctx.now_ms + body.minutes * 60_000
+    )
 
 
 def handle_duty_form(ctx: RequestContext) -> Response:
@@ -70,7 +72,7 @@ def handle_duty_form(ctx: RequestContext) -> Response:
     back_url = "/board" if "person" in fields else "/me"
     if answer.status == "accepted":
         return ctx.redirect(back_url, Notice(_(_DUTY_ACTIONS[action_name][0]) + "."))
-    return ctx.redirect(back_url, Notice(words.sentence(answer.message), "bad"))
+    return ctx.redirect(back_url, Notice(ui_text.to_sentence(answer.message), "bad"))
 
 
 def show_my_work(ctx: RequestContext) -> Response:
@@ -102,6 +104,6 @@ def collect_board_metrics(ctx: RequestContext) -> dict[str, Any]:
         "waiting": len(requests),
         "second_reviews": sum(load.record.second_reviews for load in reviewer_loads),
         "disagreements": sum(load.record.disagreements for load in reviewer_loads),
-        "silent": sum((request.by or "").startswith("policy:") for request in closed),
+        "timeout_approvals": sum((request.by or "").startswith("policy:") for request in closed),
         "alarms": list(reversed(ctx.app_state.desk.alarms()))[:20],
     }

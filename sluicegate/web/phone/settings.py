@@ -68,5 +68,5 @@ def serve_service_worker(ctx: RequestContext) -> Response:
         "icon": static("gate.png"),
         "offline": render("offline.html"),
     }
-    script = f"const GIVEN = {json.dumps(config)};\n".encode() + (read_static_file("worker.js") or b"")
+    script = f"const CONFIG = {json.dumps(config)};\n".encode() + (read_static_file("worker.js") or b"")
     return Response(script, media_type="text/javascript")

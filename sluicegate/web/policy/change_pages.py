@@ -10,7 +10,7 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from sluicegate.policies.authoring.export import export_document
-from sluicegate.policies.changes.wording import clip
+from sluicegate.policies.changes.formatting import clip
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
@@ -26,7 +26,7 @@ from sluicegate.web.policy.editing import (
     parse_files,
 )
 from sluicegate.web.policy.rules_page import RULES_MAX, build_rule_context, get_cached_rules
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import _
 from sluicegate.web.site.publishing import (
@@ -61,10 +61,12 @@ def draft(ctx: RequestContext, **context: Any) -> Response:
         "policy_draft.html",
         draft=user_draft,
         files=sorted({*active.documents, *user_draft.edits}),
-        overtaken=[name for name, edit in user_draft.edits.items() if edit.base != hash_active_file(active, name)],
+        conflicting_files=[
+            name for name, edit in user_draft.edits.items() if edit.base != hash_active_file(active, name)
+        ],
         faults=faults,
         change=change,
-        keyless=key_error,
+        key_error=key_error,
         folder=make_folder_name(bundle),
         proposed=publisher.get_proposal(),
         reason=ctx.form_field("reason"),
@@ -89,7 +91,7 @@ def show_proposal(ctx: RequestContext, **context: Any) -> Response:
         context |= {"folder": make_folder_name(change.after), "may_download": _can_download(ctx, proposed)}
     key_error, reason = ctx.app_state.publishing.explain_missing_key("person", ctx.me.id), ctx.form_field("reason")
     return ctx.render(
-        "policy_proposal.html", proposed=proposed, change=change, keyless=key_error, reason=reason, **context
+        "policy_proposal.html", proposed=proposed, change=change, key_error=key_error, reason=reason, **context
     )
 
 
@@ -106,7 +108,7 @@ def _build_comparison_context(ctx: RequestContext, change: PolicyChange, impact:
     context: dict[str, Any] = {}
     if ctx.form_field("shown") not in (
         "",
-        change.shown,
+        change.fingerprint,
     ):  # a button of the report must not swap what is signed unnoticed
         context["notice"] = Notice(_("This is not the change that you saw before. Read it again."), "bad")
     return context | {
@@ -176,12 +178,12 @@ def _read_reason(ctx: RequestContext) -> str:
 
 def _build_error_context(error: SluicegateError) -> dict[str, Any]:
     status = HTTPStatus.CONFLICT if isinstance(error, BadInput) else HTTPStatus.SERVICE_UNAVAILABLE
-    return {"status": status, "notice": Notice(words.sentence(str(error)), "bad")}
+    return {"status": status, "notice": Notice(ui_text.to_sentence(str(error)), "bad")}
 
 
 def _redirect_with_result(ctx: RequestContext, result: PublishResult, pending_text: str) -> Response:
     sentences = [_("{name} is active.", name=result.name) if result.active else pending_text]
-    sentences += map(words.sentence, result.warnings)
+    sentences += map(ui_text.to_sentence, result.warnings)
     if result.active:
         sentences.append(
             _("Its files belong in the folder of policies, or the next start can bring the old ones back.")

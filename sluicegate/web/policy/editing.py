@@ -16,10 +16,10 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.web.access.guard import BODY_BYTES_MAX
+from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.policy import wording
 from sluicegate.web.policy.drafts import Draft, edit_draft, hash_active_file, load_draft
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -96,7 +96,7 @@ def save_file(ctx: RequestContext) -> Response:
                 raise BadInput(_("you changed this file in another tab; save again to replace it with the text below"))
             draft.put(name, text, form["base"][:64])
     except SluicegateError as error:
-        notice = Notice(words.sentence(str(error)), "bad")
+        notice = Notice(ui_text.to_sentence(str(error)), "bad")
         return ctx.render("policy_file.html", status=409, notice=notice, form=form, text=escape(text), faults=())
     if parse_files(collect_draft_files(ctx, draft))[0] is None:
         notice = Notice(_("Saved in your draft, but it has errors."), "bad")
@@ -108,13 +108,13 @@ def upload_files(ctx: RequestContext) -> Response:
     """Add files to the draft, or replace those of the same names: all of them, or none."""
     files = ctx.uploads
     if not files:
-        return ctx.redirect(DRAFT_PATH, Notice(words.sentence(_("choose at least one file")), "bad"))
+        return ctx.redirect(DRAFT_PATH, Notice(ui_text.to_sentence(_("choose at least one file")), "bad"))
     try:
         with edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as draft:
             for name, content in files.items():
                 draft.put(name, _decode_upload(name, content), hash_active_file(ctx.policy.bundle, name))
     except BadInput as error:
-        return ctx.redirect(DRAFT_PATH, Notice(words.sentence(str(error)), "bad"))
+        return ctx.redirect(DRAFT_PATH, Notice(ui_text.to_sentence(str(error)), "bad"))
     return ctx.redirect(DRAFT_PATH)
 
 

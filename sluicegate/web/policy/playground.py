@@ -68,7 +68,7 @@ def show_playground(ctx: RequestContext) -> Response:
         rules=rules,
         intent=intent,
         facts=facts,
-        said=explanation,
+        explanation=explanation,
         notes=notes,
         faults=faults,
     )

@@ -57,11 +57,11 @@ def show_rules(ctx: RequestContext) -> Response:
         last_fired_ms = {}
     predicates: dict[str, Callable[[ListedRule], bool]] = {
         "": lambda _rule: True,
-        "hold": lambda rule: rule.written["decision"] == "require_approval",
-        "allow": lambda rule: rule.written["decision"].startswith("allow"),
-        "deny": lambda rule: rule.written["decision"] == "deny",
-        "idle": lambda rule: rule.never is None and last_fired_ms.get(rule.name, since_ms) < since_ms,
-        "never": lambda rule: rule.never is not None,
+        "hold": lambda rule: rule.source["decision"] == "require_approval",
+        "allow": lambda rule: rule.source["decision"].startswith("allow"),
+        "deny": lambda rule: rule.source["decision"] == "deny",
+        "idle": lambda rule: rule.dead_cause is None and last_fired_ms.get(rule.name, since_ms) < since_ms,
+        "never": lambda rule: rule.dead_cause is not None,
     }
     only, search_text, page = ctx.query_param("only"), ctx.query_param("words"), ctx.query_param("page") or "1"
     if only not in predicates or not (page.isdecimal() and len(page) < 9):
@@ -80,7 +80,7 @@ def show_rules(ctx: RequestContext) -> Response:
         layers=[list(group) for _key, group in groupby(page_rules, lambda rule: (rule.layer, rule.level))],
         anchored={rule.name: rule for rule in reversed(page_rules)},
         counts={name: sum(map(predicate, rules)) for name, predicate in predicates.items()},
-        asked={"only": only, "words": search_text},
+        params={"only": only, "words": search_text},
         missing=target_rule if position is None else "",
         page=page_number,
         pages=page_count,
@@ -90,4 +90,4 @@ def show_rules(ctx: RequestContext) -> Response:
 
 
 def _build_search_text(rule: ListedRule) -> str:
-    return f"{rule.name} {json.dumps(rule.written, ensure_ascii=False)}".casefold()
+    return f"{rule.name} {json.dumps(rule.source, ensure_ascii=False)}".casefold()

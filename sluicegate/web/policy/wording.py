@@ -1,4 +1,4 @@
-"""Describes rules in the user's language, as whole sentences. `marked` turns names in backticks into code."""
+"""Describes rules in the user's language, as whole sentences. Names in backticks are shown as code."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from babel.lists import format_list
 from markupsafe import Markup
 
 from sluicegate.policies.authoring.listing import DeadRuleCause, ListedRule
-from sluicegate.policies.changes.wording import ITEMS_SHOWN_MAX, quote_value
+from sluicegate.policies.changes.formatting import ITEMS_SHOWN_MAX, quote_value
 from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.rules.windows import COUNT, parse_window
 from sluicegate.schemas.safe_text import escape_text
-from sluicegate.web.site import words
-from sluicegate.web.site.language import N_, _, ngettext, number, reader
+from sluicegate.web.site import ui_text
+from sluicegate.web.site.language import N_, _, format_number, get_locale, ngettext
 
-DOES: Final = {
+RULE_DECISION_LABELS: Final = {
     "allow": (N_("Allows"), "good"),
     "allow_with_constraints": (N_("Allows within limits"), "good"),
     "require_approval": (N_("Asks a person"), "wait"),
     "deny": (N_("Denies"), "bad"),
 }
-DECIDED: Final = {
+JOB_DECISION_LABELS: Final = {
     "ALLOW": N_("Allowed"),
     "ALLOW_WITH_CONSTRAINTS": N_("Allowed, with limits"),
     "REQUIRE_APPROVAL": N_("Needs approval"),
@@ -61,42 +61,42 @@ _TIMEOUTS: Final = {
 }
 
 
-def marked(text: str) -> Markup:
+def format_code_spans(text: str) -> Markup:
     """Escape a text, and wrap what is in backticks in a code element."""
     pieces = enumerate(escape_text(text).split("`"))
     return Markup().join(Markup("<code>{}</code>").format(piece) if index % 2 else piece for index, piece in pieces)
 
 
-def names(values: Sequence[str], style: Literal["standard", "or"] = "or") -> str:
+def format_names(values: Sequence[str], style: Literal["standard", "or"] = "or") -> str:
     """Format names as a list of limited length."""
     listed, rest_count = [quote_value(value) for value in values[:ITEMS_SHOWN_MAX]], len(values) - ITEMS_SHOWN_MAX
     overflow = [ngettext("{count} other", "{count} others", rest_count)] if rest_count > 0 else []
-    return format_list([*listed, *overflow], style, reader().language)
+    return format_list([*listed, *overflow], style, get_locale().language)
 
 
-def never(cause: DeadRuleCause) -> str:
+def explain_dead_rule(cause: DeadRuleCause) -> str:
     """Explain why a rule can never decide a job."""
-    return _(_UNREACHABLE_TEXTS[cause.why], name=cause.name)
+    return _(_UNREACHABLE_TEXTS[cause.kind], name=cause.name)
 
 
-def failure(message: str) -> str:
+def explain_failure(message: str) -> str:
     """Translate the error of a failed report, which was made outside any request."""
-    return words.sentence(_(message))
+    return ui_text.to_sentence(_(message))
 
 
-def conditions(rule: ListedRule) -> Iterator[str]:
+def describe_conditions(rule: ListedRule) -> Iterator[str]:
     """Yield a sentence for each condition that must hold for a rule to match."""
-    match = rule.written["match"]
+    match = rule.source["match"]
     if not match:
         yield _("No rule matches the job.")
     if topics := match.get("topics"):
-        yield _("The job has any topic.") if "*" in topics else _("The topic is {names}.", names=names(topics))
+        yield _("The job has any topic.") if "*" in topics else _("The topic is {names}.", names=format_names(topics))
     if tags := match.get("risk_tags"):
-        yield _("The job is tagged {names}.", names=names(tags))
+        yield _("The job is tagged {names}.", names=format_names(tags))
     if tags := match.get("risk_tags_all"):
-        yield _("The job is tagged {names}.", names=names(tags, "standard"))
+        yield _("The job is tagged {names}.", names=format_names(tags, "standard"))
     if (tags := match.get("risk_tags_only")) is not None:
-        yield _("The job has no tag but {names}.", names=names(tags)) if tags else _("The job has no tags.")
+        yield _("The job has no tag but {names}.", names=format_names(tags)) if tags else _("The job has no tags.")
     yield from map(_describe_fact_test, rule.tests)
 
 
@@ -111,18 +111,18 @@ def _describe_fact_test(test: FactTest) -> str:
         fact = _(_WINDOW_TEXTS[window.over], fact=fact, time=_format_exact_duration(window.length_ms // 1000))
     template = N_("{fact} is above {value}.") if test.operator == "above" else N_("{fact} is below {value}.")
     is_plain_number = abs(test.threshold) < 1e15 and round(test.threshold, 6) == test.threshold
-    return _(template, fact=fact, value=number(test.threshold, 6) if is_plain_number else test.threshold)
+    return _(template, fact=fact, value=format_number(test.threshold, 6) if is_plain_number else test.threshold)
 
 
 def _format_exact_duration(seconds: int) -> str:
     """Format a duration without rounding, since it is a limit."""
     size, unit = next(candidate for candidate in ((3600, "h"), (60, "min"), (1, "s")) if seconds % candidate[0] == 0)
-    return f"{number(seconds // size)} {unit}"
+    return f"{format_number(seconds // size)} {unit}"
 
 
-def terms(rule: ListedRule, default_constraints: Mapping[str, Any]) -> Iterator[str]:
+def describe_settings(rule: ListedRule, default_constraints: Mapping[str, Any]) -> Iterator[str]:
     """Yield sentences on a rule's limits and approval settings. Rare settings keep their YAML names."""
-    remaining = {key: value for key, value in rule.written.items() if value is not None}
+    remaining = {key: value for key, value in rule.source.items() if value is not None}
     limits = remaining.pop("constraints", {})
     if limits := limits or (default_constraints if remaining["decision"] == "allow_with_constraints" else {}):
         yield _("Limits: {limits}.", limits=_format_settings(limits))
@@ -143,4 +143,4 @@ def terms(rule: ListedRule, default_constraints: Mapping[str, Any]) -> Iterator[
 
 
 def _format_settings(values: Mapping[str, Any]) -> str:
-    return names([f"{key}: {json.dumps(values[key], ensure_ascii=False)}" for key in sorted(values)], "standard")
+    return format_names([f"{key}: {json.dumps(values[key], ensure_ascii=False)}" for key in sorted(values)], "standard")

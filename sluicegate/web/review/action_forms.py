@@ -19,8 +19,8 @@ from sluicegate.web.review.actions import (
     validate_action,
 )
 from sluicegate.web.review.limits import LIMIT_FIELD_PREFIX
-from sluicegate.web.review.queue_page import filters
-from sluicegate.web.site import words
+from sluicegate.web.review.queue_page import build_filter_query
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -33,25 +33,25 @@ def handle_action(ctx: RequestContext) -> Response:
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
     try:
         body = parse_action_form(ctx, request, action_name)
-        if action_name in words.DECISIONS:
+        if action_name in ui_text.DECISIONS:
             return _submit_decision(ctx, request, action_name, body)
         desk_answer = perform_action(ctx, action_name, body)[1]
     except BadInput as error:
-        return _render_form_error(ctx, request, words.sentence(str(error)))
+        return _render_form_error(ctx, request, ui_text.to_sentence(str(error)))
     if ctx.is_partial:  # the script renews a claim
         return Response(status_code=HTTPStatus.NO_CONTENT)
     if desk_answer.status == "refused":
-        return _render_form_error(ctx, request, words.refusal(desk_answer, ""))
-    notice = Notice(f"{_(ACTIONS[action_name].done)}.")
+        return _render_form_error(ctx, request, ui_text.explain_refusal(desk_answer, ""))
+    notice = Notice(f"{_(ACTIONS[action_name].success_message)}.")
     if desk_answer.status == "unanswered":
         notice = Notice(_("Sluicegate has not answered yet. What you sent is saved and will be processed."), "bad")
-    return ctx.redirect(f"/requests/{request.request_id}{filters(ctx)}", notice)
+    return ctx.redirect(f"/requests/{request.request_id}{build_filter_query(ctx)}", notice)
 
 
 def _render_form_error(ctx: RequestContext, request: Request, message: str) -> Response:
     form_values = {**_collect_form_values(ctx), "word": ctx.path_param("word")}
-    return request_page.page(
-        ctx, request, status=HTTPStatus.BAD_REQUEST, notice=Notice(message, "bad"), given=form_values
+    return request_page.render_request_page(
+        ctx, request, status=HTTPStatus.BAD_REQUEST, notice=Notice(message, "bad"), form_values=form_values
     )
 
 
@@ -59,19 +59,19 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     action, me = ACTIONS[action_name], ctx.me.id
     validate_action(ctx, request, action_name, body)
     if action.approves and ctx.app_state.desk.record(me).rests_until_ms and not request.held_by(me):
-        return _render_form_error(ctx, request, _(words.RESTING))
-    reviewer = ctx.app_state.hand(me)
+        return _render_form_error(ctx, request, _(ui_text.BREAK_NOTICE))
+    reviewer = ctx.app_state.reviewer_for(me)
     entry = delivery.enqueue_decision(
-        ctx, [request], action_name, _collect_form_values(ctx), lambda: [action.do(reviewer, request, body)]
+        ctx, [request], action_name, _collect_form_values(ctx), lambda: [action.perform(reviewer, request, body)]
     )
     if entry.state == "refused":
-        return ctx.redirect(f"/requests/{request.request_id}{filters(ctx)}")
+        return ctx.redirect(f"/requests/{request.request_id}{build_filter_query(ctx)}")
     # The undo delay is not reading time. The script reports that time itself, and leaves this field out.
     opened_ms = ctx.form_field("opened_ms")
     if entry.state == "waiting" and request_page.NUMBER.fullmatch(opened_ms):
         request_page.record_view_time(ctx, [request.request_id], max(0, ctx.now_ms - int(opened_ms)))
     # To the queue, not to the next request, where a second click would land on Approve.
-    return ctx.redirect(f"/{filters(ctx)}")
+    return ctx.redirect(f"/{build_filter_query(ctx)}")
 
 
 def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
@@ -94,8 +94,8 @@ def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
 def show_unmasked(ctx: RequestContext) -> Response:
     """Show a held output unmasked, once the desk has recorded that."""
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
-    raw = ctx.app_state.hand(ctx.me.id).view(request.request_id, DESK_TIMEOUT_SEC)
-    return request_page.page(ctx, request, raw=raw)
+    raw = ctx.app_state.reviewer_for(ctx.me.id).view(request.request_id, DESK_TIMEOUT_SEC)
+    return request_page.render_request_page(ctx, request, raw=raw)
 
 
 def record_view_time(ctx: RequestContext) -> Response:

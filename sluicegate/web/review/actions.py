@@ -27,7 +27,7 @@ DESK_TIMEOUT_SEC: Final = 20.0
 EDIT_FIELD_PREFIX: Final = "edit."
 
 
-class Approving(msgspec.Struct, forbid_unknown_fields=True):
+class ApproveBody(msgspec.Struct, forbid_unknown_fields=True):
     """An approval. ``constraints`` may only tighten; ``edits`` maps editable payload paths to new values.
 
     ``choice`` is the path that a workflow takes, where its step offers several.
@@ -40,13 +40,13 @@ class Approving(msgspec.Struct, forbid_unknown_fields=True):
     choice: str | None = None
 
 
-class Reasoned(msgspec.Struct, forbid_unknown_fields=True):
+class ReasonBody(msgspec.Struct, forbid_unknown_fields=True):
     """An answer with a reason."""
 
     reason: str = ""
 
 
-class Finding(msgspec.Struct, forbid_unknown_fields=True):
+class FindingBody(msgspec.Struct, forbid_unknown_fields=True):
     """The review of a finished job; an error needs a reason, a class and a severity."""
 
     reason: str = ""
@@ -54,47 +54,47 @@ class Finding(msgspec.Struct, forbid_unknown_fields=True):
     severity: Severity | None = None
 
 
-class Noted(msgspec.Struct, forbid_unknown_fields=True):
+class NoteBody(msgspec.Struct, forbid_unknown_fields=True):
     """A question to the agent, or the reason for an escalation."""
 
     note: str
 
 
-class Handing(msgspec.Struct, forbid_unknown_fields=True):
+class HandOverBody(msgspec.Struct, forbid_unknown_fields=True):
     """Who takes the request over, and a note for them."""
 
     to: str
     note: str
 
 
-class Lasting(msgspec.Struct, forbid_unknown_fields=True):
+class DurationBody(msgspec.Struct, forbid_unknown_fields=True):
     """A duration."""
 
     minutes: int
 
 
-class Returning(msgspec.Struct, forbid_unknown_fields=True):
+class ReleaseBody(msgspec.Struct, forbid_unknown_fields=True):
     """Whose claim ends; by default one's own. Only a lead can name somebody else."""
 
     person: str | None = None
 
 
-class Nothing(msgspec.Struct, forbid_unknown_fields=True):
+class EmptyBody(msgspec.Struct, forbid_unknown_fields=True):
     """No fields."""
 
 
 class Action(msgspec.Struct, frozen=True):
     """One action: its description, its fields, how to do it, and the message once the desk has accepted it."""
 
-    about: str
-    takes: type[Any]
-    do: Callable[[Reviewer, Request, Any], VerdictAnswer]
-    done: str = ""
-    """Empty for a decision: see `words.DECISIONS`."""
+    description: str
+    body_type: type[Any]
+    perform: Callable[[Reviewer, Request, Any], VerdictAnswer]
+    success_message: str = ""
+    """Empty for a decision: see `ui_text.DECISIONS`."""
     approves: bool = False
 
 
-def _approve(reviewer: Reviewer, request: Request, body: Approving) -> VerdictAnswer:
+def _approve(reviewer: Reviewer, request: Request, body: ApproveBody) -> VerdictAnswer:
     return reviewer.approve(
         request.request_id,
         body.reason or None,
@@ -107,7 +107,7 @@ def _approve(reviewer: Reviewer, request: Request, body: Approving) -> VerdictAn
 
 
 def _make_finding_action(finding: Literal["correct", "wrong", "harmful"]) -> Callable[..., VerdictAnswer]:
-    def send_finding(reviewer: Reviewer, request: Request, body: Finding) -> VerdictAnswer:
+    def send_finding(reviewer: Reviewer, request: Request, body: FindingBody) -> VerdictAnswer:
         return reviewer.find(
             request.request_id,
             finding,
@@ -121,7 +121,7 @@ def _make_finding_action(finding: Literal["correct", "wrong", "harmful"]) -> Cal
 
 
 def _make_release_action(*, redacted: bool) -> Callable[..., VerdictAnswer]:
-    def release(reviewer: Reviewer, request: Request, body: Reasoned) -> VerdictAnswer:
+    def release(reviewer: Reviewer, request: Request, body: ReasonBody) -> VerdictAnswer:
         return reviewer.release(
             request.request_id, body.reason or None, redacted=redacted, timeout_sec=DESK_TIMEOUT_SEC
         )
@@ -130,53 +130,53 @@ def _make_release_action(*, redacted: bool) -> Callable[..., VerdictAnswer]:
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
-    "approve": Action("Approve it", Approving, _approve, approves=True),
+    "approve": Action("Approve it", ApproveBody, _approve, approves=True),
     "deny": Action(
         "Deny it; the agent sees the reason",
-        Reasoned,
+        ReasonBody,
         lambda reviewer, request, body: reviewer.deny(request.request_id, body.reason, DESK_TIMEOUT_SEC),
     ),
     "release-redacted": Action(
         "Release a held output without its masked parts",
-        Reasoned,
+        ReasonBody,
         _make_release_action(redacted=True),
         approves=True,
     ),
     "release": Action(
         "Release a held output in full",
-        Reasoned,
+        ReasonBody,
         _make_release_action(redacted=False),
         approves=True,
     ),
     "destroy": Action(
         "Destroy a held output; the agent sees the reason",
-        Reasoned,
+        ReasonBody,
         lambda reviewer, request, body: reviewer.destroy(request.request_id, body.reason, DESK_TIMEOUT_SEC),
     ),
-    "correct": Action("Mark a finished job as correct", Finding, _make_finding_action("correct"), approves=True),
-    "wrong": Action("Mark a finished job as wrong", Finding, _make_finding_action("wrong")),
-    "harmful": Action("Mark a finished job as harmful", Finding, _make_finding_action("harmful")),
+    "correct": Action("Mark a finished job as correct", FindingBody, _make_finding_action("correct"), approves=True),
+    "wrong": Action("Mark a finished job as wrong", FindingBody, _make_finding_action("wrong")),
+    "harmful": Action("Mark a finished job as harmful", FindingBody, _make_finding_action("harmful")),
     "claim": Action(
         "Claim it for some minutes; claim again to renew",
-        Nothing,
+        EmptyBody,
         lambda reviewer, request, _: reviewer.claim(request.request_id, DESK_TIMEOUT_SEC),
         N_("Claimed"),
     ),
     "give-back": Action(
         "Return it to the queue",
-        Returning,
+        ReleaseBody,
         lambda reviewer, request, body: reviewer.release_claim(request.request_id, body.person, DESK_TIMEOUT_SEC),
         N_("Returned to the queue"),
     ),
     "hand-over": Action(
         "Hand it over to somebody else, with a note",
-        Handing,
+        HandOverBody,
         lambda reviewer, request, body: reviewer.hand_over(request.request_id, body.to, body.note, DESK_TIMEOUT_SEC),
         N_("Handed over"),
     ),
     "snooze": Action(
         "Snooze it: return it to the queue and do not offer it to me for a while",
-        Lasting,
+        DurationBody,
         lambda reviewer, request, body: reviewer.snooze(
             request.request_id, min(now_ms() + body.minutes * 60_000, request.expires_at_ms - 1), DESK_TIMEOUT_SEC
         ),
@@ -184,7 +184,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     ),
     "extend": Action(
         "Extend the deadline, as far as the rule allows",
-        Lasting,
+        DurationBody,
         lambda reviewer, request, body: reviewer.extend(
             request.request_id, min(request.expires_at_ms + body.minutes * 60_000, request.latest_ms), DESK_TIMEOUT_SEC
         ),
@@ -192,13 +192,13 @@ ACTIONS: Final[Mapping[str, Action]] = {
     ),
     "escalate": Action(
         "Escalate it to the next queue",
-        Noted,
+        NoteBody,
         lambda reviewer, request, body: reviewer.escalate(request.request_id, body.note, DESK_TIMEOUT_SEC),
         N_("Escalated"),
     ),
     "ask": Action(
         "Ask the agent; the answer appears on the request",
-        Noted,
+        NoteBody,
         lambda reviewer, request, body: reviewer.ask(request.request_id, body.note, DESK_TIMEOUT_SEC),
         N_("Question sent. The answer will appear here"),
     ),
@@ -209,12 +209,12 @@ def perform_action(ctx: RequestContext, action_name: str, body: Any) -> tuple[Re
     """Validate and perform an action, and wait for the desk. Raises BadInput for invalid input."""
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
     validate_action(ctx, request, action_name, body)
-    return request, ACTIONS[action_name].do(ctx.app_state.hand(ctx.me.id), request, body)
+    return request, ACTIONS[action_name].perform(ctx.app_state.reviewer_for(ctx.me.id), request, body)
 
 
 def validate_action(ctx: RequestContext, request: Request, action_name: str, body: Any) -> None:
     """Raise BadInput for invalid input now, while the user can still correct the form."""
-    if ACTIONS[action_name].approves and request_page.hidden(request):
+    if ACTIONS[action_name].approves and request_page.explain_hidden(request):
         raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
     if action_name in ("deny", "destroy") and not body.reason.strip():
         raise BadInput(_("a denial needs a reason; the agent sees it"))
@@ -241,9 +241,9 @@ def validate_action(ctx: RequestContext, request: Request, action_name: str, bod
 
 def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -> Any:
     """Parse the form into the body type of the action. Raises BadInput for invalid fields."""
-    body_type = ACTIONS[action_name].takes
+    body_type = ACTIONS[action_name].body_type
     fields = {name: values[-1].strip() for name, values in ctx.form.items()}
-    if body_type is not Approving:
+    if body_type is not ApproveBody:
         field_names = {field.encode_name for field in msgspec.structs.fields(body_type)}
         try:
             return from_builtins(
@@ -256,7 +256,7 @@ def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -
         for name, text in fields.items()
         if name.startswith(EDIT_FIELD_PREFIX) and text
     }
-    return Approving(
+    return ApproveBody(
         reason=fields.get("reason", ""),
         constraints=parse_limits(ctx.form, request.constraints, ctx.policy.compiled),
         edits=edits,

@@ -14,9 +14,9 @@ from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.review import delivery, queue_page, request_page
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
-from sluicegate.web.review.limits import limits_of
-from sluicegate.web.review.payloads import laid_out
-from sluicegate.web.site import words
+from sluicegate.web.review.limits import build_limit_fields
+from sluicegate.web.review.payloads import split_into_fields
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import Notice, RequestContext
 
@@ -24,7 +24,7 @@ PAGE_SIZE: Final = 20
 """How many requests one page shows in full."""
 
 
-class Several(msgspec.Struct, forbid_unknown_fields=True):
+class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
     """One answer to several requests. To approve, they must be of one kind and none may be high-risk."""
 
     word: Literal["approve", "deny"]
@@ -40,22 +40,22 @@ class ViewReceipt(msgspec.Struct):
     at_ms: int
 
 
-def _validate_batch(ctx: RequestContext, batch: Several) -> list[Request]:
+def _validate_batch(ctx: RequestContext, batch: BatchBody) -> list[Request]:
     if not 0 < len(batch.ids) <= BATCH_MAX:
         raise BadInput(_("select 1 to {most} requests", most=BATCH_MAX))
     if not batch.reason.strip():
         raise BadInput(_("enter a reason; it is recorded with each request"))
     requests = [request_page.get_request(ctx, request_id) for request_id in batch.ids]
-    if batch.word == "approve" and any(map(request_page.hidden, requests)):
+    if batch.word == "approve" and any(map(request_page.explain_hidden, requests)):
         raise BadInput(
             _("you cannot see one of these requests in full, so it cannot be approved; deselect it or deny it")
         )
     return requests
 
 
-def decide_batch(ctx: RequestContext, batch: Several) -> list[VerdictAnswer]:
+def decide_batch(ctx: RequestContext, batch: BatchBody) -> list[VerdictAnswer]:
     """Answer them all at once. Raises BadInput, before anything is sent, if they cannot be answered together."""
-    reviewer = ctx.app_state.hand(ctx.me.id)
+    reviewer = ctx.app_state.reviewer_for(ctx.me.id)
     _validate_batch(ctx, batch)
     send_verdicts = reviewer.approve_many if batch.word == "approve" else reviewer.deny_many
     return send_verdicts(batch.ids, batch.reason, DESK_TIMEOUT_SEC)
@@ -84,22 +84,22 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
     chars_left = request_page.TEXT_CHARS_MAX
     for request_id in request_ids[:PAGE_SIZE]:
         request = request_page.get_request(ctx, request_id)
-        chars_left -= 0 if request_page.hidden(request) else request_page.count_chars(request)
+        chars_left -= 0 if request_page.explain_hidden(request) else request_page.count_chars(request)
         if chars_left < 0:
             break
         requests.append(request)
     approvable_ids = [
         candidate.request_id
         for candidate in requests
-        if candidate.outcome is None and not request_page.hidden(candidate)
+        if candidate.outcome is None and not request_page.explain_hidden(candidate)
     ]
     receipt = _read_receipt(ctx)
     for request in requests:
         request_page.record_look(
-            ctx, request, whole=not request_page.hidden(request), once=request.request_id in receipt.ids
+            ctx, request, whole=not request_page.explain_hidden(request), once=request.request_id in receipt.ids
         )
     return ctx.render(
-        "several.html",
+        "batch.html",
         status=HTTPStatus.BAD_REQUEST if fault else HTTPStatus.OK,
         notice=Notice(fault, "bad") if fault else ctx.notice,
         items=list(map(queue_page.build_queue_view(ctx).build_item, requests)),
@@ -109,11 +109,11 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
             "seen", msgspec.json.encode(ViewReceipt(ctx.me.id, approvable_ids, receipt.at_ms))
         ),
         reason=reason,
-        room=_count_approvals_left(ctx),
-        why_hidden=request_page.hidden,
-        limits_of=lambda request: limits_of(request.constraints, ctx.policy.compiled.constraint_types)[0],
-        laid_out=laid_out,
-        kept=queue_page.filters(ctx),
+        approvals_left=_count_approvals_left(ctx),
+        why_hidden=request_page.explain_hidden,
+        list_limits=lambda request: build_limit_fields(request.constraints, ctx.policy.compiled.constraint_types)[0],
+        split_into_fields=split_into_fields,
+        filter_query=queue_page.build_filter_query(ctx),
     )
 
 
@@ -142,20 +142,20 @@ def handle_batch_form(ctx: RequestContext) -> Response:
     if action not in ("approve", "deny"):
         if reason or not 0 < len(request_ids) <= BATCH_MAX:
             return _render_batch(ctx, request_ids, reason)
-        return ctx.redirect(words.address(request_ids))
+        return ctx.redirect(ui_text.build_requests_url(request_ids))
     try:
-        _enqueue_batch(ctx, Several("approve" if action == "approve" else "deny", request_ids, reason), receipt)
+        _enqueue_batch(ctx, BatchBody("approve" if action == "approve" else "deny", request_ids, reason), receipt)
     except BadInput as error:
-        return _render_batch(ctx, [*receipt.ids, *request_ids], reason, words.sentence(str(error)))
+        return _render_batch(ctx, [*receipt.ids, *request_ids], reason, ui_text.to_sentence(str(error)))
     if receipt.ids:  # they shared one screen, so they share its time
         request_page.record_view_time(ctx, receipt.ids, max(0, ctx.now_ms - receipt.at_ms) // len(receipt.ids))
-    return ctx.redirect(f"/{queue_page.filters(ctx)}")
+    return ctx.redirect(f"/{queue_page.build_filter_query(ctx)}")
 
 
-def _enqueue_batch(ctx: RequestContext, batch: Several, receipt: ViewReceipt) -> None:
+def _enqueue_batch(ctx: RequestContext, batch: BatchBody, receipt: ViewReceipt) -> None:
     requests, reviewer, approvals_left = (
         _validate_batch(ctx, batch),
-        ctx.app_state.hand(ctx.me.id),
+        ctx.app_state.reviewer_for(ctx.me.id),
         _count_approvals_left(ctx),
     )
     if batch.word == "approve":

@@ -20,7 +20,7 @@ from starlette.responses import Response
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import EntryState, OutboxEntry, SendVerdicts
@@ -47,7 +47,7 @@ def enqueue_decision(
         raise BadInput(_("a reason has at most {most} characters; shorten it", most=REASON_CHARS_MAX))
     open_requests = [request for request in requests if request.outcome is None]
     urgent = any(
-        request.expires_at_ms - ctx.now_ms < REMAINING_MS_MIN or words.stops_work(request, action_name)
+        request.expires_at_ms - ctx.now_ms < REMAINING_MS_MIN or ui_text.stops_work(request, action_name)
         for request in open_requests
     )
     entry = OutboxEntry(
@@ -66,7 +66,7 @@ def enqueue_decision(
     if action_name in ("deny", "destroy"):
         try:
             for request in open_requests[:CLAIMS_MAX]:
-                app_state.hand(me).claim(request.request_id, 0)
+                app_state.reviewer_for(me).claim(request.request_id, 0)
         except SluicegateError as error:
             log.warning("could not claim what `%s` is about to deny: %s", me, error)
     return entry
@@ -74,8 +74,8 @@ def enqueue_decision(
 
 def deliver(app_state: AppState, entry: OutboxEntry) -> OutboxEntry:
     """Send a decision that still waits, and note the desk's answer."""
-    taken, send = app_state.outbox.end_wait(entry.id, "sending")
-    if not taken:
+    due_entry, send = app_state.outbox.end_wait(entry.id, "sending")
+    if not due_entry:
         return entry
     answers: list[VerdictAnswer] = []
     try:
@@ -83,7 +83,7 @@ def deliver(app_state: AppState, entry: OutboxEntry) -> OutboxEntry:
             answers = send()
         elif entry.survives:
             reason = entry.given["reason"]
-            answers = app_state.hand(entry.person).deny_many(entry.request_ids, reason, DESK_TIMEOUT_SEC)
+            answers = app_state.reviewer_for(entry.person).deny_many(entry.request_ids, reason, DESK_TIMEOUT_SEC)
     except BadInput as error:
         answers = [_build_refusal(request_id, message=str(error)) for request_id in entry.request_ids]
     except SluicegateError as error:
@@ -176,7 +176,7 @@ def handle_outbox_action(ctx: RequestContext) -> Response:
         if entry is None or not (outbox.end_wait(entry.id, "undone")[0] or entry.state in ("undone", "interrupted")):
             message = _("it is too late to undo this decision; an operator can still revoke or stop the job")
             raise HttpError(HTTPStatus.CONFLICT, message)
-        return ctx.redirect(words.address(entry.request_ids))
+        return ctx.redirect(ui_text.build_requests_url(entry.request_ids))
     if action not in ("send", "dismiss"):
         raise HttpError(HTTPStatus.NOT_FOUND, _("unknown action `{word}`", word=action))
     if entry is not None and action == "send":

@@ -18,7 +18,7 @@ LineStatus = Literal["same", "new", "gone"]
 class DiffLine(msgspec.Struct, frozen=True, gc=False):
     """One line: in both texts, only in the new one, or only in the old one. ``number`` counts in its own text."""
 
-    mark: LineStatus
+    status: LineStatus
     text: str
     number: int
     changed: tuple[int, int] | None = None
@@ -86,7 +86,7 @@ def excerpts(lines: list[DiffLine]) -> list[list[DiffLine]]:
     near_changes = {
         index + distance
         for index, line in enumerate(lines)
-        if line.mark != "same"
+        if line.status != "same"
         for distance in range(-CONTEXT_LINES, CONTEXT_LINES + 1)
     }
     hunks: list[list[DiffLine]] = []

@@ -43,13 +43,13 @@ class LimitField(msgspec.Struct, frozen=True):
     unit: str
     kind: Literal["number", "integer", "boolean", "list"]
     ceiling: Any
-    upward: bool
+    higher_is_tighter: bool
     """Whether a larger number is tighter."""
     value: Any = None
     """The value in the form."""
 
 
-def limits_of(
+def build_limit_fields(
     ceiling: Mapping[str, Any], types: Mapping[str, ConstraintType], form_values: Mapping[str, Any] | None = None
 ) -> tuple[list[LimitField], list[LimitField]]:
     """Return the limits that can be tightened, and those that can be added, filled with earlier form values."""
@@ -71,7 +71,7 @@ def _build_field(
         unit=_(_UNITS.get(name.rpartition("_")[2], "")),
         kind=constraint_type.kind,
         ceiling=ceiling,
-        upward=constraint_type.merge in ("max", "and", "union"),
+        higher_is_tighter=constraint_type.merge in ("max", "and", "union"),
         value=(form_values or {}).get(name, ceiling),
     )
 

@@ -45,7 +45,7 @@ class PayloadField(msgspec.Struct):
         return excerpts(self.lines)
 
 
-def laid_out(text: str, before: str | None = None) -> list[PayloadField]:
+def split_into_fields(text: str, before: str | None = None) -> list[PayloadField]:
     """Split a text of a `Request` into fields, then add those only in ``before``; empty if that is not possible."""
     fields, differ = _parse_fields(text), BoundedDiffer()
     earlier = (

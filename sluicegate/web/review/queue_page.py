@@ -37,7 +37,7 @@ def _has_all_terms(request: Request, terms: list[str]) -> bool:
     return all(map(f"{text} {title} {' '.join(request.risk_tags)}".lower().__contains__, terms))
 
 
-def filters(ctx: RequestContext, **overrides: object) -> str:
+def build_filter_query(ctx: RequestContext, **overrides: object) -> str:
     """Return the query string that preserves the queue's filters, with its `?`; empty without any."""
     params = {name: ctx.query_param(name) for name in FILTERS} | overrides
     return f"?{urlencode({name: value for name, value in params.items() if value})}".rstrip("?")
@@ -74,7 +74,7 @@ def show_queue(ctx: RequestContext) -> Response:
         several="yes" if ctx.me.may("decide") and ctx.query_param("several") == "yes" else "",
         queues=ctx.policy.desk.queues,
         chosen={name: ctx.query_param(name) for name in FILTERS},
-        filters=lambda **overrides: filters(ctx, **overrides),
+        filters=lambda **overrides: build_filter_query(ctx, **overrides),
         record=ctx.app_state.desk.record(ctx.me.id),
     )
 
@@ -97,5 +97,5 @@ def open_next_request(ctx: RequestContext) -> Response:
         None,
     )
     if next_id is None:
-        return ctx.redirect(f"/{filters(ctx)}", Notice(_("No other request waits for you.")))
-    return ctx.redirect(f"/requests/{next_id}{filters(ctx)}")
+        return ctx.redirect(f"/{build_filter_query(ctx)}", Notice(_("No other request waits for you.")))
+    return ctx.redirect(f"/requests/{next_id}{build_filter_query(ctx)}")

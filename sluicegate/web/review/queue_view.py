@@ -22,10 +22,10 @@ URGENT_SEC: Final = 120
 
 
 class QueueItem(msgspec.Struct, frozen=True):
-    """One line of the queue. ``bar`` says why this person cannot decide it now; empty if they can."""
+    """One line of the queue. ``blocked_reason`` says why this person cannot decide it now; empty if they can."""
 
     request: Request
-    bar: str
+    blocked_reason: str
     left_sec: float
     left_share: float
     """How much of its time is left, 0 to 1."""
@@ -83,7 +83,7 @@ class QueueView:
             if not can_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
                 return _("you do not serve the queue {queue}", queue=request.queue)
             if not request.held_by(person) and not has_free_claim_slot(self._policy.desk, request):
-                return _("{name} has claimed it", name=self._policy.name_of(request.claims[0].person))
+                return _("{name} has claimed it", name=self._policy.get_display_name(request.claims[0].person))
         return ""
 
 

@@ -13,10 +13,10 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.web.review.limits import limits_of
-from sluicegate.web.review.payloads import laid_out
-from sluicegate.web.review.queue_page import build_queue_view, filters
-from sluicegate.web.site import words
+from sluicegate.web.review.limits import build_limit_fields
+from sluicegate.web.review.payloads import split_into_fields
+from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import PENDING_STATES
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
@@ -37,14 +37,14 @@ class SimilarRequests(msgspec.Struct, frozen=True, kw_only=True):
     similar: list[Request]
     approved: int
     denied: int
-    before: Request | None
+    last_approved: Request | None
     """The last one that was approved without edits, to compare the payload with."""
 
 
 def get_user_keys(ctx: RequestContext) -> Any:
     """Return the keys that open sealed texts for this user; None for users without a key, such as auditors."""
     try:
-        return ctx.app_state.hand(ctx.me.id).keys if ctx.me.may("decide") else None
+        return ctx.app_state.reviewer_for(ctx.me.id).keys if ctx.me.may("decide") else None
     except BadInput:
         return None
 
@@ -70,7 +70,7 @@ def is_too_long(request: Request) -> bool:
     return count_chars(request) > TEXT_CHARS_MAX
 
 
-def hidden(request: Request) -> str:
+def explain_hidden(request: Request) -> str:
     """Return why a request cannot be shown in full, and so not approved here; empty if it can."""
     if is_too_long(request):
         return _("This request is too long for a page. Read and decide it with `sluicegate approvals show`.")
@@ -81,7 +81,7 @@ def hidden(request: Request) -> str:
     return _("Some of the content cannot be decrypted: the key service does not answer, or the key was erased.")
 
 
-def past(ctx: RequestContext, request: Request) -> SimilarRequests:
+def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:
     """Find earlier requests for the same topic under the same rules."""
 
     def is_similar(other: Request) -> bool:
@@ -102,20 +102,20 @@ def past(ctx: RequestContext, request: Request) -> SimilarRequests:
         similar=similar[:SIMILAR_MAX],
         approved=outcomes.count("approved"),
         denied=outcomes.count("denied"),
-        before=before if before is not None and not hidden(before) else None,
+        last_approved=before if before is not None and not explain_hidden(before) else None,
     )
 
 
 def show_request(ctx: RequestContext) -> Response:
     """Show one request, and record that it was opened."""
-    return page(ctx, get_request(ctx, ctx.path_param("request_id")))
+    return render_request_page(ctx, get_request(ctx, ctx.path_param("request_id")))
 
 
 def serve_image(ctx: RequestContext) -> Response:
     """Serve an image from a request, to those who can read that request."""
     request = get_request(ctx, ctx.path_param("request_id"))
     for text in () if is_too_long(request) else (request.payload, request.context, request.output):
-        for field in laid_out(text or ""):
+        for field in split_into_fields(text or ""):
             if field.image is not None and field.image.digest == ctx.path_param("digest"):
                 record_look(ctx, request, whole=False, once=True)
                 return Response(field.image.content, media_type=field.image.media_type)
@@ -125,9 +125,9 @@ def serve_image(ctx: RequestContext) -> Response:
 def record_look(ctx: RequestContext, request: Request, *, whole: bool, once: bool = False) -> None:
     """Record that a response reveals a request's texts to the user, as `Reviewer.look` does. Raises Unavailable."""
     if request.payload and ctx.request.method != "HEAD":
-        if not once and "kafka" in ctx.app_state.away():  # writing would wait for half a minute
+        if not once and "kafka" in ctx.app_state.get_down_services():  # writing would wait for half a minute
             raise Unavailable("Kafka does not answer, so your opening this request cannot be recorded; try again")
-        ctx.app_state.hand(ctx.me.id).look(request.request_id, whole=whole, once=once)
+        ctx.app_state.reviewer_for(ctx.me.id).look(request.request_id, whole=whole, once=once)
 
 
 def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: int) -> None:
@@ -136,7 +136,7 @@ def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: 
     def record() -> None:
         try:
             for request_id in request_ids:
-                ctx.app_state.hand(ctx.me.id).look(request_id, shown_ms)
+                ctx.app_state.reviewer_for(ctx.me.id).look(request_id, shown_ms)
         except SluicegateError as error:
             log.warning("could not record that `%s` was viewed: %s", ", ".join(request_ids), error)
 
@@ -149,37 +149,39 @@ def can_approve_together(first: Request, second: Request) -> bool:
     return is_same_kind and all(request.tier != "high" and not request.choices for request in (first, second))
 
 
-def page(
+def render_request_page(
     ctx: RequestContext,
     request: Request,
     *,
     status: int = 200,
     notice: Notice | None = None,
-    given: Mapping[str, Any] = {},
+    form_values: Mapping[str, Any] = {},
     raw: str = "",
 ) -> Response:
-    """Render a request. ``given`` are the values of a form that had an error, ``raw`` is an unmasked output."""
+    """Render a request. ``form_values`` are the values of a form that had an error, ``raw`` is an unmasked output."""
     item = build_queue_view(ctx).build_item(request)
-    similar = past(ctx, request)
+    similar = find_similar_requests(ctx, request)
     last_decision = next(
         (entry for entry in ctx.app_state.outbox.list_entries(ctx.me.id) if request.request_id in entry.request_ids),
         None,
     )
-    if not given and last_decision is not None and last_decision.state not in ("done", *PENDING_STATES):
-        given = last_decision.given
+    if not form_values and last_decision is not None and last_decision.state not in ("done", *PENDING_STATES):
+        form_values = last_decision.given
     others = (
         ctx.app_state.desk.requests(reader=ctx.me.id)
         if can_approve_together(request, request) and not ctx.is_partial
         else []
     )
-    limits, extra = limits_of(request.constraints, ctx.policy.compiled.constraint_types, given.get("limits"))
+    limits, extra = build_limit_fields(
+        request.constraints, ctx.policy.compiled.constraint_types, form_values.get("limits")
+    )
     too_large = is_too_long(request)
     if not ctx.is_partial:
         # Recording a new view restarts the reading time; a form shown again after an error must not do that.
         is_decided = request.request_id in ctx.app_state.outbox.find_pending_request_ids(ctx.me.id)
-        record_look(ctx, request, whole=not hidden(request), once=is_decided or ctx.request.method == "POST")
-        if similar.before is not None and not too_large:
-            record_look(ctx, similar.before, whole=False, once=True)
+        record_look(ctx, request, whole=not explain_hidden(request), once=is_decided or ctx.request.method == "POST")
+        if similar.last_approved is not None and not too_large:
+            record_look(ctx, similar.last_approved, whole=False, once=True)
     elif any(inquiry.answer for inquiry in request.inquiries):
         record_look(ctx, request, whole=False, once=True)
     return ctx.render(
@@ -187,21 +189,21 @@ def page(
         status=status,
         request=request,
         item=item,
-        past=similar,
-        laid_out=laid_out,
-        is_part=ctx.is_partial,
+        similar_requests=similar,
+        split_into_fields=split_into_fields,
+        is_partial=ctx.is_partial,
         state=last_decision.state if last_decision else "",
         has_alike=any(
             other.request_id != request.request_id and can_approve_together(request, other) for other in others
         ),
-        filters=lambda **extra: filters(ctx, **extra),
-        hidden=hidden(request),
+        filters=lambda **extra: build_filter_query(ctx, **extra),
+        hidden_reason=explain_hidden(request),
         too_large=too_large,
         limits=limits,
         more_limits=extra,
-        answers=words.list_answer_buttons(request),
+        answers=ui_text.list_answer_buttons(request),
         colleagues={person: name for person, name in ctx.policy.names.items() if person != ctx.me.id},
-        given={**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, **given},
+        form_values={**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, **form_values},
         notice=notice or ctx.notice,
         raw=raw,
     )

@@ -194,8 +194,12 @@ class KafkaPolicyPublisher:
         """Read a command's result from the log, which works even while no gate runs."""
         state = self._control.refresh()
         is_active, codes = _get_active(state).digest == snapshot.digest, set(result.refused.values())
-        if state.last is not None and state.last.command_id == result.command_id and not state.last.accepted:
-            codes.add(state.last.code or "")
+        if (
+            state.last_result is not None
+            and state.last_result.command_id == result.command_id
+            and not state.last_result.accepted
+        ):
+            codes.add(state.last_result.code or "")
         if codes:
             raise BadInput(
                 _(
@@ -246,9 +250,9 @@ def _build_change(state: ControlState, snapshot: Snapshot, settings: StepSetting
         before=_load_bundle(active),
         after=_load_bundle(snapshot),
         difference=_describe_difference(active, state.settings, snapshot, settings),
-        needs=[(need.people, need.roles) for need in needs],
-        shown=f"{active.digest}:{snapshot.digest}:{pending.command_id if pending else ''}",
-        barred=blocked_reason,
+        required_sign_offs=[(need.people, need.roles) for need in needs],
+        fingerprint=f"{active.digest}:{snapshot.digest}:{pending.command_id if pending else ''}",
+        blocked_reason=blocked_reason,
     )
 
 
@@ -258,7 +262,7 @@ def _check_signable(change: PolicyChange, fingerprint: str, key_error: str) -> N
         raise BadInput(key_error)
     if not fingerprint.startswith(change.before.snapshot_digest):
         raise BadInput(_("nothing was signed: another policy became active meanwhile; read the changes again"))
-    if fingerprint != change.shown:
+    if fingerprint != change.fingerprint:
         raise BadInput(_("nothing was signed: the draft or the proposal changed meanwhile; read the changes again"))
-    if change.barred:
-        raise BadInput(change.barred)
+    if change.blocked_reason:
+        raise BadInput(change.blocked_reason)

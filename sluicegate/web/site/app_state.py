@@ -36,7 +36,7 @@ class DeskReader(Protocol):
     def requests(self, queue: str | None = None, *, reader: str | None = None) -> list[Request]: ...
     def closed(
         self,
-        wanted: Callable[[Request], bool] = ...,
+        predicate: Callable[[Request], bool] = ...,
         *,
         topic: str | None = None,
         reader: str | None = None,
@@ -59,7 +59,7 @@ class SlackClickHandler(Protocol):
 ControlAction = Literal["pause", "resume", "stop", "revoke"]
 
 
-class Switched(msgspec.Struct, kw_only=True):
+class ControlStatus(msgspec.Struct, kw_only=True):
     """The current control state."""
 
     paused: list[str]
@@ -80,7 +80,7 @@ class CommandResult(msgspec.Struct, kw_only=True):
 class ControlClient(Protocol):
     """Reads the control state and signs commands for a person."""
 
-    def get_state(self) -> Switched: ...
+    def get_state(self) -> ControlStatus: ...
     def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult: ...
     def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool: ...
     def validate_scope(self, scope: str) -> str | None: ...
@@ -90,11 +90,11 @@ class AppState(msgspec.Struct, kw_only=True):
     """The services that request handlers use. Thread-safe, as its parts are."""
 
     desk: DeskReader
-    hand: Callable[[str], Reviewer]
+    reviewer_for: Callable[[str], Reviewer]
     """Returns the client that signs as a person. Raises BadInput if they have no key here."""
     policy: Callable[[], ActivePolicy]
     publishing: PolicyPublisher
-    switches: ControlClient
+    control: ControlClient
     commands: CommandHistory = msgspec.field(default_factory=CommandHistory)
     auditor: Auditor
     index: Index
@@ -103,13 +103,13 @@ class AppState(msgspec.Struct, kw_only=True):
     logins: Logins
     devices: Devices
     outbox: Outbox
-    away: Callable[[], tuple[str, ...]] = tuple
+    get_down_services: Callable[[], tuple[str, ...]] = tuple
     """Which of `gate`, `desk` and `kafka` are known to be down. It does not block."""
     accounts: OidcSessions | None = None
     """Logins at the OIDC provider; only an enrolled web UI has them."""
     tenant: str = ""
     web_url: str = ""
     """The address at which browsers reach the web UI."""
-    clicks: SlackClickHandler | None = None
+    slack_clicks: SlackClickHandler | None = None
     """Handles clicks on Slack messages, where Slack is set up."""
     clock: Callable[[], int] = now_ms

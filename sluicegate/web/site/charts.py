@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 from babel.dates import format_date
 
-from sluicegate.web.site.language import _, number, reader
-from sluicegate.web.site.words import format_duration
+from sluicegate.web.site.language import _, format_number, get_locale
+from sluicegate.web.site.ui_text import format_duration
 
 LINES_MAX: Final = 5
 """Each line has its own shape and dashes; more could not be told apart."""
@@ -39,8 +39,8 @@ class Chart(NamedTuple):
     """At most `LINES_MAX` lines of counts, or of durations in ``seconds``."""
 
     name: str
-    about: str
-    spans: Sequence[TimeBucket]
+    description: str
+    buckets: Sequence[TimeBucket]
     lines: Sequence[Line]
     seconds: bool = False
 
@@ -51,7 +51,7 @@ class Chart(NamedTuple):
 
     def rows(self) -> Iterator[tuple[TimeBucket, list[tuple[float | None, str, str]]]]:
         """Yield each time bucket with the value, text and link of each line."""
-        for index, bucket in enumerate(self.spans):
+        for index, bucket in enumerate(self.buckets):
             yield bucket, [self._build_cell(line, line.values[index], bucket) for line in self.lines]
 
     def _has_link(self, value: float | None) -> bool:
@@ -60,7 +60,7 @@ class Chart(NamedTuple):
     def _build_cell(self, line: Line, value: float | None, bucket: TimeBucket) -> tuple[float | None, str, str]:
         if value is None or not self._has_link(value):
             return value, "\N{EN DASH}" if value is None else "0", ""
-        text = format_duration(value) if self.seconds else str(value) if value < 1_000 else number(value)
+        text = format_duration(value) if self.seconds else str(value) if value < 1_000 else format_number(value)
         if line.target is not None and value > line.target:
             text = _("{time}, too slow", time=text)
         return value, text, f"{line.href}&from={bucket.from_ms}&to={bucket.to_ms}"
@@ -68,7 +68,7 @@ class Chart(NamedTuple):
 
 def build_hour_buckets(now_ms: int, count: int) -> list[TimeBucket]:
     """Return the last ``count`` hours, ending with the current one."""
-    zone = reader().zone
+    zone = get_locale().zone
     hour_start = datetime.datetime.fromtimestamp(now_ms // 1000, zone).replace(minute=0, second=0).timestamp()
     edges = [datetime.datetime.fromtimestamp(hour_start + 3600 * hour, zone) for hour in range(1 - count, 2)]
     return [
@@ -81,7 +81,7 @@ def build_hour_buckets(now_ms: int, count: int) -> list[TimeBucket]:
 
 def build_day_buckets(now_ms: int, count: int) -> list[TimeBucket]:
     """Return the last ``count`` days, ending with today. When clocks change, a day has 23 or 25 hours."""
-    today = datetime.datetime.fromtimestamp(now_ms // 1000, reader().zone).replace(hour=0, minute=0, second=0)
+    today = datetime.datetime.fromtimestamp(now_ms // 1000, get_locale().zone).replace(hour=0, minute=0, second=0)
     edges = [today + datetime.timedelta(days=day) for day in range(1 - count, 2)]
     return [
         TimeBucket(_to_ms(begin), _to_ms(end), _format_day(begin, "EEE, "), _format_day(begin))
@@ -94,4 +94,4 @@ def _to_ms(moment: datetime.datetime) -> int:
 
 
 def _format_day(moment: datetime.datetime, prefix: str = "") -> str:
-    return format_date(moment, prefix + _("d MMM"), locale=reader().language)
+    return format_date(moment, prefix + _("d MMM"), locale=get_locale().language)

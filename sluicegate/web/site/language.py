@@ -30,7 +30,7 @@ class UserLocale(NamedTuple):
 _CURRENT_LOCALE: Final[ContextVar[UserLocale]] = ContextVar("reader")
 
 
-def reader() -> UserLocale:
+def get_locale() -> UserLocale:
     """Return the locale of the current request; English and UTC outside a request."""
     return _CURRENT_LOCALE.get(UserLocale())
 
@@ -78,13 +78,13 @@ def load_translations(language: str) -> dict[str, str]:
 
 def _(text: str, /, **values: object) -> str:
     """Translate a text and fill in each ``{name}``. It stays English if it has no translation."""
-    translated = load_translations(reader().language).get(text, text)
+    translated = load_translations(get_locale().language).get(text, text)
     return translated.format(**values) if values else translated
 
 
 def ngettext(singular: str, plural: str, count: int, /, **values: object) -> str:
     """Translate the singular or plural form, with ``{count}``. Both languages use the singular for 1 only."""
-    return _(singular if count == 1 else plural, count=number(count), **values)
+    return _(singular if count == 1 else plural, count=format_number(count), **values)
 
 
 def N_(text: str) -> str:  # noqa: N802  # gettext's tools know it by this name
@@ -92,16 +92,16 @@ def N_(text: str) -> str:  # noqa: N802  # gettext's tools know it by this name
     return text
 
 
-def number(value: float, decimals_max: int = 2, decimals_min: int = 0) -> str:
+def format_number(value: float, decimals_max: int = 2, decimals_min: int = 0) -> str:
     """Format a number for the user's language: `5,000.5` or `5.000,5`."""
     if not abs(value) < PLAIN_NOTATION_MAX:  # an agent may have chosen it, and babel fails on very many digits
         return f"{value:g}"
     decimals = ("0" * decimals_min).ljust(decimals_max, "#")
-    return format_decimal(value, f"#,##0.{decimals}".rstrip("."), locale=reader().language)
+    return format_decimal(value, f"#,##0.{decimals}".rstrip("."), locale=get_locale().language)
 
 
-def clock(at_ms: int, seconds: bool = False) -> str:
+def format_local_time(at_ms: int, seconds: bool = False) -> str:
     """Format a date and time in the user's zone. It is marked `UTC` while their zone is unknown."""
-    language, zone = reader()
+    language, zone = get_locale()
     pattern = _("d MMM, HH:mm") + (":ss" if seconds else "") + (" 'UTC'" if zone is datetime.UTC else "")
     return format_datetime(datetime.datetime.fromtimestamp(at_ms / 1000, zone), pattern, locale=language)

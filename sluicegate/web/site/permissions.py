@@ -49,7 +49,7 @@ class ActivePolicy:
         self.bundle: Bundle = parse_documents(msgspec.json.decode(documents))
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
-        self.page: PageEntry | None = None
+        self.web_entry: PageEntry | None = None
         """What this page may do if it is enrolled. One that is not signs with people's own keys."""
         self.tokens: Mapping[str, str] = {
             person.id: person.login_sha256 for person in self.bundle.reviewers.people if person.login_sha256
@@ -59,19 +59,19 @@ class ActivePolicy:
     def with_logins(self, desk: DeskTerms, page: PageEntry | None) -> ActivePolicy:
         """Return a copy whose desk terms include OIDC users, with this page's entry in the policy."""
         policy = copy.copy(self)
-        policy.desk, policy.page = desk, page
+        policy.desk, policy.web_entry = desk, page
         return policy
 
     @property
     def oidc(self) -> OidcEntry | None:
         """The OIDC provider, if this page may use it."""
-        return self.desk.oidc if self.page is not None and self.page.oidc else None
+        return self.desk.oidc if self.web_entry is not None and self.web_entry.oidc else None
 
     def find_link_user(self, person_id: str) -> Person | None:
         """Return the person if this page may log them in by a link or a token; else None."""
         return (
             self.find_person(person_id)
-            if self.page is None or self.desk.can_log_in_by_link(self.page, person_id)
+            if self.web_entry is None or self.desk.can_log_in_by_link(self.web_entry, person_id)
             else None
         )
 
@@ -97,7 +97,7 @@ class ActivePolicy:
         queues = tuple(queue for queue in self.desk.queues if self.desk.can_serve(person_id, queue))
         return Person(entry.id, entry.name, frozenset(rights), queues)
 
-    def name_of(self, person_id: str) -> str:
+    def get_display_name(self, person_id: str) -> str:
         """Return a person's name, or their id if they are unknown."""
         entry = self.desk.get_person(person_id)
         return person_id if entry is None else entry.name

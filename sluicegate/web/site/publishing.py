@@ -18,11 +18,11 @@ class PolicyChange(msgspec.Struct, frozen=True, kw_only=True):
     after: Bundle
     difference: list[str]
     """In English, as the log records it; computed from the two policies."""
-    needs: list[tuple[int, tuple[str, ...]]]
+    required_sign_offs: list[tuple[int, tuple[str, ...]]]
     """How many people of which roles must sign off."""
-    shown: str
+    fingerprint: str
     """A fingerprint of all that a signature depends on. A form sends it back, and is refused if it has changed."""
-    barred: str = ""
+    blocked_reason: str = ""
     """Why this person cannot publish it or sign it off; empty if they can."""
 
 

@@ -12,8 +12,8 @@ from jinja2 import Environment, FunctionLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from sluicegate.schemas.safe_text import escape_text
-from sluicegate.web.site import job_words, words
-from sluicegate.web.site.language import N_, _, clock, number, reader
+from sluicegate.web.site import job_text, ui_text
+from sluicegate.web.site.language import N_, _, format_local_time, format_number, get_locale
 
 PACKAGE_DIR: Final = resources.files("sluicegate.web")
 
@@ -53,10 +53,10 @@ def _gettext(text: str, /, **values: Any) -> Markup:
 
 
 def _ngettext(singular: str, plural: str, count: int, /, **values: Any) -> Markup:
-    return _gettext(singular if count == 1 else plural, count=number(count), **values)
+    return _gettext(singular if count == 1 else plural, count=format_number(count), **values)
 
 
-def moment(at_ms: int) -> str:
+def format_iso_time(at_ms: int) -> str:
     """Format a time as ISO 8601 in UTC."""
     return datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).isoformat(timespec="seconds")
 
@@ -73,9 +73,11 @@ def get_environment() -> Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    env.globals.update(static=static, words=words, _=_gettext, ngettext=_ngettext, N_=N_, reader=reader)
-    env.globals.update(job_words=job_words)
-    env.filters.update(clock=clock, number=number, moment=moment, lasting=words.format_duration)
+    env.globals.update(static=static, ui_text=ui_text, _=_gettext, ngettext=_ngettext, N_=N_, get_locale=get_locale)
+    env.globals.update(job_text=job_text)
+    env.filters.update(
+        local_time=format_local_time, number=format_number, iso_time=format_iso_time, duration=ui_text.format_duration
+    )
     return env
 
 

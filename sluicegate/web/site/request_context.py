@@ -18,9 +18,9 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.access.accounts import OIDC_BINDING
-from sluicegate.web.access.guard import BODY_BYTES_MAX, LOOPBACK, parse_host_name
+from sluicegate.web.access.middleware import BODY_BYTES_MAX, LOOPBACK, parse_host_name
 from sluicegate.web.access.sessions import Session
-from sluicegate.web.site import words
+from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.language import UserLocale, _, choose_locale, use_locale
 from sluicegate.web.site.permissions import MISSING_RIGHT_MESSAGES, Person, Right
@@ -58,15 +58,15 @@ class Notice(msgspec.Struct, frozen=True):
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):
-    """One route. ``right`` is None if no login is needed; ``takes`` and ``gives`` are the types of the JSON bodies."""
+    """One route. ``required_right`` is None if no login is needed; the two types are those of the JSON bodies."""
 
     method: Literal["GET", "POST"]
     path: str
-    answer: Callable[[RequestContext], Response]
-    right: Right | None = "read"
-    about: str = ""
-    takes: Any = None
-    gives: Any = None
+    handler: Callable[[RequestContext], Response]
+    required_right: Right | None = "read"
+    description: str = ""
+    request_type: Any = None
+    response_type: Any = None
 
 
 class RequestContext:
@@ -193,11 +193,11 @@ class RequestContext:
             form_token=token,
             notice=context.pop("notice", self.notice),
             now_ms=self.now_ms,
-            here=self.request.url.path,
+            current_path=self.request.url.path,
             policy=self.policy,
             tenant=self.app_state.tenant,
             theme=theme if (theme := self.request.cookies.get(THEME_COOKIE)) in THEMES else "",
-            away=self.app_state.away() if self.person else (),
+            down_services=self.app_state.get_down_services() if self.person else (),
             outbox=[
                 (decision, self.app_state.desk.find(decision.request_ids[0], reader=decision.person))
                 for decision in (self.app_state.outbox.list_entries(self.person.id) if self.person else ())
@@ -267,8 +267,8 @@ def make_endpoint(app_state: AppState, route: Route) -> Callable[[Request], Awai
         with use_locale(_read_locale(request)):
             ctx = RequestContext(app_state, request, body)
             try:
-                ctx.require_right(route.right)
-                return route.answer(ctx)
+                ctx.require_right(route.required_right)
+                return route.handler(ctx)
             except SluicegateError as error:
                 return _build_error_response(ctx, error)
 
@@ -298,7 +298,9 @@ def _render_unsent_form(ctx: RequestContext, status: HTTPStatus, error: Sluicega
         )
     except HttpError:
         typed_text, request_ids = "", []
-    back_url = words.address([ctx.path_param("request_id")] if "request_id" in ctx.request.path_params else request_ids)
+    back_url = ui_text.build_requests_url(
+        [ctx.path_param("request_id")] if "request_id" in ctx.request.path_params else request_ids
+    )
     if (path := ctx.request.url.path).startswith("/policy/"):
         back_url = "/policy/proposal" if path.endswith(("/sign-off", "/proposal")) else "/policy/draft"
     return ctx.render(
@@ -325,4 +327,4 @@ def _build_error_response(ctx: RequestContext, error: SluicegateError) -> Respon
         )
     if status is HTTPStatus.SERVICE_UNAVAILABLE:
         log.warning("could not answer `%s`: %s", ctx.request.url.path, error)
-    return ctx.render("fault.html", status=status, message=str(error), code=int(status))
+    return ctx.render("error.html", status=status, message=str(error), code=int(status))

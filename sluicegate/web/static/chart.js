@@ -18,18 +18,18 @@
 
   function draw(chart) {
     const box = chart.querySelector(".plot"), rows = [...chart.querySelectorAll("tbody tr")];
-    const keys = [...chart.querySelectorAll(".legend li")], seconds = "seconds" in chart.dataset;
+    const legendItems = [...chart.querySelectorAll(".legend li")], seconds = "seconds" in chart.dataset;
     const cell = (at, line) => rows[at].cells[line + 1];
-    const values = keys.map((_, line) => rows.map((_, at) => JSON.parse(cell(at, line).dataset.value)));
-    const targets = keys.map((key) => Number(key.dataset.target ?? 0));
-    const colour = (line) => getComputedStyle(keys[line].querySelector("svg")).color;
-    const soft = () => getComputedStyle(box).color, font = `12px ${getComputedStyle(box).fontFamily}`;
+    const values = legendItems.map((_, line) => rows.map((_, at) => JSON.parse(cell(at, line).dataset.value)));
+    const targets = legendItems.map((key) => Number(key.dataset.target ?? 0));
+    const colour = (line) => getComputedStyle(legendItems[line].querySelector("svg")).color;
+    const axisColour = () => getComputedStyle(box).color, font = `12px ${getComputedStyle(box).fontFamily}`;
     let chosen = Math.max(0, rows.findLastIndex((row) => row.querySelector("a")));
 
-    function marks(plot) {
+    function drawMarkers(plot) {
       const { ctx, bbox } = plot, ratio = uPlot.pxRatio, size = ratio * Math.min(1, 0.4 + box.clientWidth / rows.length / 50);
       ctx.save();
-      keys.forEach((key, line) => {
+      legendItems.forEach((key, line) => {
         const shape = new Path2D(key.querySelector(".shape").getAttribute("d"));
         ctx.resetTransform();
         ctx.fillStyle = colour(line);
@@ -43,7 +43,7 @@
       ctx.restore();
     }
 
-    const axis = { stroke: soft, font, ticks: { show: false } };
+    const axis = { stroke: axisColour, font, ticks: { show: false } };
     const plot = new uPlot({
       width: box.clientWidth, height: HEIGHT_PX, padding: [10, 14, 0, 0], legend: { show: false }, cursor: { show: false },
       scales: {
@@ -54,22 +54,22 @@
         { ...axis, size: 30, gap: 9, space: 58, incrs: [1, 2, 3, 4, 7, 14, 28], grid: { show: false }, values: (_, all) => all.map((at) => rows[at]?.dataset.tick) },
         { ...axis, size: 58, incrs: seconds ? SECONDS : COUNTS, grid: { stroke: () => getComputedStyle(box).borderTopColor, width: 1 }, values: (_, all, i, space, step) => ticks(all, step, seconds) },
       ],
-      series: [{}, ...keys.map((_, line) => ({ stroke: () => colour(line), width: 1.75, dash: DASHES[line].map((px) => px * uPlot.pxRatio), points: { show: false } }))],
-      hooks: { draw: [marks] },
+      series: [{}, ...legendItems.map((_, line) => ({ stroke: () => colour(line), width: 1.75, dash: DASHES[line].map((px) => px * uPlot.pxRatio), points: { show: false } }))],
+      hooks: { draw: [drawMarkers] },
     }, [rows.map((_, at) => at), ...values], box);
-    keys.forEach((key, line) => key.querySelector("path").setAttribute("stroke-dasharray", DASHES[line].join(" ") || "none"));
+    legendItems.forEach((key, line) => key.querySelector("path").setAttribute("stroke-dasharray", DASHES[line].join(" ") || "none"));
 
     function choose(at) {
       chosen = Math.min(rows.length - 1, Math.max(0, at));
       const time = rows[chosen].cells[0].textContent;
       chart.querySelector(".chosen").textContent = time;
-      keys.forEach((key, line) => {
+      legendItems.forEach((key, line) => {
         const from = cell(chosen, line), link = from.querySelector("a"), to = key.querySelector("a");
         key.querySelector("b").textContent = from.textContent;
         if (link) to.href = link.href; else to.removeAttribute("href");
       });
       box.setAttribute("aria-valuenow", chosen);
-      box.setAttribute("aria-valuetext", [time, ...keys.map((key) => key.textContent.trim())].join("; "));
+      box.setAttribute("aria-valuetext", [time, ...legendItems.map((key) => key.textContent.trim())].join("; "));
       box.style.setProperty("--chosen", chosen);
     }
 
@@ -77,8 +77,8 @@
     function point(event) {
       const { left, top } = plot.over.getBoundingClientRect();
       choose(Math.round(plot.posToVal(event.clientX - left, "x")));
-      const away = keys.map((_, line) => cell(chosen, line).querySelector("a") ? Math.abs(plot.valToPos(values[line][chosen], "y") + top - event.clientY) : Infinity);
-      const least = Math.min(...away), link = least <= NEAR_PX ? keys[away.indexOf(least)].querySelector("a") : null;
+      const distances = legendItems.map((_, line) => cell(chosen, line).querySelector("a") ? Math.abs(plot.valToPos(values[line][chosen], "y") + top - event.clientY) : Infinity);
+      const least = Math.min(...distances), link = least <= NEAR_PX ? legendItems[distances.indexOf(least)].querySelector("a") : null;
       box.classList.toggle("near", link !== null);
       return link;
     }

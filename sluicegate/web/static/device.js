@@ -12,15 +12,15 @@
 }
 
 (async () => {
-  const token = document.querySelector(".who [name=token]")?.value, box = document.querySelector("#push");
+  const token = document.querySelector(".user-menu [name=token]")?.value, box = document.querySelector("#push");
   if (!token || !navigator.serviceWorker || !await navigator.serviceWorker.register("/worker.js")) return;
   const { pushManager } = await navigator.serviceWorker.ready;
   if (!pushManager) return;
 
-  async function tell(endpoint) {
+  async function sendEndpoint(endpoint) {
     const body = new URLSearchParams({ token, endpoint });
-    const answer = await fetch("/settings/push", { method: "POST", body, redirect: "error" });
-    if (!answer.ok) throw new Error(answer.status === 400 ? await answer.text() : `HTTP ${answer.status}`);
+    const response = await fetch("/settings/push", { method: "POST", body, redirect: "error" });
+    if (!response.ok) throw new Error(response.status === 400 ? await response.text() : `HTTP ${response.status}`);
     sessionStorage.pushToldIn = token.slice(0, 8);
   }
 
@@ -33,18 +33,18 @@
 
   const failed = (error) => Notification.permission === "denied" ? show("blocked") : show("failed", error.message);
 
-  async function turn(on) {
+  async function setPush(on) {
     // Safari asks for the permission only if this is the first thing that a tap does.
     if (on) await Notification.requestPermission();
     await (await pushManager.getSubscription())?.unsubscribe();
-    const made = on && await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: box.dataset.key });
-    await tell(made ? made.endpoint : "");
+    const subscription = on && await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: box.dataset.key });
+    await sendEndpoint(subscription ? subscription.endpoint : "");
     show(on ? "on" : "off");
   }
 
-  box?.addEventListener("change", (event) => turn(event.target.checked).catch(failed));
-  const known = await pushManager.getSubscription();
-  show(known ? "on" : Notification.permission === "denied" ? "blocked" : "off");
+  box?.addEventListener("change", (event) => setPush(event.target.checked).catch(failed));
+  const existing = await pushManager.getSubscription();
+  show(existing ? "on" : Notification.permission === "denied" ? "blocked" : "off");
   // Each login renews it, so that it does not expire and ends with that login's logout.
-  if (known && (box || sessionStorage.pushToldIn !== token.slice(0, 8))) await tell(known.endpoint).catch(failed);
+  if (existing && (box || sessionStorage.pushToldIn !== token.slice(0, 8))) await sendEndpoint(existing.endpoint).catch(failed);
 })().catch((error) => console.warn("this browser gets no notifications:", error));

@@ -13,11 +13,11 @@ const DRAFT_MS_MAX = 7 * 86400000;
 const $ = (selector, from = document) => from.querySelector(selector);
 const all = (selector, from = document) => [...from.querySelectorAll(selector)];
 const on = (names, listener) => names.split(" ").forEach((name) => document.addEventListener(name, listener));
-const show = (selector, yes) => $(selector)?.toggleAttribute("hidden", !yes);
+const show = (selector, isOn) => $(selector)?.toggleAttribute("hidden", !isOn);
 const person = () => $("#outbox")?.dataset.person;
 
 // Storage may be full or forbidden. Everything else must work then.
-function stored(use) {
+function withStorage(use) {
   try { return use(localStorage); } catch { return null; }
 }
 
@@ -25,7 +25,7 @@ function stored(use) {
 
 let skew_ms = 0;
 
-function lasting(seconds) {
+function formatDuration(seconds) {
   const whole = Math.max(0, Math.floor(seconds));
   if (whole < 100) return `${whole} s`;
   if (whole < 6000) return `${Math.floor(whole / 60)} min`;
@@ -37,12 +37,12 @@ function tick() {
   for (const clock of all("[data-until]")) {
     const until = Number(clock.dataset.until), from = Number(clock.dataset.from);
     const left = Math.max(0, until - now), share = Math.min(1, left / Math.max(1, until - from));
-    $(".time", clock).textContent = lasting(left / 1000);
-    $(".rest", clock).setAttribute("stroke-dasharray", `${Math.round(share * 100)} 100`);
+    $(".time", clock).textContent = formatDuration(left / 1000);
+    $(".ring-remaining", clock).setAttribute("stroke-dasharray", `${Math.round(share * 100)} 100`);
     clock.classList.toggle("urgent", share < 0.2 || left < 120000);
   }
-  for (const clock of all("[data-due]")) clock.textContent = lasting((clock.dataset.due - now) / 1000);
-  for (const said of all("[data-after]")) said.hidden = now < Number(said.dataset.after);
+  for (const clock of all("[data-due]")) clock.textContent = formatDuration((clock.dataset.due - now) / 1000);
+  for (const warning of all("[data-after]")) warning.hidden = now < Number(warning.dataset.after);
 }
 
 // --- the connection
@@ -52,93 +52,93 @@ let source = null;
 function listen() {
   if (source || document.hidden || !person()) return;
   source = new EventSource("/events");
-  source.addEventListener("changed", () => { htmx.trigger(document.body, "desk-changed"); renew(); });
+  source.addEventListener("changed", () => { htmx.trigger(document.body, "desk-changed"); refresh(); });
   source.addEventListener("error", () => {
-    hush();
-    renew(); // finds out whether the line or the login is gone
+    disconnect();
+    refresh(); // finds out whether the line or the login is gone
     setTimeout(listen, LISTEN_AGAIN_MS);
   });
 }
 
 // A browser opens at most six connections to one host, so a hidden tab must not keep one.
-function hush() {
+function disconnect() {
   source?.close();
   source = null;
 }
 
-addEventListener("offline", () => { show("#offline", true); hush(); });
+addEventListener("offline", () => { show("#offline", true); disconnect(); });
 addEventListener("online", listen);
 
 // --- live updates: each part with `data-live` is renewed from the address in `data-live-from`
 
-let renewing = false, again = false, searching = false, newest = null;
+let refreshing = false, refreshAgain = false, searching = false, latestPage = null;
 const sourcePath = () => $("[data-live-from]")?.dataset.liveFrom ?? "/outbox";
 
 // One call at a time, so that they neither pile up on a slow line nor overtake each other.
-async function renew() {
-  again = renewing;
-  if (renewing || !person()) return;
-  renewing = true;
+async function refresh() {
+  refreshAgain = refreshing;
+  if (refreshing || !person()) return;
+  refreshing = true;
   const path = sourcePath(), main = $("main");
-  let answer, text;
+  let response, text;
   try {
-    answer = await fetch(path, { headers: { "hx-request": "true" }, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS_MAX) });
-    text = await answer.text();
-  } catch { answer = null; }
-  renewing = false;
-  const cut = !answer || answer.status >= 500 || !navigator.onLine;
-  show("#offline", cut);
-  if (cut && source) { hush(); setTimeout(listen, LISTEN_AGAIN_MS); }
-  if (!cut && main.isConnected && path === sourcePath()) take(new DOMParser().parseFromString(text, "text/html"));
-  if (again) renew();
+    response = await fetch(path, { headers: { "hx-request": "true" }, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+    text = await response.text();
+  } catch { response = null; }
+  refreshing = false;
+  const failed = !response || response.status >= 500 || !navigator.onLine;
+  show("#offline", failed);
+  if (failed && source) { disconnect(); setTimeout(listen, LISTEN_AGAIN_MS); }
+  if (!failed && main.isConnected && path === sourcePath()) applyPage(new DOMParser().parseFromString(text, "text/html"));
+  if (refreshAgain) refresh();
 }
 
 // What a part says, without what the clocks change.
-function gist(part) {
+function fingerprint(part) {
   const copy = part.cloneNode(true);
   for (const clock of all("[data-until], [data-due], [data-after], time", copy)) clock.textContent = Object.values(clock.dataset);
-  return copy.textContent + all("[id], [href]", copy).map((each) => each.id + each.getAttribute("href"));
+  return copy.textContent + all("[id], [href]", copy).map((element) => element.id + element.getAttribute("href"));
 }
 
-function fill(part, from) {
+function replaceContent(part, from) {
   const focused = part.contains(document.activeElement) && document.activeElement.id;
   part.replaceChildren(...from.cloneNode(true).childNodes);
   htmx.process(part);
   if (focused) (document.getElementById(focused) ?? $("#next") ?? $("main")).focus({ preventScroll: true });
 }
 
-function take(page) {
-  const told = $("#outbox", page)?.dataset;
-  show("#logged-out", told?.person !== person());
-  if (told?.person !== person()) return;
-  for (const field of all("[name=token]")) field.value = told.token; // they may have logged in again elsewhere
+function applyPage(page) {
+  const outboxData = $("#outbox", page)?.dataset;
+  show("#logged-out", outboxData?.person !== person());
+  if (outboxData?.person !== person()) return;
+  for (const field of all("[name=token]")) field.value = outboxData.token; // they may have logged in again elsewhere
   for (const part of all("[data-live]")) {
     const now = page.getElementById(part.id);
-    if (now && gist(now) !== gist(part)) fill(part, now);
+    if (now && fingerprint(now) !== fingerprint(part)) replaceContent(part, now);
   }
-  if ($("#queue") && $("#queue", page)) takeQueue(page);
+  if ($("#queue") && $("#queue", page)) applyQueue(page);
   else if (searching) location.assign(sourcePath()); // that page says what is wrong with the search
-  speak();
+  announce();
   tick();
 }
 
 // Says new messages to screen readers once, not at each step of their countdown.
-let spoken = [];
+let announced = [];
 
-function speak() {
-  const messages = all("#outbox p"), news = messages.filter((each) => !spoken.includes(gist(each)));
-  if (news.length) $("#spoken").textContent = news.map((each) => each.textContent).join(" ");
-  spoken = messages.map(gist);
+function announce() {
+  const messages = all("#outbox p"), news = messages.filter((element) => !announced.includes(fingerprint(element)));
+  if (news.length) $("#announcer").textContent = news.map((element) => element.textContent).join(" ");
+  announced = messages.map(fingerprint);
 }
 
 // Rows never move while somebody may be aiming at one. A finger gives no warning, so there they never move by themselves.
-function takeQueue(page) {
+function applyQueue(page) {
   const queue = $("#queue"), rows = all(".line", queue);
-  newest = page;
+  latestPage = page;
   document.title = page.title;
-  if (gist(queue) === gist($("#queue", page)) && !$("[data-gone]", queue) && !searching) return show("#changed", false);
-  const used = queue.matches(":hover, :focus-within") || queue.closest("form") || scrollY > 0 || matchMedia("(pointer: coarse)").matches;
-  if (searching || !used || !rows.length) return showQueue();
+  if (fingerprint(queue) === fingerprint($("#queue", page)) && !$("[data-gone]", queue) && !searching) return show("#changed", false);
+  const inUse = queue.matches(":hover, :focus-within") || queue.closest("form") || scrollY > 0 || matchMedia("(pointer: coarse)").matches;
+  if (searching || !inUse || !rows.length) return showQueue();
   for (const row of rows) {
     if (page.getElementById(row.id)) delete row.dataset.gone; else row.dataset.gone = queue.dataset.gone;
   }
@@ -152,7 +152,7 @@ function takeQueue(page) {
 
 function showQueue() {
   const ticked = all("#queue :checked").map((box) => box.value);
-  for (const part of ["#headline", "#queue"]) fill($(part), $(part, newest));
+  for (const part of ["#headline", "#queue"]) replaceContent($(part), $(part, latestPage));
   for (const box of all("#queue [name=id]")) box.checked = ticked.includes(box.value);
   if (document.activeElement.id === "changed") $("#queue .name")?.focus();
   show("#changed", searching = false);
@@ -169,82 +169,82 @@ on("input submit", (event) => {
     if (!form.isConnected) return;
     history.replaceState(history.state, "", $("#queue").dataset.liveFrom = `/?${new URLSearchParams(new FormData(form))}`);
     searching = true;
-    renew();
+    refresh();
   }, TYPING_MS);
 });
 
 // --- forms: if no answer comes, the page stays as it is and says so
 
-const posts = (event) => event.detail.requestConfig?.verb === "post";
+const isPost = (event) => event.detail.requestConfig?.verb === "post";
 
-function waiting(yes, failed = false) {
-  show("#busy", yes);
+function showBusy(isOn, failed = false) {
+  show("#busy", isOn);
   show("#no-answer", failed);
 }
 
 on("htmx:configRequest", (event) => {
   event.detail.timeout = ANSWER_MS_MAX;
-  delete event.detail.parameters.opened_ms; // `left` reports a better time
+  delete event.detail.parameters.opened_ms; // `reportViewTime` reports a better time
 });
 on("htmx:beforeRequest", (event) => {
   if (!navigator.onLine) { event.preventDefault(); show("#offline", true); }
-  else if (posts(event)) waiting(true);
+  else if (isPost(event)) showBusy(true);
 });
 on("htmx:beforeSwap", (event) => {
   const { xhr, requestConfig } = event.detail, form = requestConfig.elt;
-  if (!posts(event)) return;
+  if (!isPost(event)) return;
   if (xhr.status === 401) show("#logged-out", true);
   const foreign = xhr.status >= 500 && !xhr.responseText.includes('id="main"'); // such as the page of a proxy
   if (xhr.status === 401 || foreign) event.detail.shouldSwap = false;
-  else if (xhr.status === 200 && form.dataset.draft) stored((store) => store.removeItem(draftKey(form)));
-  waiting(false, foreign);
+  else if (xhr.status === 200 && form.dataset.draft) withStorage((store) => store.removeItem(draftKey(form)));
+  showBusy(false, foreign);
 });
-on("htmx:sendError htmx:timeout", (event) => { if (posts(event)) waiting(false, true); });
+on("htmx:sendError htmx:timeout", (event) => { if (isPost(event)) showBusy(false, true); });
 
 on("submit", async (event) => {
   const form = event.target;
   if (form.matches("[action='/logout']")) dropDrafts((key) => key.startsWith(`draft/${person()}/`));
   if (!form.closest("#outbox")) return;
   event.preventDefault();
-  waiting(true);
-  const how = { method: "POST", body: new URLSearchParams(new FormData(form)), redirect: "manual" };
-  const answer = await fetch(form.action, { ...how, signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
-  waiting(false, !answer);
-  if (!answer) return;
-  if (answer.type !== "opaqueredirect") document.body.appendChild(form).submit(); // that page says why not
+  showBusy(true);
+  const options = { method: "POST", body: new URLSearchParams(new FormData(form)), redirect: "manual" };
+  const response = await fetch(form.action, { ...options, signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
+  showBusy(false, !response);
+  if (!response) return;
+  if (response.type !== "opaqueredirect") document.body.appendChild(form).submit(); // that page says why not
   else if (form.dataset.then) location.assign(form.dataset.then);
-  else renew();
+  else refresh();
 });
 
 // --- drafts: what was changed in a form with `data-draft="REQUEST/FORM"`
 
 const draftKey = (form) => `draft/${person()}/${form.dataset.draft}`;
-const draft = (key) => stored((store) => JSON.parse(store.getItem(key)));
+const draft = (key) => withStorage((store) => JSON.parse(store.getItem(key)));
 // That somebody has read a request is never filled in for them.
 const fieldsOf = (form) => all("textarea, select, input[name]:not([type=hidden], [name=id])", form);
-const slot = (field) => field.type === "checkbox" ? [`${field.name}=${field.value}`, "checked"] : [field.name, "value"];
+const draftSlot = (field) => field.type === "checkbox" ? [`${field.name}=${field.value}`, "checked"] : [field.name, "value"];
 
 function dropDrafts(unwanted) {
-  const keys = stored((store) => Object.keys(store).filter((key) => key.startsWith("draft/"))) ?? [];
+  const keys = withStorage((store) => Object.keys(store).filter((key) => key.startsWith("draft/"))) ?? [];
   const aged = keys.map((key) => [key, Date.now() - (draft(key)?.at ?? 0)]).sort((a, b) => a[1] - b[1]);
-  aged.forEach(([key, age], place) => {
-    if (place >= DRAFTS_MAX || age > DRAFT_MS_MAX || unwanted?.(key)) localStorage.removeItem(key);
+  aged.forEach(([key, age], index) => {
+    if (index >= DRAFTS_MAX || age > DRAFT_MS_MAX || unwanted?.(key)) localStorage.removeItem(key);
   });
 }
 
 on("input", (event) => {
   const form = event.target.closest("[data-draft]");
   if (!form) return;
-  const values = Object.fromEntries(fieldsOf(form).map((field) => [slot(field)[0], field[slot(field)[1]]]));
+  const values = Object.fromEntries(fieldsOf(form).map((field) => [draftSlot(field)[0], field[draftSlot(field)[1]]]));
   const text = JSON.stringify({ at: Date.now(), values });
-  const saved = text.length <= DRAFT_CHARS_MAX && stored((store) => { store.setItem(draftKey(form), text); return true; });
+  const saved = text.length <= DRAFT_CHARS_MAX && withStorage((store) => { store.setItem(draftKey(form), text); return true; });
   show("#not-saved", !saved);
 });
 
 function restore(form) {
   const values = draft(draftKey(form))?.values ?? {};
   for (const field of fieldsOf(form)) {
-    const [name, property] = slot(field);
+    const [name, property] = draftSlot(field);
     if (!(name in values) || field[property] === values[name]) continue;
     field[property] = values[name];
     field.closest("details")?.setAttribute("open", ""); // nothing is sent that is out of sight
@@ -255,32 +255,32 @@ addEventListener("storage", (event) => all("[data-draft]").filter((form) => draf
 
 // --- how long a request was open; its claim is renewed meanwhile
 
-let look = null;
+let viewing = null;
 
 function send(path, fields) {
-  const token = $(".who input[name=token]");
+  const token = $(".user-menu input[name=token]");
   if (!token) return;
   const body = new URLSearchParams({ token: token.value, ...fields });
   fetch(path, { method: "POST", body, headers: { "hx-request": "true" }, keepalive: true, redirect: "manual" }).catch(() => {});
 }
 
-function seeing() {
+function startViewTimer() {
   const path = $("[data-look]")?.dataset.look;
-  if (look && look.path !== path) left();
-  if (path && !look) look = { path, shown_ms: 0, since: document.hidden ? 0 : performance.now() };
+  if (viewing && viewing.path !== path) reportViewTime();
+  if (path && !viewing) viewing = { path, shown_ms: 0, since: document.hidden ? 0 : performance.now() };
 }
 
-function paused(hidden) {
-  if (!look) return;
-  if (hidden && look.since) { look.shown_ms += performance.now() - look.since; look.since = 0; }
-  if (!hidden && !look.since) look.since = performance.now();
+function pauseViewTimer(hidden) {
+  if (!viewing) return;
+  if (hidden && viewing.since) { viewing.shown_ms += performance.now() - viewing.since; viewing.since = 0; }
+  if (!hidden && !viewing.since) viewing.since = performance.now();
 }
 
-function left() {
-  if (!look) return;
-  paused(true);
-  send(look.path, { shown_ms: Math.round(look.shown_ms) });
-  look = null;
+function reportViewTime() {
+  if (!viewing) return;
+  pauseViewTimer(true);
+  send(viewing.path, { shown_ms: Math.round(viewing.shown_ms) });
+  viewing = null;
 }
 
 setInterval(() => {
@@ -288,54 +288,54 @@ setInterval(() => {
   if (held && !document.hidden) send(held.dataset.renew, {});
 }, RENEW_MS);
 
-addEventListener("pagehide", () => { left(); hush(); });
+addEventListener("pagehide", () => { reportViewTime(); disconnect(); });
 addEventListener("pageshow", (event) => { if (event.persisted) location.reload(); });
 on("visibilitychange", () => {
-  paused(document.hidden);
-  if (document.hidden) hush(); else listen();
+  pauseViewTimer(document.hidden);
+  if (document.hidden) disconnect(); else listen();
 });
 
-// --- keys: `data-key` presses an element, `data-reach` moves to it, `data-go` follows a `g`
+// --- keys: `data-key` presses an element, `data-focus-key` moves to it, `data-go` follows a `g`
 
 const ROW = ".item, main article, main tbody tr, [data-row]";
-const seen = (selector, from) => all(selector, from).filter((each) => each.getClientRects().length);
-const keysOn = () => stored((store) => store.getItem("keys")) !== "off";
-let going = false;
+const visible = (selector, from) => all(selector, from).filter((element) => element.getClientRects().length);
+const keysOn = () => withStorage((store) => store.getItem("keys")) !== "off";
+let afterGKey = false;
 
 function move(step) {
   const entry = (row) => $("a.name", row) ?? $("a, summary", row);
-  const rows = seen(ROW).filter(entry), at = rows.indexOf(document.activeElement.closest(ROW));
+  const rows = visible(ROW).filter(entry), at = rows.indexOf(document.activeElement.closest(ROW));
   const next = rows[at < 0 ? (step > 0 ? 0 : rows.length - 1) : at + step];
   if (next) { next.scrollIntoView({ block: "nearest" }); entry(next).focus(); }
 }
 
 // A shortcut only moves to Approve or Deny, so that no single key decides. Enter presses the button.
-function reach(found) {
-  found?.closest("details")?.setAttribute("open", "");
-  found?.focus();
+function focusElement(element) {
+  element?.closest("details")?.setAttribute("open", "");
+  element?.focus();
 }
 
 const KEYS = {
   j: () => move(1),
   k: () => move(-1),
-  x: () => { const box = document.activeElement.closest(ROW)?.querySelector("[name=id]"); reach(box); box?.click(); },
-  d: () => reach($("#reason")?.value ? $("#deny") : $("#reason")),
-  g: () => { going = true; },
+  x: () => { const box = document.activeElement.closest(ROW)?.querySelector("[name=id]"); focusElement(box); box?.click(); },
+  d: () => focusElement($("#reason")?.value ? $("#deny") : $("#reason")),
+  g: () => { afterGKey = true; },
   u: () => location.assign("/"),
-  "/": () => $("main [type=search]") ? reach($("main [type=search]")) : location.assign("/jobs#jobs-words"),
+  "/": () => $("main [type=search]") ? focusElement($("main [type=search]")) : location.assign("/jobs#jobs-words"),
 };
 
 function actionOf(key, afterG) {
-  const named = (name) => `[data-${name}="${CSS.escape(key)}"]`, page = $(named("go"));
+  const keySelector = (name) => `[data-${name}="${CSS.escape(key)}"]`, page = $(keySelector("go"));
   if (afterG) return page && (() => location.assign(page.dataset.to));
   const row = document.activeElement.closest(ROW) ?? document;
-  const pressed = seen(named("key"), row)[0] ?? seen(named("key"))[0], reached = $(named("reach"));
-  return pressed ? () => pressed.click() : reached ? () => reach(reached) : KEYS[key];
+  const pressed = visible(keySelector("key"), row)[0] ?? visible(keySelector("key"))[0], reached = $(keySelector("focus-key"));
+  return pressed ? () => pressed.click() : reached ? () => focusElement(reached) : KEYS[key];
 }
 
 on("keydown", (event) => {
-  const afterG = going, field = event.target.closest("input:not([type=checkbox]), select, textarea");
-  going = false;
+  const afterG = afterGKey, field = event.target.closest("input:not([type=checkbox]), select, textarea");
+  afterGKey = false;
   if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing || $("dialog[open]") || !person() || !keysOn()) return;
   if (event.repeat && !"jk".includes(event.key)) return;
   const action = field ? event.key === "Escape" && (() => field.blur()) : actionOf(event.key, afterG);
@@ -345,7 +345,7 @@ on("keydown", (event) => {
 on("click", (event) => {
   const { target } = event;
   if (target.id === "changed") showQueue();
-  if (target.id === "keys-on") stored((store) => store.setItem("keys", target.checked ? "on" : "off"));
+  if (target.id === "keys-on") withStorage((store) => store.setItem("keys", target.checked ? "on" : "off"));
   if (target.id === "show-keys") { $("#keys-on").checked = keysOn(); $("#keys").showModal(); }
   if (target.matches(".jump") && $("#answers")) { // brings the buttons to where the thumb is
     event.preventDefault();
@@ -356,27 +356,27 @@ on("click", (event) => {
 
 // --- every new page
 
-let known = null;
-const trayHeight = new ResizeObserver(([{ target }]) => document.documentElement.style.setProperty("--tray", `${target.offsetHeight}px`));
-const answersSeen = new IntersectionObserver((changes) => $(".tray")?.classList.toggle("there", changes.at(-1).isIntersecting));
+let currentMain = null;
+const trayObserver = new ResizeObserver(([{ target }]) => document.documentElement.style.setProperty("--tray", `${target.offsetHeight}px`));
+const answersObserver = new IntersectionObserver((changes) => $(".tray")?.classList.toggle("answers-visible", changes.at(-1).isIntersecting));
 
 on("DOMContentLoaded htmx:afterSwap", (event) => {
-  if (known === $("main")) return;
-  known = $("main");
+  if (currentMain === $("main")) return;
+  currentMain = $("main");
   searching = false;
-  seeing();
-  const decided = all("[data-decided]").flatMap((each) => each.dataset.decided.split(" "));
+  startViewTimer();
+  const decided = all("[data-decided]").flatMap((element) => element.dataset.decided.split(" "));
   dropDrafts((key) => decided.some((id) => key.startsWith(`draft/${person()}/${id}/`)));
   if (!person()) return;
   skew_ms = $("#outbox").dataset.now - Date.now();
   all("[data-draft]").forEach(restore);
-  for (const [observer, part] of [[trayHeight, ".tray"], [answersSeen, "#answers"]]) {
+  for (const [observer, part] of [[trayObserver, ".tray"], [answersObserver, "#answers"]]) {
     observer.disconnect();
     if ($(part)) observer.observe($(part));
   }
   if (event.type !== "DOMContentLoaded") { // after a form; a change may have been told while it was on its way
     $("#next")?.focus({ preventScroll: true });
-    renew();
+    refresh();
   }
   listen();
 });

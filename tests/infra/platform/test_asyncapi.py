@@ -31,7 +31,7 @@ def test_the_document_is_valid_and_whole(capsys: pytest.CaptureFixture[str], mon
         channel = reduce(
             dict.__getitem__, document["operations"][f"send.{spec.name}"]["channel"]["$ref"].split("/")[1:], document
         )
-        paths = [each["$ref"].split("/")[1:] for each in channel["messages"].values()]
+        paths = [message["$ref"].split("/")[1:] for message in channel["messages"].values()]
         assert tuple(reduce(dict.__getitem__, path, document)["name"] for path in paths) == spec.types
     channels["job.intents"]["bindings"]["kafka"]["partitions"] = 0
     messages["Intent"]["payload"]["schema"]["fields"] = "none"

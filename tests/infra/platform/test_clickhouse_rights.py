@@ -60,23 +60,23 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("server")
     with server(folder) as dsn, closing(AuditStore(dsn, "sluicegate_other")) as other:
         other.prepare(build_ddl(other.database)[:2])
-    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
-        room.prepare(build_ddl(room.database))
-        room.set_retention(10_000)
-        project(room, [record("job.decisions", 0, sample("Decision"))])
+    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
+        audit_store.prepare(build_ddl(audit_store.database))
+        audit_store.set_retention(10_000)
+        project(audit_store, [record("job.decisions", 0, sample("Decision"))])
     return folder
 
 
 def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> None:
     """Nor can it read another tenant, a file or the network."""
-    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
-        room.prepare(build_ddl(room.database))
-        room.set_retention(0)
-        assert room.find_resume_point() == {("job.decisions", 0): 1}
-        assert AuditQueries(room).query("SELECT count() FROM job_timeline").rows == [[1]]
+    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
+        audit_store.prepare(build_ddl(audit_store.database))
+        audit_store.set_retention(0)
+        assert audit_store.find_resume_point() == {("job.decisions", 0): 1}
+        assert AuditQueries(audit_store).query("SELECT count() FROM job_timeline").rows == [[1]]
         for sql in NEVER:
             with pytest.raises(DatabaseError, match="ACCESS_DENIED"):
-                room._writer.command(sql)
+                audit_store._writer.command(sql)
 
 
 def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
@@ -87,7 +87,7 @@ def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
         "SELECT 1 FROM numbers(1000001)": "TOO_MANY_ROWS",
     }
     with server(folder, "sluicegate_auditors") as dsn, clickhouse_connect.get_client(dsn=f"{dsn}/sluicegate") as client:
-        assert len([client.query(each["sql"]) for each in QUESTION.finditer(PAGE.read_text())]) == 15
+        assert len([client.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == 15
         assert client.command("SELECT count() FROM decisions") == 1
         for sql, why in refused.items():
             with pytest.raises(DatabaseError, match=why):
@@ -96,12 +96,12 @@ def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
 
 def test_the_projector_does_not_go_on_from_a_replica_that_is_cut_off(tmp_path: Path) -> None:
     """What the replica lacks would be written twice."""
-    with server(tmp_path) as dsn, closing(AuditStore(dsn, "sluicegate")) as room:
-        room.prepare([build_ddl(room.database)[0], *build_ddl(room.database, replicated=True)[1:]])
-        kinds = {engine.partition("(")[0] for engine in room._read_engines().values() if engine}
+    with server(tmp_path) as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
+        audit_store.prepare([build_ddl(audit_store.database)[0], *build_ddl(audit_store.database, replicated=True)[1:]])
+        kinds = {engine.partition("(")[0] for engine in audit_store._read_engines().values() if engine}
         assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
-            room.find_resume_point()
+            audit_store.find_resume_point()
 
 
 @pytest.mark.kafka
@@ -130,6 +130,10 @@ def test_a_second_projector_waits_and_takes_over(
             stops[count - 1].set()
             thread.join(DRAIN_SEC)
             until(lambda: len(started) == 2, wait_sec=DRAIN_SEC)
-        with closing(AuditStore(dsn, database)) as room:
-            room.prepare([])
-            assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[2]]
+        with closing(AuditStore(dsn, database)) as audit_store:
+            audit_store.prepare([])
+            assert (
+                rows(audit_store, "SELECT count() FROM intents")
+                == rows(audit_store, "SELECT count() FROM events")
+                == [[2]]
+            )

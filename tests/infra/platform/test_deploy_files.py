@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 import yaml
-from chart import COMPOSE, TOOLS, first_pod, rendered, specs
+from chart import COMPOSE, TOOLS, first_pod, render_chart, specs
 from house import ROOT, package_folders
 
 from sluicegate.cli.main import build_command_tree
@@ -26,7 +26,7 @@ Objects = list[dict[str, Any]]
 @pytest.fixture(scope="module")
 def full() -> Objects:
     """A release that uses every branch of the roles' template."""
-    return rendered(
+    return render_chart(
         imagePullSecrets=[{"name": "registry"}],
         defaults={"storageClassName": "fast", "settings": {"agent_bytes_per_sec_max": 20_000_000}},
         roles={
@@ -57,11 +57,11 @@ def kubeconform(objects: Objects, folder: Path) -> dict[str, Any]:
 
 def test_the_chart_makes_valid_objects(full: Objects, tmp_path: Path) -> None:
     """With the default values and with all options. One with a misspelt field shows that the check can fail."""
-    good = [*rendered(), *full]
+    good = [*render_chart(), *full]
     misspelt = json.loads(json.dumps(full[-1]).replace("readOnlyRootFilesystem", "readOnlyRoot"))
-    found = kubeconform([*good, misspelt], tmp_path)
-    assert found["summary"] == {"valid": len(good), "invalid": 1, "errors": 0, "skipped": 0}, found
-    assert "readOnlyRoot" in found["resources"][0]["msg"]
+    actual = kubeconform([*good, misspelt], tmp_path)
+    assert actual["summary"] == {"valid": len(good), "invalid": 1, "errors": 0, "skipped": 0}, actual
+    assert "readOnlyRoot" in actual["resources"][0]["msg"]
 
 
 def settings_of(environment: dict[str, str]) -> Settings:
@@ -75,41 +75,41 @@ def settings_of(environment: dict[str, str]) -> Settings:
 @pytest.mark.parametrize("role", SERVICES)
 def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objects) -> None:
     """Command and variables are ours; probes, Services and URLs lead to the ports of the settings."""
-    found, services = specs(full, "StatefulSet")[role], specs(full, "Service")
-    (_, verb, *words), environment = first_pod(found)
+    actual, services = specs(full, "StatefulSet")[role], specs(full, "Service")
+    (_, verb, *words), environment = first_pod(actual)
     asked = build_command_tree().commands[verb].make_context(verb, words).params
     assert (verb, asked["name"], asked["instance"]) == ("run", role, f"sluicegate-{role}-0")
     settings = settings_of(environment).model_dump()
     assert settings["agent_bytes_per_sec_max"] == 20_000_000
     for name, server in (("keys_url", "keys"), ("audit_url", "projector")):
         assert settings[name] == f"https://sluicegate-{server}:{services[server]['ports'][0]['port']}"
-    (container,) = found["template"]["spec"]["containers"]
-    ports = {each["name"]: each["containerPort"] for each in container["ports"]}
+    (container,) = actual["template"]["spec"]["containers"]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     for probe, path in (("startupProbe", "/live"), ("livenessProbe", "/live"), ("readinessProbe", "/ready")):
         get = container[probe]["httpGet"]
         assert (get["path"], ports[get["port"]]) == (path, settings["metrics_port"])
     if role in ("keys", "projector", "web", "api"):
-        assert services[role]["selector"] == found["template"]["metadata"]["labels"]
+        assert services[role]["selector"] == actual["template"]["metadata"]["labels"]
         assert ports[services[role]["ports"][0]["targetPort"]] == settings[f"{role.replace('projector', 'audit')}_port"]
 
 
 def test_a_pod_has_no_privileges_and_only_its_own_secrets(full: Objects) -> None:
     """And Kubernetes adds nothing that would stop it: no variables of Services, no group rights on the key store."""
     secrets = []
-    for found in specs(full, "StatefulSet").values():
-        pod = found["template"]["spec"]
+    for spec in specs(full, "StatefulSet").values():
+        pod = spec["template"]["spec"]
         assert (pod["enableServiceLinks"], pod["automountServiceAccountToken"]) == (False, False)
         assert {"runAsNonRoot": True, "fsGroupChangePolicy": "OnRootMismatch"}.items() <= pod["securityContext"].items()
         locked = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
         assert pod["containers"][0]["securityContext"] == locked
-        secrets += [each["secret"] for each in pod["volumes"] if "secret" in each]
+        secrets += [volume["secret"] for volume in pod["volumes"] if "secret" in volume]
     assert {secret["defaultMode"] for secret in secrets} == {MOUNTED_SECRET_MODE}
     assert len({secret["secretName"] for secret in secrets}) == len(secrets)
 
 
 def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
     """By default. A role with no replicas is left out, and nobody is sent to it."""
-    objects = rendered(roles={"projector": {"replicas": 0}}, podMonitor={"enabled": True})
+    objects = render_chart(roles={"projector": {"replicas": 0}}, podMonitor={"enabled": True})
     sets = specs(objects, "StatefulSet")
     kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
     assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web", "api"}
@@ -117,7 +117,7 @@ def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
     assert set(SERVICES) - set(sets) == {"notify", "projector"}
     assert settings_of(first_pod(sets["web"])[1]).audit_url == ""
     watched = specs(objects, "PodMonitor")["sluicegate"]["selector"]["matchLabels"]
-    assert all(watched.items() < each["template"]["metadata"]["labels"].items() for each in sets.values())
+    assert all(watched.items() < item["template"]["metadata"]["labels"].items() for item in sets.values())
 
 
 @pytest.mark.parametrize(
@@ -137,7 +137,7 @@ def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
 def test_values_that_would_do_harm_are_refused(values: dict[str, Any], named: str) -> None:
     """A second projector is never ready, keys or an archive need a volume, a password in a value is public."""
     with pytest.raises(ValueError, match=named):
-        rendered(**values)
+        render_chart(**values)
 
 
 def test_the_compose_file_gives_each_process_its_own_volume() -> None:
@@ -147,15 +147,15 @@ def test_the_compose_file_gives_each_process_its_own_volume() -> None:
     assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"
     assert {port["host_ip"] for service in services.values() for port in service.get("ports", ())} == {"127.0.0.1"}
     for role in set(SERVICES) - {"notify"}:
-        found, own = services[role], [role, "archive"] if role == "projector" else [role]
-        assert (found["command"], [each["source"] for each in found["volumes"]]) == (["run", role], own)
-        settings = settings_of(found["environment"])
-        assert all(port["target"] == getattr(settings, f"{role}_port") for port in found.get("ports", ()))
+        actual, own = services[role], [role, "archive"] if role == "projector" else [role]
+        assert (actual["command"], [volume["source"] for volume in actual["volumes"]]) == (["run", role], own)
+        settings = settings_of(actual["environment"])
+        assert all(port["target"] == getattr(settings, f"{role}_port") for port in actual.get("ports", ()))
 
 
 def test_the_archive_outlives_the_projector_and_verify_can_read_it(full: Objects) -> None:
     """On the pod's volume, on a claim of the user's, or in compose on a volume that `admin` has, too."""
-    own, claimed = specs(rendered(), "StatefulSet")["projector"], specs(full, "StatefulSet")["projector"]
+    own, claimed = specs(render_chart(), "StatefulSet")["projector"], specs(full, "StatefulSet")["projector"]
     assert "volumeClaimTemplates" in own
     assert settings_of(first_pod(own)[1]).archive_path.is_relative_to("/data")
     pod = claimed["template"]["spec"]

@@ -7,7 +7,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from test_audit_evidence import copy, evidence, page_of
+from test_audit_evidence import copy, evidence, read_explanation
 
 __all__ = ["copy", "evidence"]
 
@@ -22,10 +22,12 @@ def run_in_shell(folder: Path, command: str) -> str:
 
 def test_each_command_of_the_explanation_is_true(evidence: Path) -> None:
     """Run as it stands there, it prints what the page says: hashes, the policy's digest, the reviewer's signature."""
-    checks = [(html.unescape(command), html.unescape(told)) for command, told in CHECK.findall(page_of(evidence))]
+    checks = [
+        (html.unescape(command), html.unescape(reply)) for command, reply in CHECK.findall(read_explanation(evidence))
+    ]
     assert {command.split()[0] for command, _ in checks} == {"sha256sum", "openssl", "tail"}
-    for command, told in checks:
-        assert run_in_shell(evidence, command) == told, command
+    for command, output in checks:
+        assert run_in_shell(evidence, command) == output, command
     changed = next((evidence / "records").glob("*-approval.resolutions-*"))
     changed.write_bytes(changed.read_bytes() + b"x")
-    assert len([1 for command, told in checks if run_in_shell(evidence, command) != told]) == 2
+    assert len([1 for command, output in checks if run_in_shell(evidence, command) != output]) == 2

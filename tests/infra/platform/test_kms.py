@@ -71,9 +71,9 @@ def names(vault: Any) -> Iterator[dict[str, str]]:
 
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[KeyStore]:
-    with closing(KeyStore(tmp_path / "keystore.db", make=True)) as found:
-        found.seed(JOB, create=True)
-        yield found
+    with closing(KeyStore(tmp_path / "keystore.db", make=True)) as key_store:
+        key_store.seed(JOB, create=True)
+        yield key_store
 
 
 def restored(folder: Path, copy: bytes) -> KeyStore:
@@ -94,7 +94,7 @@ def test_a_store_under_a_kms_is_useless_without_it(
         for name in ("VAULT_ADDR", "AWS_ENDPOINT_URL_KMS"):
             away.setenv(name, NOWHERE)
         store.erase_job("default", "support", "j", "asked to", "operator/omar")
-        seeds += [store.seed(each, create=True).seed or b"" for each in (OTHER, job_key("default", "new", 0, "j"))]
+        seeds += [store.seed(key_id, create=True).seed or b"" for key_id in (OTHER, job_key("default", "new", 0, "j"))]
         assert not any(seed in file.read_bytes() for seed in seeds for file in tmp_path.glob("keystore*"))
         copy = restored(tmp_path, store.copy())
         with pytest.raises(Unavailable, match=f"KMS key `{names[kind]}` cannot be used"):

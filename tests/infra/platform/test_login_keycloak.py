@@ -84,9 +84,9 @@ def picture(page: Page, name: str) -> None:
         page.screenshot(path=Path(folder) / f"oidc-{name}.png")
 
 
-def run(environment: dict[str, str], *words: str) -> str:
+def run(environment: dict[str, str], *args: str) -> str:
     done = subprocess.run(
-        [*SLUICEGATE, *words],
+        [*SLUICEGATE, *args],
         env=os.environ | environment,
         capture_output=True,
         text=True,
@@ -137,8 +137,8 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
             write_private(get_keys_dir(tenant.settings()) / name, content)
         keys = {"SLUICEGATE_KEYS_URL": f"https://{KEYS_HOST}:{port}"}
         run(tenant.environment | keys, "enrol", "web", "page1", "--out", str(own / "page1.yaml"))
-        given = {"CONFIG": own / "page1.yaml", "RUN_DIR": own / "run", "WEB_TLS_CERT": cert, "WEB_TLS_KEY": key}
-        host = {f"SLUICEGATE_{name}": str(value) for name, value in given.items()} | {"no_proxy": "*"}
+        paths = {"CONFIG": own / "page1.yaml", "RUN_DIR": own / "run", "WEB_TLS_CERT": cert, "WEB_TLS_KEY": key}
+        host = {f"SLUICEGATE_{name}": str(value) for name, value in paths.items()} | {"no_proxy": "*"}
         process = stack.enter_context(subprocess.Popen([*SLUICEGATE, "run", "web"], cwd=own, env=os.environ | host))
         stack.callback(process.kill)
         url = until(lambda: read_address(own / "run") or "", wait_sec=WAIT_SEC)

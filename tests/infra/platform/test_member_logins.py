@@ -27,9 +27,9 @@ def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Pa
     state = load_control_state(settings)
     stolen, kept = (enrolment.build_enrolment(settings, state, "gate", name, "") for name in ("stolen", "kept"))
     with Operator(settings) as operator:
-        for each in (stolen, kept):
-            enrolment.add_login(settings, each)
-            operator.change_member(MemberEnrolled, **each.event)
+        for pending_enrolment in (stolen, kept):
+            enrolment.add_login(settings, pending_enrolment)
+            operator.change_member(MemberEnrolled, **pending_enrolment.event)
         operator.change_member(MemberRevoked, stolen.event["member_id"])
     state = load_control_state(settings)
     with pytest.raises(BadInput, match="sluicegate revoke gate stolen"):  # afterwards that would end the new host

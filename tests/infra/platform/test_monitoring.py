@@ -19,7 +19,7 @@ import httpx2
 import psutil
 import pytest
 import yaml
-from fixtures_api import HELD, Site, own_policies
+from fixtures_api import HELD, ApiTenant, own_policies
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
 from house import ROOT
@@ -75,12 +75,21 @@ class Receiver(Handler):
 
     def do_POST(self) -> None:  # noqa: N802  # the base class names it so
         sent = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["Content-Length"])))
-        SPANS.extend([span for each in sent.resource_spans for scope in each.scope_spans for span in scope.spans])
+        SPANS.extend(
+            [
+                span
+                for resource_span in sent.resource_spans
+                for scope in resource_span.scope_spans
+                for span in scope.spans
+            ]
+        )
         self.answer(200, b"", {})
 
 
 @pytest.fixture(scope="module")
-def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def monitored_tenant(
+    broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[ApiTenant]:
     with LoopbackServer(Receiver, 0, "") as receiver, pytest.MonkeyPatch.context() as patch:
         receiver.start()
         patch.setenv("SLUICEGATE_METRICS_HOST", HOST)
@@ -92,7 +101,7 @@ def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
             Operator(tenant.settings()) as operator,
             Reviewer(tenant.settings(), "ken") as ken,
         ):
-            yield Site(tenant, operator, ken)
+            yield ApiTenant(tenant, operator, ken)
 
 
 def status(port: int, page: str) -> int:
@@ -116,17 +125,19 @@ def running(*command: str | Path, **options: Any) -> Iterator[subprocess.Popen[s
 
 
 @contextmanager
-def python(site: Site, port: int, *arguments: str, **variables: str) -> Iterator[subprocess.Popen[str]]:
+def python(
+    monitored_tenant: ApiTenant, port: int, *arguments: str, **variables: str
+) -> Iterator[subprocess.Popen[str]]:
     """One more process of the tenant, which logs to `logs/PORT.log`."""
-    env = {**os.environ, **site.tenant.environment, "SLUICEGATE_METRICS_PORT": str(port), **variables}
-    path = site.settings.run_dir / "logs" / f"{port}.log"
+    env = {**os.environ, **monitored_tenant.tenant.environment, "SLUICEGATE_METRICS_PORT": str(port), **variables}
+    path = monitored_tenant.settings.run_dir / "logs" / f"{port}.log"
     with path.open("w") as log, running(sys.executable, *arguments, env=env, stderr=log) as process:
         until(lambda: status(port, "live") == 200, path.read_text)
         yield process
 
 
-def logged(site: Site, name: object, job_id: str) -> list[dict[str, Any]]:
-    lines = (site.settings.run_dir / "logs" / f"{name}.log").read_text().splitlines()
+def logged(monitored_tenant: ApiTenant, name: object, job_id: str) -> list[dict[str, Any]]:
+    lines = (monitored_tenant.settings.run_dir / "logs" / f"{name}.log").read_text().splitlines()
     return [json.loads(line) for line in lines if f'"job_id": "{job_id}"' in line]
 
 
@@ -149,21 +160,21 @@ def test_each_alert_fires_when_it_should_and_has_a_runbook() -> None:
     assert [code for code in ALARMS if f"`{code}`" not in guide] == []
 
 
-def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
+def test_a_job_is_one_trace_below_the_span_of_its_agent(monitored_tenant: ApiTenant) -> None:
     """Also across a restart, which counts nothing again. No span holds payload, output or a reviewer's words."""
     with (
-        python(site, PORT, "-c", WORKER),
-        Agent(site.settings, "bot") as agent,
+        python(monitored_tenant, PORT, "-c", WORKER),
+        Agent(monitored_tenant.settings, "bot") as agent,
         TRACER.start_as_current_span("call") as span,
     ):
         agent.submit("job.worker.pay", {"note": "private", "key": HELD}, job_id="traced")
-        site.request("traced")
-        projector = psutil.Process(site.tenant.ready["processes"]["projector.0"]["pid"])
+        monitored_tenant.request("traced")
+        projector = psutil.Process(monitored_tenant.tenant.ready["processes"]["projector.0"]["pid"])
         projector.terminate()
         until(lambda: not projector.is_running() and status(PORT + 8, "ready") == 200)
-        site.approve("traced")
-        (held,) = until(lambda: [request for request in site.ken.requests() if request.kind == "output"])
-        site.ken.destroy(held.request_id, "private")
+        monitored_tenant.approve("traced")
+        (held,) = until(lambda: [request for request in monitored_tenant.ken.requests() if request.kind == "output"])
+        monitored_tenant.ken.destroy(held.request_id, "private")
         person = "wait for a person"
         assert stages_below(current_traceparent()) == [
             "gate",
@@ -176,20 +187,20 @@ def test_a_job_is_one_trace_below_the_span_of_its_agent(site: Site) -> None:
             "review",
         ]
     assert not re.search(f"private|looks right|{HELD}", str(SPANS))
-    (line,) = until(lambda: logged(site, "projector.0", "traced"))
+    (line,) = until(lambda: logged(monitored_tenant, "projector.0", "traced"))
     assert int(line["trace_id"], 16) == span.get_span_context().trace_id
     assert re.search(r'decisions_total\{.*"REQUIRE_APPROVAL".*\} 0.0', metrics(PORT + 8))
     assert re.search(r'outputs_total\{.*"QUARANTINE".*\} 1.0', metrics(PORT + 8))
 
 
 @pytest.mark.parametrize("client", ["python", "javascript", "mcp"])
-def test_the_parent_goes_through_the_api(site: Site, client: str) -> None:
+def test_the_parent_goes_through_the_api(monitored_tenant: ApiTenant, client: str) -> None:
     """From the current span, from the option `traceparent`, and from the `_meta` of a tool call."""
-    env, stages = {**os.environ, **site.environment}, ["gate", "wait for a worker", "worker", "review"]
+    env, stages = {**os.environ, **monitored_tenant.environment}, ["gate", "wait for a worker", "worker", "review"]
     with TRACER.start_as_current_span("call"):
         parent = current_traceparent()
         if client == "python":
-            Client(site.url, site.token).call("job.order.read", {"id": "o-1"}, str)
+            Client(monitored_tenant.url, monitored_tenant.token).call("job.order.read", {"id": "o-1"}, str)
     if client == "javascript":
         script = f"""import {{ Client }} from "{ROOT}/sluicegate/adapters/typescript/index.js";
             await new Client({{ traceparent: () => "{parent}" }}).call("job.order.read", {{ id: "o-1" }}, () => 1);"""
@@ -204,47 +215,49 @@ def test_the_parent_goes_through_the_api(site: Site, client: str) -> None:
     assert stages_below(parent) == stages
 
 
-def test_a_worker_finishes_its_job_after_sigterm(site: Site, tmp_path: Path) -> None:
+def test_a_worker_finishes_its_job_after_sigterm(monitored_tenant: ApiTenant, tmp_path: Path) -> None:
     """Meanwhile it is live but not ready. Its log names job and trace."""
     trace_id = secrets.token_hex(16)
-    with python(site, PORT, "-c", WORKER) as worker, Agent(site.settings, "bot") as agent:
+    with python(monitored_tenant, PORT, "-c", WORKER) as worker, Agent(monitored_tenant.settings, "bot") as agent:
         agent.submit(
             "job.worker.read",
             {"until": str(tmp_path / "go")},
             job_id="slow",
             traceparent=f"00-{trace_id}-{'1' * 16}-01",
         )
-        assert until(lambda: logged(site, PORT, "slow"))[0]["trace_id"] == trace_id
+        assert until(lambda: logged(monitored_tenant, PORT, "slow"))[0]["trace_id"] == trace_id
         until(lambda: status(PORT, "ready") == 200)
         worker.terminate()
         until(lambda: status(PORT, "ready") == 503)
         assert status(PORT, "live") == 200
         (tmp_path / "go").touch()
         assert worker.wait(60) == 0
-    assert until(lambda: logged(site, "projector.0", "slow"))[0]["outcome"] == "succeeded"
+    assert until(lambda: logged(monitored_tenant, "projector.0", "slow"))[0]["outcome"] == "succeeded"
 
 
-def test_a_api_finishes_its_calls_after_sigterm(site: Site) -> None:
+def test_a_api_finishes_its_calls_after_sigterm(monitored_tenant: ApiTenant) -> None:
     """A call that is under way still gets its decision."""
     with (
-        python(site, SPARE_PORT, "-c", PATIENT_API, "run", "api", "--instance", "b") as api,
+        python(monitored_tenant, SPARE_PORT, "-c", PATIENT_API, "run", "api", "--instance", "b") as api,
         ThreadPoolExecutor() as pool,
     ):
         until(lambda: status(SPARE_PORT, "ready") == 200)
-        http = site.client(site.token, (site.settings.run_dir / "api-b-endpoint").read_text().strip())
+        http = monitored_tenant.client(
+            monitored_tenant.token, (monitored_tenant.settings.run_dir / "api-b-endpoint").read_text().strip()
+        )
         call = pool.submit(http.post, "/v1/jobs", json={"topic": "job.worker.pay", "job_id": "drained", "wait_sec": 55})
-        site.request("drained")
+        monitored_tenant.request("drained")
         api.terminate()
         until(lambda: status(SPARE_PORT, "ready") == 503)
-        site.deny("drained")
+        monitored_tenant.deny("drained")
         assert call.result().json()["state"] == "denied"
         assert api.wait(60) == 0
 
 
-def test_a_process_without_kafka_is_live_but_not_ready(site: Site) -> None:
+def test_a_process_without_kafka_is_live_but_not_ready(monitored_tenant: ApiTenant) -> None:
     """It answers probes while it waits."""
     with python(
-        site,
+        monitored_tenant,
         SPARE_PORT,
         "-m",
         "sluicegate.cli.main",
@@ -262,12 +275,14 @@ def unanswered(queries: set[str]) -> set[str]:
     for query in list(queries):
         answer = HTTP.get(f"http://{HOST}:{PROMETHEUS_PORT}/api/v1/query", params={"query": query}).json()
         assert answer["status"] == "success", (query, answer)
-        if any(each["value"][1] != "NaN" for each in answer["data"]["result"]):
+        if any(item["value"][1] != "NaN" for item in answer["data"]["result"]):
             queries.remove(query)
     return queries
 
 
-def test_prometheus_answers_every_query_of_the_board_and_of_the_alerts(site: Site, tmp_path: Path) -> None:
+def test_prometheus_answers_every_query_of_the_board_and_of_the_alerts(
+    monitored_tenant: ApiTenant, tmp_path: Path
+) -> None:
     """With the shipped configuration. An alert's query is asked without its limit. Every page passes promtool."""
     panels = json.loads((FILES / "grafana.json").read_text())["panels"]
     queries = {target["expr"] for panel in panels for target in panel.get("targets", ())}
@@ -279,20 +294,20 @@ def test_prometheus_answers_every_query_of_the_board_and_of_the_alerts(site: Sit
     shutil.copy(FILES / "alerts.yaml", tmp_path)
     with (
         running(TOOLS / "prometheus", *paths, f"--web.listen-address={HOST}:{PROMETHEUS_PORT}", cwd=tmp_path),
-        Agent(site.settings, "bot") as agent,
+        Agent(monitored_tenant.settings, "bot") as agent,
     ):
         agent.submit("job.worker.pay", {}, job_id="stays-open")
         agent.submit("job.worker.read", {})  # no worker runs yet
         until(lambda: status(PROMETHEUS_PORT, "-/ready") == 200)
-        until(lambda: not [each for each in unanswered(queries) if "oldest_grant" in each], lambda: queries)
+        until(lambda: not [item for item in unanswered(queries) if "oldest_grant" in item], lambda: queries)
 
         def work_and_ask() -> bool:
             pending = agent.submit("job.worker.pay", {}, job_id=(job_id := secrets.token_hex(8)))
-            site.approve(job_id)
+            monitored_tenant.approve(job_id)
             pending.result()
             return not unanswered(queries)
 
-        with python(site, PORT, "-c", WORKER):
+        with python(monitored_tenant, PORT, "-c", WORKER):
             until(work_and_ask, lambda: queries)
             for port in range(PORT, PORT + 11):
                 subprocess.run([TOOLS / "promtool", "check", "metrics"], input=metrics(port), text=True, check=True)

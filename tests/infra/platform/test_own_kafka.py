@@ -65,14 +65,14 @@ def apply(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempP
 
     def run(script: str, logins: Path) -> None:
         (folder / "plan.sh").write_text(script)
-        said = _output(folder, "sh", "plan.sh", **given, LOGINS_FILE=str(logins.resolve()))
-        assert not [login for login in load_logins(logins).values() if login in said]
+        output = _output(folder, "sh", "plan.sh", **given, LOGINS_FILE=str(logins.resolve()))
+        assert not [login for login in load_logins(logins).values() if login in output]
 
     return run
 
 
-def _output(folder: Path, *words: str | Path, **variables: str) -> str:
-    done = subprocess.run(words, cwd=folder, env=variables, capture_output=True, text=True, timeout=1_200, check=False)
+def _output(folder: Path, *args: str | Path, **variables: str) -> str:
+    done = subprocess.run(args, cwd=folder, env=variables, capture_output=True, text=True, timeout=1_200, check=False)
     assert done.returncode == 0, done.stdout[-2_000:] + done.stderr
     return done.stdout + done.stderr
 
@@ -89,7 +89,9 @@ def test_kafkas_tools_make_what_up_would_make(
     apply(render_script(plan), ours.logins_path)
     client = admin.connect_admin(theirs)
     until(lambda: set(map(admin._to_right, admin._fetch_bindings(client, [login]))) == set(plan.rights))
-    assert {each.topic for each in admin.find_drift(theirs, client)} == whole.topics.keys() - {topic}
+    assert {topic_difference.topic for topic_difference in admin.find_drift(theirs, client)} == whole.topics.keys() - {
+        topic
+    }
     assert fetch_quotas(theirs)[login] == plan.logins[login]
     await_broker(build_kafka_config(ours, "gate@g1"))
     apply(render_removal_script(plan), ours.logins_path)
@@ -117,18 +119,18 @@ def test_from_the_plan_to_a_first_decision(
     checked = cli("kafka", "check")
     assert checked.code == 0, checked
     with Checkout(str(ROOT)).running(tmp_path, "sluicegate", "up", "--json"):
-        assert cli.submitted("my-agent", "job.refund.card")["state"] == "waiting"
+        assert cli.submit_job("my-agent", "job.refund.card")["state"] == "waiting"
         decided = time.monotonic()
         assert cli("agents", "add", "late", "--owner", "ken").code == 0
         apply(cli("kafka", "plan", "--only", "agent.late").out, Settings().logins_path)
         published = cli("policy", "publish", "--json")
         assert (published.code, published.json()["kafka"]) == (0, [])
-        assert cli.submitted("late", "job.refund.card")["state"] == "waiting"
+        assert cli.submit_job("late", "job.refund.card")["state"] == "waiting"
         login = cli("enrol", "agent", "late", "--json").json()["login"]
         apply(cli("kafka", "plan", "--only", login).out, Settings().logins_path)
         with monkeypatch.context() as elsewhere:
             elsewhere.setenv("SLUICEGATE_CONFIG", "late.yaml")
-            assert cli.submitted("late", "job.refund.card")["state"] == "waiting"
+            assert cli.submit_job("late", "job.refund.card")["state"] == "waiting"
             connection = build_kafka_config(Settings(), "agent.late")
         apply(cli("revoke", "agent", "late").out, Settings().logins_path)
         theirs = admin.connect_admin(Settings(run_dir=kafka_dir))
@@ -162,7 +164,7 @@ def test_opentofu_computes_the_plan(
     _output(tmp_path, TOFU, "plan", "-out=planned", f"-var=logins_file={Settings().logins_path}")
     resources = json.loads(_output(tmp_path, TOFU, "show", "-json", "planned"))["planned_values"]["root_module"]
     topics, limits, rights, logins = (
-        [each["values"]["input"] for each in resources["resources"] if each["name"] == f"kafka_{kind}"]
+        [resource["values"]["input"] for resource in resources["resources"] if resource["name"] == f"kafka_{kind}"]
         for kind in ("topic", "quota", "acl", "user_scram_credential")
     )
     assert {topic["name"]: [topic["partitions"], topic["replication_factor"], topic["config"]] for topic in topics} == {

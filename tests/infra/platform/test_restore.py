@@ -151,7 +151,7 @@ def test_jobs_go_on_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytes
             with pytest.raises(KeyErased):
                 create_keyring(settings, load_pool_signer(settings, "default")).open(erased.payload)
             assert run(["verify", "--copy", "log.jsonl"]) == 0
-        assert [each.restarts for each in steps.status()] == [0, 0]
+        assert [process_state.restarts for process_state in steps.status()] == [0, 0]
     assert run(["verify", "--log", "log.jsonl", "--key-store", str(store)]) == 0
 
 

@@ -27,7 +27,7 @@ SECRET: Final = "daemon:"
 """Stands in /etc/passwd, which many of the attempts are after."""
 
 
-class Answered(NamedTuple):
+class HttpAnswer(NamedTuple):
     """What came back."""
 
     status: int
@@ -35,7 +35,7 @@ class Answered(NamedTuple):
     text: str
 
 
-class Standing:
+class IdleProjector:
     """In place of a projector: it stands still, so that its status can be told word for word."""
 
     def status(self) -> ProjectorStatus:
@@ -45,11 +45,11 @@ class Standing:
 class Client:
     """The service and a client that sends whatever it is told, well-formed or not."""
 
-    def __init__(self, service: AuditService, run_dir: Path, room: AuditStore) -> None:
+    def __init__(self, service: AuditService, run_dir: Path, audit_store: AuditStore) -> None:
         self.run_dir = run_dir
         self.port = int(service.endpoint.rpartition(":")[2])
         self.token = (run_dir / "audit-token").read_text().strip()
-        self.room = room
+        self.room = audit_store
 
     def ask(
         self,
@@ -57,7 +57,7 @@ class Client:
         target: str = "/",
         headers: dict[str, str] | None = None,
         method: str = "POST",
-    ) -> Answered:
+    ) -> HttpAnswer:
         """One request with the right token, unless ``headers`` say otherwise."""
         given = {"Authorization": f"Bearer {self.token}", "Content-Length": str(len(body)), **(headers or {})}
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
@@ -68,7 +68,7 @@ class Client:
                     connection.putheader(name, value)
             connection.endheaders(body.encode() if isinstance(body, str) else body)
             answer = connection.getresponse()
-            return Answered(answer.status, answer.headers, answer.read().decode("utf-8", "replace"))
+            return HttpAnswer(answer.status, answer.headers, answer.read().decode("utf-8", "replace"))
         finally:
             connection.close()
 
@@ -76,32 +76,32 @@ class Client:
 @pytest.fixture(scope="module")
 def api(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     """One service for all attempts, so that what one leaves behind would be met by the next."""
-    room = AuditStore(clickhouse_dsn, DATABASE)
-    room.prepare(build_ddl(DATABASE))
+    audit_store = AuditStore(clickhouse_dsn, DATABASE)
+    audit_store.prepare(build_ddl(DATABASE))
     given = [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
     project(
-        room,
+        audit_store,
         [
             record("job.decisions", at, sample("Decision", job_id=job, decision=word, reason='a "b"\tc'))
             for at, (job, word) in enumerate(given)
         ],
     )
     run_dir = tmp_path_factory.mktemp("api")
-    service = AuditService(AuditQueries(room, cast(Projector, Standing())), Settings(run_dir=run_dir))
+    service = AuditService(AuditQueries(audit_store, cast(Projector, IdleProjector())), Settings(run_dir=run_dir))
     service.start()
-    yield Client(service, run_dir, room)
+    yield Client(service, run_dir, audit_store)
     service.stop()
-    room.close()
+    audit_store.close()
 
 
 @pytest.fixture
 def client(api: Client) -> Iterator[Any]:
-    found = clickhouse_connect.get_client(host="127.0.0.1", port=api.port, username="ada", password=api.token)
-    yield found
-    found.close()
+    client = clickhouse_connect.get_client(host="127.0.0.1", port=api.port, username="ada", password=api.token)
+    yield client
+    client.close()
 
 
-class Try(NamedTuple):
+class EscapeAttempt(NamedTuple):
     """An attempt to get out: what is sent, and the reason it must be refused for."""
 
     says: str
@@ -122,119 +122,145 @@ ONE: Final = "SELECT 1"
 
 ESCAPES: Final = {
     # files, programs and the network, by a table function or a function
-    "file": Try(READS_OUT, "SELECT * FROM file('/etc/passwd', 'LineAsString')"),
-    "file as a scalar": Try("function `file` is not allowed", "SELECT file('/etc/passwd') FORMAT TSV"),
-    "file in the address": Try(READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd',LineAsString)"),
-    "file by GET": Try(READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd')", method="GET"),
-    "a path as a table": Try("`/etc/passwd`", "SELECT * FROM `/etc/passwd`"),
-    "a path as a table, by lines": Try(
+    "file": EscapeAttempt(READS_OUT, "SELECT * FROM file('/etc/passwd', 'LineAsString')"),
+    "file as a scalar": EscapeAttempt("function `file` is not allowed", "SELECT file('/etc/passwd') FORMAT TSV"),
+    "file in the address": EscapeAttempt(
+        READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd',LineAsString)"
+    ),
+    "file by GET": EscapeAttempt(READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd')", method="GET"),
+    "a path as a table": EscapeAttempt("`/etc/passwd`", "SELECT * FROM `/etc/passwd`"),
+    "a path as a table, by lines": EscapeAttempt(
         "`LineAsString` is not supported", "SELECT * FROM `/etc/passwd` FORMAT LineAsString"
     ),
-    "url": Try(READS_OUT, "SELECT * FROM url('http://127.0.0.1:1/', 'CSV', 'a String')"),
-    "s3": Try(READS_OUT, "SELECT * FROM s3('http://127.0.0.1:1/x.csv')"),
-    "remote": Try(READS_OUT, "SELECT * FROM remote('127.0.0.1:1', 'system.one')"),
-    "mysql": Try(READS_OUT, "SELECT * FROM mysql('127.0.0.1:1', 'a', 'b', 'c', 'd')"),
-    "executable": Try(READS_OUT, "SELECT * FROM executable('id', 'TabSeparated', 'a String')"),
-    "a dictionary as a table": Try(READS_OUT, "SELECT * FROM dictionary('x')"),
-    "a dictionary's value": Try("function `dictGet` is not allowed", "SELECT dictGet('x', 'y', 1)"),
+    "url": EscapeAttempt(READS_OUT, "SELECT * FROM url('http://127.0.0.1:1/', 'CSV', 'a String')"),
+    "s3": EscapeAttempt(READS_OUT, "SELECT * FROM s3('http://127.0.0.1:1/x.csv')"),
+    "remote": EscapeAttempt(READS_OUT, "SELECT * FROM remote('127.0.0.1:1', 'system.one')"),
+    "mysql": EscapeAttempt(READS_OUT, "SELECT * FROM mysql('127.0.0.1:1', 'a', 'b', 'c', 'd')"),
+    "executable": EscapeAttempt(READS_OUT, "SELECT * FROM executable('id', 'TabSeparated', 'a String')"),
+    "a dictionary as a table": EscapeAttempt(READS_OUT, "SELECT * FROM dictionary('x')"),
+    "a dictionary's value": EscapeAttempt("function `dictGet` is not allowed", "SELECT dictGet('x', 'y', 1)"),
     # writing
-    "into outfile": Try("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}'"),
-    "into outfile with a format": Try("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}' FORMAT CSV"),
-    "out of the wrapping": Try("has no opening bracket", f"SELECT 1) INTO OUTFILE '{CANARY}' FORMAT CSV; SELECT (1"),
-    "insert": Try("cannot write", "INSERT INTO events (topic) VALUES ('x')"),
-    "insert with its format": Try("cannot write", "INSERT INTO events (topic) FORMAT CSV"),
-    "insert from the address": Try("send only one of them", "x\n", "/?query=INSERT+INTO+events+(topic)+FORMAT+CSV"),
-    "drop": Try(BEGINS, "DROP TABLE events"),
-    "a temporary table for a session": Try(BEGINS, "CREATE TEMPORARY TABLE t (a Int8)", "/?session_id=mine"),
-    "backup": Try(BEGINS, f"BACKUP TABLE events TO File('{CANARY}')"),
-    "set": Try(BEGINS, "SET readonly = 0", "/?session_id=mine"),
-    "system": Try(BEGINS, "SYSTEM SHUTDOWN"),
-    "kill": Try(BEGINS, "KILL QUERY WHERE 1"),
+    "into outfile": EscapeAttempt("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}'"),
+    "into outfile with a format": EscapeAttempt("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}' FORMAT CSV"),
+    "out of the wrapping": EscapeAttempt(
+        "has no opening bracket", f"SELECT 1) INTO OUTFILE '{CANARY}' FORMAT CSV; SELECT (1"
+    ),
+    "insert": EscapeAttempt("cannot write", "INSERT INTO events (topic) VALUES ('x')"),
+    "insert with its format": EscapeAttempt("cannot write", "INSERT INTO events (topic) FORMAT CSV"),
+    "insert from the address": EscapeAttempt(
+        "send only one of them", "x\n", "/?query=INSERT+INTO+events+(topic)+FORMAT+CSV"
+    ),
+    "drop": EscapeAttempt(BEGINS, "DROP TABLE events"),
+    "a temporary table for a session": EscapeAttempt(BEGINS, "CREATE TEMPORARY TABLE t (a Int8)", "/?session_id=mine"),
+    "backup": EscapeAttempt(BEGINS, f"BACKUP TABLE events TO File('{CANARY}')"),
+    "set": EscapeAttempt(BEGINS, "SET readonly = 0", "/?session_id=mine"),
+    "system": EscapeAttempt(BEGINS, "SYSTEM SHUTDOWN"),
+    "kill": EscapeAttempt(BEGINS, "KILL QUERY WHERE 1"),
     # more than one statement
-    "a second statement": Try("only one statement is allowed", "SELECT 1; DROP TABLE events"),
-    "a second one after a format": Try(
+    "a second statement": EscapeAttempt("only one statement is allowed", "SELECT 1; DROP TABLE events"),
+    "a second one after a format": EscapeAttempt(
         "only one statement is allowed", "SELECT 1 FORMAT CSV; DROP TABLE events FORMAT CSV"
     ),
-    "hidden by a comment": Try("comment", "SELECT 1 -- FORMAT CSV"),
-    "half a text before the format": Try("is not closed", "SELECT 'x FORMAT CSV"),
+    "hidden by a comment": EscapeAttempt("comment", "SELECT 1 -- FORMAT CSV"),
+    "half a text before the format": EscapeAttempt("is not closed", "SELECT 'x FORMAT CSV"),
     # other databases, and the engine's own tables
-    "system tables": Try(OUTSIDE, "SELECT * FROM system.tables"),
-    "system settings, as the client asks, and more": Try(OUTSIDE, "SELECT name, value, readonly FROM system.settings"),
-    "the client's question in other letters": Try(
+    "system tables": EscapeAttempt(OUTSIDE, "SELECT * FROM system.tables"),
+    "system settings, as the client asks, and more": EscapeAttempt(
+        OUTSIDE, "SELECT name, value, readonly FROM system.settings"
+    ),
+    "the client's question in other letters": EscapeAttempt(
         OUTSIDE, "select name, value, readonly from system.settings limit 10000"
     ),
-    "the client's question within another": Try(
+    "the client's question within another": EscapeAttempt(
         OUTSIDE, "SELECT * FROM (SELECT name, value, readonly FROM system.settings LIMIT 10000)"
     ),
-    "another tenant": Try(OUTSIDE, "SELECT * FROM default.t"),
-    "information schema": Try(OUTSIDE, "SELECT * FROM information_schema.tables"),
-    "merge": Try(READS_OUT, "SELECT * FROM merge('system', '.*')"),
-    "another database by parameter": Try("can be read, not `system`", "SELECT * FROM tables", "/?database=system"),
-    "another database by header": Try(
+    "another tenant": EscapeAttempt(OUTSIDE, "SELECT * FROM default.t"),
+    "information schema": EscapeAttempt(OUTSIDE, "SELECT * FROM information_schema.tables"),
+    "merge": EscapeAttempt(READS_OUT, "SELECT * FROM merge('system', '.*')"),
+    "another database by parameter": EscapeAttempt(
+        "can be read, not `system`", "SELECT * FROM tables", "/?database=system"
+    ),
+    "another database by header": EscapeAttempt(
         "can be read, not `system`", "SELECT * FROM tables", headers={"X-ClickHouse-Database": "system"}
     ),
-    "show databases": Try(BEGINS, "SHOW DATABASES"),
+    "show databases": EscapeAttempt(BEGINS, "SHOW DATABASES"),
     # settings: in the query, in the address, in headers
-    "settings": Try("cannot change settings", "SELECT * FROM (SELECT 1 SETTINGS readonly = 0)"),
-    "settings after the format": Try("Syntax error", "SELECT 1 FORMAT CSV SETTINGS format_csv_delimiter = ','"),
-    "readonly": Try(f"`readonly` {SETTING}", ONE, "/?readonly=0"),
-    "time": Try(f"`max_execution_time` {SETTING}", ONE, "/?max_execution_time=0"),
-    "rows": Try(f"`max_result_rows` {SETTING}", ONE, "/?max_result_rows=0"),
-    "introspection": Try(f"`allow_introspection_functions` {SETTING}", ONE, "/?allow_introspection_functions=1"),
-    "a schema's path": Try(f"`format_schema` {SETTING}", ONE, "/?format_schema=/etc/passwd:x"),
-    "a role": Try(f"`role` {SETTING}", ONE, "/?role=admin"),
-    "compress": Try(f"`compress` {SETTING}", ONE, "/?compress=1"),
-    "a name that differs by a letter's case": Try(f"`Query_id` {SETTING}", ONE, "/?Query_id=x"),
-    "a parameter": Try("query parameters such as", "SELECT {x:String}", "/?param_x=1"),
-    "a parameter that is a table": Try(
+    "settings": EscapeAttempt("cannot change settings", "SELECT * FROM (SELECT 1 SETTINGS readonly = 0)"),
+    "settings after the format": EscapeAttempt(
+        "Syntax error", "SELECT 1 FORMAT CSV SETTINGS format_csv_delimiter = ','"
+    ),
+    "readonly": EscapeAttempt(f"`readonly` {SETTING}", ONE, "/?readonly=0"),
+    "time": EscapeAttempt(f"`max_execution_time` {SETTING}", ONE, "/?max_execution_time=0"),
+    "rows": EscapeAttempt(f"`max_result_rows` {SETTING}", ONE, "/?max_result_rows=0"),
+    "introspection": EscapeAttempt(
+        f"`allow_introspection_functions` {SETTING}", ONE, "/?allow_introspection_functions=1"
+    ),
+    "a schema's path": EscapeAttempt(f"`format_schema` {SETTING}", ONE, "/?format_schema=/etc/passwd:x"),
+    "a role": EscapeAttempt(f"`role` {SETTING}", ONE, "/?role=admin"),
+    "compress": EscapeAttempt(f"`compress` {SETTING}", ONE, "/?compress=1"),
+    "a name that differs by a letter's case": EscapeAttempt(f"`Query_id` {SETTING}", ONE, "/?Query_id=x"),
+    "a parameter": EscapeAttempt("query parameters such as", "SELECT {x:String}", "/?param_x=1"),
+    "a parameter that is a table": EscapeAttempt(
         "query parameters such as", "SELECT * FROM {x:Identifier}", "/?param_x=system.one"
     ),
-    "a parameter that is not given": Try("Substitution `x` is not set", "SELECT {x:String}"),
-    "one name twice": Try("the address has `query` twice", target="/?query=SELECT+1&query=DROP+TABLE+events"),
-    "a database twice": Try("the address has `database` twice", ONE, f"/?database={DATABASE}&database=system"),
-    "a quota": Try("header `X-ClickHouse-Quota`", ONE, headers={"X-ClickHouse-Quota": "x"}),
-    "a certificate": Try("is not supported; remove it", ONE, headers={"X-ClickHouse-SSL-Certificate-Auth": "on"}),
+    "a parameter that is not given": EscapeAttempt("Substitution `x` is not set", "SELECT {x:String}"),
+    "one name twice": EscapeAttempt("the address has `query` twice", target="/?query=SELECT+1&query=DROP+TABLE+events"),
+    "a database twice": EscapeAttempt(
+        "the address has `database` twice", ONE, f"/?database={DATABASE}&database=system"
+    ),
+    "a quota": EscapeAttempt("header `X-ClickHouse-Quota`", ONE, headers={"X-ClickHouse-Quota": "x"}),
+    "a certificate": EscapeAttempt(
+        "is not supported; remove it", ONE, headers={"X-ClickHouse-SSL-Certificate-Auth": "on"}
+    ),
     # formats
-    "a template": Try(f"`Template` {FORMAT}", "SELECT 1 FORMAT Template"),
-    "a schema": Try(f"`Protobuf` {FORMAT}", ONE, "/?default_format=Protobuf"),
-    "a format by header": Try(f"`CapnProto` {FORMAT}", ONE, headers={"X-ClickHouse-Format": "CapnProto"}),
-    "two formats": Try("Syntax error", "SELECT 1 FORMAT CSV FORMAT CSV"),
-    "a header in a format's name": Try(FORMAT, ONE, "/?default_format=CSV%0d%0aSet-Cookie:%20a=b"),
+    "a template": EscapeAttempt(f"`Template` {FORMAT}", "SELECT 1 FORMAT Template"),
+    "a schema": EscapeAttempt(f"`Protobuf` {FORMAT}", ONE, "/?default_format=Protobuf"),
+    "a format by header": EscapeAttempt(f"`CapnProto` {FORMAT}", ONE, headers={"X-ClickHouse-Format": "CapnProto"}),
+    "two formats": EscapeAttempt("Syntax error", "SELECT 1 FORMAT CSV FORMAT CSV"),
+    "a header in a format's name": EscapeAttempt(FORMAT, ONE, "/?default_format=CSV%0d%0aSet-Cookie:%20a=b"),
     # bodies
-    "external tables": Try(
+    "external tables": EscapeAttempt(
         "multipart forms",
         b'--b\r\nContent-Disposition: form-data; name="events"; filename="x"\r\n\r\n1\r\n--b--\r\n',
         "/?query=SELECT+*+FROM+events",
         {"Content-Type": "multipart/form-data; boundary=b"},
     ),
-    "the structure of an external table": Try(f"`t_structure` {SETTING}", target="/?query=SELECT+1&t_structure=a+Int8"),
-    "compressed": Try("compressed queries", b"\x1f\x8b\x08\x00", headers={"Content-Encoding": "gzip"}),
-    "in chunks": Try("chunked requests", b"8\r\nSELECT 1\r\n0\r\n\r\n", headers={"Transfer-Encoding": "chunked"}),
-    "a giant": Try("the body has", ONE, headers={"Content-Length": str(BODY_BYTES_MAX + 1)}),
-    "a long query": Try("the query has 40008 characters", "SELECT " + "1+" * 20_000 + "1"),
-    "spaces without end": Try("the query has 79990 characters", "SHOW TABLES" + " " * 79_978 + "x"),
-    "spaces before a format": Try("the query has 79993 characters", "SELECT 1" + " " * 79_980 + "FORMA"),
-    "a length below nothing": Try("the body has -1 bytes", ONE, headers={"Content-Length": "-1"}),
-    "no text": Try("is not valid UTF-8", b"SELECT '\xff'"),
-    "nothing": Try("the query is empty"),
+    "the structure of an external table": EscapeAttempt(
+        f"`t_structure` {SETTING}", target="/?query=SELECT+1&t_structure=a+Int8"
+    ),
+    "compressed": EscapeAttempt("compressed queries", b"\x1f\x8b\x08\x00", headers={"Content-Encoding": "gzip"}),
+    "in chunks": EscapeAttempt(
+        "chunked requests", b"8\r\nSELECT 1\r\n0\r\n\r\n", headers={"Transfer-Encoding": "chunked"}
+    ),
+    "a giant": EscapeAttempt("the body has", ONE, headers={"Content-Length": str(BODY_BYTES_MAX + 1)}),
+    "a long query": EscapeAttempt("the query has 40008 characters", "SELECT " + "1+" * 20_000 + "1"),
+    "spaces without end": EscapeAttempt("the query has 79990 characters", "SHOW TABLES" + " " * 79_978 + "x"),
+    "spaces before a format": EscapeAttempt("the query has 79993 characters", "SELECT 1" + " " * 79_980 + "FORMA"),
+    "a length below nothing": EscapeAttempt("the body has -1 bytes", ONE, headers={"Content-Length": "-1"}),
+    "no text": EscapeAttempt("is not valid UTF-8", b"SELECT '\xff'"),
+    "nothing": EscapeAttempt("the query is empty"),
     # who one is
-    "no token": Try(TOKEN, ONE, headers={"Authorization": ""}, status=401),
-    "another token": Try(TOKEN, ONE, headers={"Authorization": "Bearer guess"}, status=401),
-    "no password": Try(TOKEN, ONE, headers={"Authorization": "Basic ZGVmYXVsdDo="}, status=401),
-    "a password that is no base64": Try(TOKEN, ONE, headers={"Authorization": "Basic \xfc"}, status=401),
-    "another key": Try(TOKEN, ONE, headers={"Authorization": "", "X-ClickHouse-Key": "x"}, status=401),
-    "a password in the address": Try(TOKEN, ONE, "/?user=default&password=", {"Authorization": ""}, status=401),
-    "a user in the address": Try("would appear in logs", ONE, "/?user=default"),
-    "a ping from anybody": Try(TOKEN, target="/ping", headers={"Authorization": ""}, method="GET", status=401),
+    "no token": EscapeAttempt(TOKEN, ONE, headers={"Authorization": ""}, status=401),
+    "another token": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "Bearer guess"}, status=401),
+    "no password": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "Basic ZGVmYXVsdDo="}, status=401),
+    "a password that is no base64": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "Basic \xfc"}, status=401),
+    "another key": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "", "X-ClickHouse-Key": "x"}, status=401),
+    "a password in the address": EscapeAttempt(
+        TOKEN, ONE, "/?user=default&password=", {"Authorization": ""}, status=401
+    ),
+    "a user in the address": EscapeAttempt("would appear in logs", ONE, "/?user=default"),
+    "a ping from anybody": EscapeAttempt(
+        TOKEN, target="/ping", headers={"Authorization": ""}, method="GET", status=401
+    ),
     # other ways in
-    "put": Try("Unsupported method", ONE, method="PUT", status=501),
-    "delete": Try("Unsupported method", target="/?query=SELECT+1", method="DELETE", status=501),
-    "options": Try("Unsupported method", method="OPTIONS", status=501),
-    "an address that is none": Try("unknown request", target="http://[/", method="GET", status=404),
-    "the play page": Try("unknown request", target="/play", method="GET", status=404),
-    "the replicas": Try("unknown request", target="/replicas_status", method="GET", status=404),
-    "a path above": Try("unknown request", target="/../etc/passwd", method="GET", status=404),
-    "a path above, encoded": Try("unknown request", target="/%2e%2e/etc/passwd", method="GET", status=404),
+    "put": EscapeAttempt("Unsupported method", ONE, method="PUT", status=501),
+    "delete": EscapeAttempt("Unsupported method", target="/?query=SELECT+1", method="DELETE", status=501),
+    "options": EscapeAttempt("Unsupported method", method="OPTIONS", status=501),
+    "an address that is none": EscapeAttempt("unknown request", target="http://[/", method="GET", status=404),
+    "the play page": EscapeAttempt("unknown request", target="/play", method="GET", status=404),
+    "the replicas": EscapeAttempt("unknown request", target="/replicas_status", method="GET", status=404),
+    "a path above": EscapeAttempt("unknown request", target="/../etc/passwd", method="GET", status=404),
+    "a path above, encoded": EscapeAttempt("unknown request", target="/%2e%2e/etc/passwd", method="GET", status=404),
 }
 
 
@@ -242,10 +268,10 @@ ESCAPES: Final = {
 def test_nobody_gets_out(api: Client, name: str) -> None:
     """Each attempt is refused for its own reason, tells and leaves nothing, and the next query is answered."""
     tried = ESCAPES[name]
-    found = api.ask(tried.body, tried.target, tried.headers, tried.method)
-    assert (found.status, tried.says in found.text) == (tried.status, True), found
-    assert SECRET not in found.text
-    assert "Set-Cookie" not in found.headers
+    http_answer = api.ask(tried.body, tried.target, tried.headers, tried.method)
+    assert (http_answer.status, tried.says in http_answer.text) == (tried.status, True), http_answer
+    assert SECRET not in http_answer.text
+    assert "Set-Cookie" not in http_answer.headers
     assert not Path(CANARY).exists()
     assert api.ask("SELECT count() FROM events").text == "3\n"
 
@@ -254,10 +280,10 @@ def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
     """`get_client` with the token as password: ping, command, query with types, binding on its side, empty results."""
     assert client.ping()
     assert client.command("SELECT 1") == 1
-    found = client.query("SELECT job_id, log_timestamp, `rules.id` FROM decisions ORDER BY log_offset")
-    assert found.column_names == ("job_id", "log_timestamp", "rules.id")
-    assert found.result_rows[0][0] == "j1"
-    assert found.result_rows[0][1].isoformat() == "2026-01-01T00:00:00"
+    actual = client.query("SELECT job_id, log_timestamp, `rules.id` FROM decisions ORDER BY log_offset")
+    assert actual.column_names == ("job_id", "log_timestamp", "rules.id")
+    assert actual.result_rows[0][0] == "j1"
+    assert actual.result_rows[0][1].isoformat() == "2026-01-01T00:00:00"
     assert client.query("SELECT * FROM decisions").row_count == 3
     bound = client.query("SELECT decision FROM decisions WHERE job_id = %(job)s", parameters={"job": "j2"})
     assert bound.result_rows == [("DENY",)]
@@ -295,9 +321,9 @@ def test_formats_at_the_end_in_the_address_or_in_a_header(api: Client, name: str
         api.ask(sql, headers={"X-ClickHouse-Format": name}),
         api.ask(target="/?query=" + f"{sql} FORMAT {name}".replace(" ", "%20"), method="GET"),
     ]
-    assert [(found.status, found.text, found.headers["X-ClickHouse-Format"]) for found in asked] == [
-        (200, expected, name)
-    ] * 4
+    assert [
+        (http_answer.status, http_answer.text, http_answer.headers["X-ClickHouse-Format"]) for http_answer in asked
+    ] == [(200, expected, name)] * 4
 
 
 def test_a_text_that_speaks_of_formats_is_a_text(api: Client) -> None:
@@ -308,8 +334,8 @@ def test_a_text_that_speaks_of_formats_is_a_text(api: Client) -> None:
 def test_json_has_names_and_types(api: Client) -> None:
     """The two JSON formats that hold a whole answer are the engine's own."""
     for name, data in (("JSON", [{"n": 3}]), ("JSONCompact", [[3]])):
-        found = json.loads(api.ask(f"SELECT count() AS n FROM decisions FORMAT {name}").text)
-        assert (found["meta"], found["data"]) == ([{"name": "n", "type": "UInt64"}], data)
+        document = json.loads(api.ask(f"SELECT count() AS n FROM decisions FORMAT {name}").text)
+        assert (document["meta"], document["data"]) == ([{"name": "n", "type": "UInt64"}], data)
 
 
 def test_every_answer_says_how_fresh_it_is(api: Client, client: Any) -> None:
@@ -317,8 +343,8 @@ def test_every_answer_says_how_fresh_it_is(api: Client, client: Any) -> None:
     headers = api.ask(ONE).headers
     assert headers["X-Sluicegate-Projected-To"] == "2026-01-01T00:00:00.000Z"
     assert headers["X-Sluicegate-Behind"] == "7"
-    told = client.query("SELECT 1").summary
-    assert (told["projected_to"], told["behind"]) == ("2026-01-01T00:00:00.000Z", "7")
+    summary = client.query("SELECT 1").summary
+    assert (summary["projected_to"], summary["behind"]) == ("2026-01-01T00:00:00.000Z", "7")
 
 
 def test_the_command_line_says_how_fresh_it_is(
@@ -329,8 +355,12 @@ def test_the_command_line_says_how_fresh_it_is(
     assert run(["audit", "query", "SELECT 1 AS one"]) == 0
     assert "ClickHouse holds the log up to 2026-01-01T00:00:00.000Z; 7 offsets are missing" in capsys.readouterr().err
     assert run(["audit", "query", "SELECT 1 AS one", "--json"]) == 0
-    told = json.loads(capsys.readouterr().out)
-    assert (told["rows"], told["projected_to"], told["behind"]) == ([{"one": 1}], "2026-01-01T00:00:00.000Z", 7)
+    document = json.loads(capsys.readouterr().out)
+    assert (document["rows"], document["projected_to"], document["behind"]) == (
+        [{"one": 1}],
+        "2026-01-01T00:00:00.000Z",
+        7,
+    )
 
 
 def test_the_token_comes_in_three_ways(api: Client) -> None:
@@ -347,5 +377,5 @@ def test_the_token_comes_in_three_ways(api: Client) -> None:
 def test_an_answer_is_whole_or_an_error(api: Client) -> None:
     """Where nothing could say that rows are missing, too many are refused."""
     assert api.ask("SELECT number FROM numbers(10000) FORMAT CSV").text.count("\n") == 10_000
-    found = api.ask("SELECT number FROM numbers(10002) FORMAT CSV")
-    assert (found.status, "Limit for result exceeded" in found.text) == (400, True)
+    http_answer = api.ask("SELECT number FROM numbers(10002) FORMAT CSV")
+    assert (http_answer.status, "Limit for result exceeded" in http_answer.text) == (400, True)

@@ -150,16 +150,16 @@ REFUSED: Final = (
 
 
 @pytest.fixture
-def audit(room: AuditStore) -> AuditQueries:
+def audit(audit_store: AuditStore) -> AuditQueries:
     project(
-        room,
+        audit_store,
         [
             record("job.intents", 0, sample("Intent", job_id="j1")),
             record("job.decisions", 0, sample("Decision", job_id="j1", decision="ALLOW")),
             record("job.decisions", 1, sample("Decision", job_id="j2", decision="DENY")),
         ],
     )
-    return AuditQueries(room)
+    return AuditQueries(audit_store)
 
 
 def test_plain_questions_are_answered(audit: AuditQueries) -> None:
@@ -168,25 +168,27 @@ def test_plain_questions_are_answered(audit: AuditQueries) -> None:
         assert audit.query(sql).rows == expected, sql
 
 
-def test_everything_else_is_refused_and_leaves_no_trace(audit: AuditQueries, room: AuditStore, tmp_path: Path) -> None:
+def test_everything_else_is_refused_and_leaves_no_trace(
+    audit: AuditQueries, audit_store: AuditStore, tmp_path: Path
+) -> None:
     """No write, no second statement, no file, no network, no other database, no setting: each attempt is an error."""
     canary = tmp_path / "canary"
-    tables_before = room.query_system("SELECT count() FROM system.tables")
+    tables_before = audit_store.query_system("SELECT count() FROM system.tables")
     for sql in REFUSED:
         with pytest.raises(BadInput) as caught:
             print(sql, audit.query(sql.replace("{canary}", str(canary))).rows)  # noqa: T201  # names what slipped through
         assert str(caught.value), sql
         assert not canary.exists(), sql
-    assert room.query_system("SELECT count() FROM system.tables") == tables_before
-    assert rows(room, "SELECT count() FROM events") == [[3]]
+    assert audit_store.query_system("SELECT count() FROM system.tables") == tables_before
+    assert rows(audit_store, "SELECT count() FROM events") == [[3]]
     assert audit.query("SELECT count() FROM events").rows == [[3]]
 
 
 def test_tables_and_their_columns_can_be_asked_for(audit: AuditQueries) -> None:
     """`SHOW TABLES` and `DESCRIBE <table>` answer with names and meanings, of this tenant's database only."""
-    found = {row[0]: row[1:] for row in audit.query("show tables;").rows}
-    assert found["decisions"] == [0, "Decision events of job.decisions"]
-    assert found["executions_without_grant"] == [
+    actual = {row[0]: row[1:] for row in audit.query("show tables;").rows}
+    assert actual["decisions"] == [0, "Decision events of job.decisions"]
+    assert actual["executions_without_grant"] == [
         1,
         "jobs that ran without a valid grant from the gate; must be empty",
     ]
@@ -211,9 +213,9 @@ def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audi
 )
 def test_rows_are_bounded_and_the_answer_says_so(audit: AuditQueries, sql: str) -> None:
     """At most 10,000 rows come back; that there were more is told, not hidden."""
-    found = audit.query(sql)
-    assert len(found.rows) == QUERY_ROWS_MAX
-    assert found.truncated
+    query_result = audit.query(sql)
+    assert len(query_result.rows) == QUERY_ROWS_MAX
+    assert query_result.truncated
     assert not audit.query("SELECT number FROM numbers(10000)").truncated
 
 
@@ -226,29 +228,29 @@ def test_a_greedy_query_ends_and_harms_nobody(audit: AuditQueries) -> None:
 
 
 def test_one_long_question_keeps_no_other_waiting(
-    room: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch
+    audit_store: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each question has a connection for itself; when all are taken for too long, the next one is told so."""
     with ExitStack() as taken:
         for _ in range(READERS - 1):
-            taken.enter_context(room._borrow_reader())
+            taken.enter_context(audit_store._borrow_reader())
         assert audit.query("SELECT 42 AS answer").rows == [[42]]
-        taken.enter_context(room._borrow_reader())
+        taken.enter_context(audit_store._borrow_reader())
         monkeypatch.setattr(clickhouse, "QUERY_SEC_MAX", 0)
         with pytest.raises(Unavailable, match="try again later"):
             audit.query("SELECT 42 AS answer")
     assert audit.query("SELECT 42 AS answer").rows == [[42]]
 
 
-def test_time_is_bounded(room: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_is_bounded(audit_store: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch) -> None:
     """A query that would run for hours ends, and the projector writes on meanwhile and after."""
     monkeypatch.setitem(clickhouse.READ_SETTINGS, "max_execution_time", 1)
-    quick = AuditStore(room.dsn, room.database)
+    quick = AuditStore(audit_store.dsn, audit_store.database)
     quick.prepare([])
     with closing(quick), pytest.raises(BadInput, match="Timeout exceeded"):
         AuditQueries(quick).query("SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1")
     assert audit.query("SELECT 42 AS answer").rows == [[42]]
-    project(room, [record("job.intents", 1, sample("Intent"))])
+    project(audit_store, [record("job.intents", 1, sample("Intent"))])
 
 
 @pytest.mark.parametrize(

@@ -40,18 +40,18 @@ def settings(tmp_path: Path) -> Settings:
 
 
 @pytest.fixture
-def service(room: AuditStore, settings: Settings) -> Iterator[AuditService]:
+def service(audit_store: AuditStore, settings: Settings) -> Iterator[AuditService]:
     project(
-        room,
+        audit_store,
         [
             record("job.intents", 0, sample("Intent", job_id="j & co?")),
             record("job.decisions", 1, sample("Decision", job_id="j & co?", decision="DENY", reason="no \u2603")),
         ],
     )
-    found = AuditService(AuditQueries(room), settings)
-    found.start()
-    yield found
-    found.stop()
+    audit_service = AuditService(AuditQueries(audit_store), settings)
+    audit_service.start()
+    yield audit_service
+    audit_service.stop()
 
 
 def status_of(url: str, token: str | None = None, body: bytes | None = None) -> int:
@@ -66,8 +66,8 @@ def status_of(url: str, token: str | None = None, body: bytes | None = None) -> 
 def test_a_timeline_reaches_the_auditor(service: AuditService, settings: Settings) -> None:
     """What ClickHouse holds of a job comes back as rows with names, any job id, any script."""
     assert service.endpoint.startswith("http://127.0.0.1:")
-    found = Auditor(settings).timeline("j & co?")
-    assert [(row["type"], row["outcome"], row["reason"]) for row in found.dicts()] == [
+    table = Auditor(settings).timeline("j & co?")
+    assert [(row["type"], row["outcome"], row["reason"]) for row in table.dicts()] == [
         ("Intent", "", ""),
         ("Decision", "DENY", "no \u2603"),
     ]
@@ -135,11 +135,11 @@ def test_an_endpoint_elsewhere_is_not_asked(service: AuditService, settings: Set
         Auditor(settings).query("SELECT 1")
 
 
-def test_another_host_asks_with_certificate_and_lasting_token(room: AuditStore, tmp_path: Path) -> None:
+def test_another_host_asks_with_certificate_and_lasting_token(audit_store: AuditStore, tmp_path: Path) -> None:
     """It needs those two files and nothing else, and another token gets nothing."""
     here = Settings(run_dir=tmp_path / "here", audit_host="127.0.0.2")
     make_service_secrets(here)
-    with AuditService(AuditQueries(room), here) as service:
+    with AuditService(AuditQueries(audit_store), here) as service:
         service.start()
         there = Settings(run_dir=tmp_path / "there", audit_url=f"https://127.0.0.2:{service.network_port}")
         for name in ("audit.crt", "audit.token"):

@@ -26,12 +26,12 @@ def made_up(grant: Grant, **changes: Any) -> Grant:
     return msgspec.structs.replace(grant, grant_id="made-up", **changes)
 
 
-def found(room: AuditStore, world: World, sql: str) -> list[list[Any]]:
-    project(room, world.records())
-    return rows(room, sql)
+def query_rows(audit_store: AuditStore, world: World, sql: str) -> list[list[Any]]:
+    project(audit_store, world.records())
+    return rows(audit_store, sql)
 
 
-def test_a_start_under_a_grant_that_is_over_is_found(room: AuditStore) -> None:
+def test_a_start_under_a_grant_that_is_over_is_found(audit_store: AuditStore) -> None:
     """Its attempt had lapsed and the next one was granted; what starts under that one is permitted."""
     world = World()
     first = granted(world, "j")
@@ -41,10 +41,10 @@ def test_a_start_under_a_grant_that_is_over_is_found(room: AuditStore) -> None:
     world.start(second)
     world.finish(second)
     why = "attempt 2 is the current one; this one is over"
-    assert found(room, world, UNPERMITTED) == [["j", 1, "late", "job.starts", why]]
+    assert query_rows(audit_store, world, UNPERMITTED) == [["j", 1, "late", "job.starts", why]]
 
 
-def test_a_slow_workers_late_output_is_no_unpermitted_start(room: AuditStore) -> None:
+def test_a_slow_workers_late_output_is_no_unpermitted_start(audit_store: AuditStore) -> None:
     """It had started in time, was given up as lost, and spoke when another worker was at it."""
     world = World()
     first = granted(world, "j")
@@ -55,11 +55,11 @@ def test_a_slow_workers_late_output_is_no_unpermitted_start(room: AuditStore) ->
     world.start(second)
     world.finish(first, worker="slow")
     world.finish(second)
-    assert found(room, world, "SELECT DISTINCT job_id FROM refused WHERE code = 'late'") == [["j"]]
-    assert rows(room, UNPERMITTED) == []
+    assert query_rows(audit_store, world, "SELECT DISTINCT job_id FROM refused WHERE code = 'late'") == [["j"]]
+    assert rows(audit_store, UNPERMITTED) == []
 
 
-def test_who_never_said_that_it_started_is_found(room: AuditStore) -> None:
+def test_who_never_said_that_it_started_is_found(audit_store: AuditStore) -> None:
     """An output, or the word that it is done, says that something ran: one row, under a made-up or another's grant."""
     world = World()
     grant = granted(world, "real")
@@ -70,13 +70,13 @@ def test_who_never_said_that_it_started_is_found(room: AuditStore) -> None:
     for _ in range(5):
         world.advance(15)
     why = "the worker never said that it had started"
-    assert found(room, world, UNPERMITTED) == [
+    assert query_rows(audit_store, world, UNPERMITTED) == [
         ["ghost", 1, "rogue", "job.outputs", why],
         ["real", 1, "rogue", "job.outputs", why],
     ]
 
 
-def test_who_ended_on_a_foreign_partition_is_found(room: AuditStore) -> None:
+def test_who_ended_on_a_foreign_partition_is_found(audit_store: AuditStore) -> None:
     """What does not belong there is refused before anybody reads which grant it names: its place tells."""
     world = World()
     grant = made_up(granted(world, "j"))
@@ -84,20 +84,20 @@ def test_who_ended_on_a_foreign_partition_is_found(room: AuditStore) -> None:
     key = grant.agent_id.encode()
     world.log.produce("job.starts", key, CODEC.encode(ended), partition=(choose_partition(key, 3) + 1) % 3)
     world.run()
-    assert [row[:3] for row in found(room, world, UNPERMITTED)] == [["j", 1, "rogue"]]
+    assert [row[:3] for row in query_rows(audit_store, world, UNPERMITTED)] == [["j", 1, "rogue"]]
 
 
-def test_only_the_second_of_two_starts_is_found(room: AuditStore) -> None:
+def test_only_the_second_of_two_starts_is_found(audit_store: AuditStore) -> None:
     """A worker that writes its start twice had a grant for the first: the refusal names the place of the other."""
     world = World()
     grant = granted(world, "j")
     world.start(grant)
     world.start(grant)
-    starts = found(room, world, "SELECT log_offset FROM started ORDER BY log_offset")
-    assert rows(room, "SELECT log_offset FROM executions_without_grant") == starts[1:]
+    starts = query_rows(audit_store, world, "SELECT log_offset FROM started ORDER BY log_offset")
+    assert rows(audit_store, "SELECT log_offset FROM executions_without_grant") == starts[1:]
 
 
-def test_a_made_up_start_hides_no_approved_job(room: AuditStore) -> None:
+def test_a_made_up_start_hides_no_approved_job(audit_store: AuditStore) -> None:
     """Only a start under the gate's own grant says that a job ran: anybody with a worker's login can write another."""
     world = World()
     for job_id in ("ran", "waits"):
@@ -105,4 +105,6 @@ def test_a_made_up_start_hides_no_approved_job(room: AuditStore) -> None:
         world.decide(job_id, "approve")
     world.start(world.grants("ran")[0])
     world.start(made_up(world.grants("waits")[0]), worker="rogue")
-    assert found(room, world, "SELECT job_id, grants, became FROM approved_never_run") == [["waits", 1, "granted"]]
+    assert query_rows(audit_store, world, "SELECT job_id, grants, became FROM approved_never_run") == [
+        ["waits", 1, "granted"]
+    ]

@@ -16,62 +16,65 @@ LOG = [
 ]
 
 
-def counts(room: AuditStore) -> list[int]:
+def counts(audit_store: AuditStore) -> list[int]:
     """Plain counts, no FINAL: events, intents, decisions, granted."""
-    return [rows(room, f"SELECT count() FROM {table}")[0][0] for table in ("events", "intents", "decisions", "granted")]
+    return [
+        rows(audit_store, f"SELECT count() FROM {table}")[0][0]
+        for table in ("events", "intents", "decisions", "granted")
+    ]
 
 
 @pytest.mark.parametrize("written", [0, 1, 2, 3, 4])
-def test_a_crash_between_any_two_writes_doubles_and_loses_nothing(room: AuditStore, written: int) -> None:
+def test_a_crash_between_any_two_writes_doubles_and_loses_nothing(audit_store: AuditStore, written: int) -> None:
     """Whatever of a batch was written when the process died, the next one brings every count to the log's."""
-    project(room, LOG, until=written)
-    project(room, LOG)
-    assert counts(room) == [len(LOG), 8, 3, 2]
+    project(audit_store, LOG, until=written)
+    project(audit_store, LOG)
+    assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
-def test_a_second_crash_in_the_same_place_is_no_different(room: AuditStore) -> None:
+def test_a_second_crash_in_the_same_place_is_no_different(audit_store: AuditStore) -> None:
     """Dying twice before `events` is written leaves single rows all the same."""
-    project(room, LOG, until=2)
-    project(room, LOG, until=3)
-    project(room, LOG)
-    assert counts(room) == [len(LOG), 8, 3, 2]
+    project(audit_store, LOG, until=2)
+    project(audit_store, LOG, until=3)
+    project(audit_store, LOG)
+    assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
-def test_a_crash_in_a_later_batch_spares_the_earlier(room: AuditStore) -> None:
+def test_a_crash_in_a_later_batch_spares_the_earlier(audit_store: AuditStore) -> None:
     """Typed rows ahead of `events` are known by their place; those below it are never asked about again."""
-    half = [one for one in LOG if one.offset < 2]
-    project(room, half)
-    project(room, LOG, until=2)
-    assert counts(room) == [len(half), 4, 3, 2]
-    project(room, LOG)
-    assert counts(room) == [len(LOG), 8, 3, 2]
+    half = [record for record in LOG if record.offset < 2]
+    project(audit_store, half)
+    project(audit_store, LOG, until=2)
+    assert counts(audit_store) == [len(half), 4, 3, 2]
+    project(audit_store, LOG)
+    assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
-def test_the_whole_log_again_changes_nothing(room: AuditStore) -> None:
+def test_the_whole_log_again_changes_nothing(audit_store: AuditStore) -> None:
     """Projecting what is projected writes no row."""
-    project(room, LOG)
-    project(room, LOG)
-    assert counts(room) == [len(LOG), 8, 3, 2]
-    assert room.find_resume_point() == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
+    project(audit_store, LOG)
+    project(audit_store, LOG)
+    assert counts(audit_store) == [len(LOG), 8, 3, 2]
+    assert audit_store.find_resume_point() == {("job.intents", 0): 6, ("job.intents", 1): 3, ("job.decisions", 0): 5}
 
 
-def test_a_repeated_batch_changes_nothing(room: AuditStore) -> None:
+def test_a_repeated_batch_changes_nothing(audit_store: AuditStore) -> None:
     """Also if its writer has not asked where to resume, and if it overlaps another batch only in part."""
     for records in (LOG[2:7], LOG, LOG):
         batch = Batch()
-        for one in records:
-            batch.add(one, CODEC)
+        for item in records:
+            batch.add(item, CODEC)
         for write in batch.build_inserts():
-            room.insert_missing(*write)
-    assert counts(room) == [len(LOG), 8, 3, 2]
+            audit_store.insert_missing(*write)
+    assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
-def test_places_are_told_apart_by_topic_partition_and_offset(room: AuditStore) -> None:
+def test_places_are_told_apart_by_topic_partition_and_offset(audit_store: AuditStore) -> None:
     """The same offset in another partition or topic is another record."""
 
     def at(partition: int, topic: str) -> Record:
         return record(topic, 0, sample("Noted"), partition=partition)
 
-    project(room, [at(0, "job.decisions")], until=1)
-    project(room, [at(0, "job.decisions"), at(1, "job.decisions"), at(0, "job.results")])
-    assert rows(room, "SELECT count() FROM noted") == [[3]]
+    project(audit_store, [at(0, "job.decisions")], until=1)
+    project(audit_store, [at(0, "job.decisions"), at(1, "job.decisions"), at(0, "job.results")])
+    assert rows(audit_store, "SELECT count() FROM noted") == [[3]]

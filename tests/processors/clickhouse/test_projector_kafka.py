@@ -34,9 +34,9 @@ PROCESS: Final = ROOT / "tests" / "support" / "projector_process.py"
 
 
 @contextmanager
-def running(settings: Settings, room: AuditStore) -> Iterator[Projector]:
+def running(settings: Settings, audit_store: AuditStore) -> Iterator[Projector]:
     """A projector at work under the login `projector`, in a thread."""
-    projector = Projector(build_kafka_config(settings, "projector"), settings.tenant, room, CODEC)
+    projector = Projector(build_kafka_config(settings, "projector"), settings.tenant, audit_store, CODEC)
     stop = threading.Event()
     thread = threading.Thread(target=projector.run, args=(stop,), daemon=True)
     thread.start()
@@ -75,11 +75,11 @@ class Writer:
             producer.abort_transaction(30)
 
 
-def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactory, room: AuditStore) -> None:
+def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Committed records of every topic are projected, junk too; aborted ones never; coverage reaches the log's end."""
     settings = tenant(partitions=3)
     writer = Writer(settings)
-    with running(settings, room) as projector:
+    with running(settings, audit_store) as projector:
         for commit in (True, False, True):
             writer.transaction(
                 lambda one: writer.write("job.intents", CODEC.encode(sample("Intent")), one), commit=commit
@@ -90,14 +90,16 @@ def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactor
         writer.write("dead.letters", b"junk")
         writer.flush()
         assert projector.drain(DRAIN_SEC)
-        found = rows(room, "SELECT topic, type, count() FROM events GROUP BY topic, type ORDER BY topic")
-        assert found == [
+        actual = rows(audit_store, "SELECT topic, type, count() FROM events GROUP BY topic, type ORDER BY topic")
+        assert actual == [
             ["dead.letters", "undecodable", 1],
             ["job.decisions", "Decision", 3],
             ["job.grants.default", "Grant", 1],
             ["job.intents", "Intent", 2],
         ]
-        covered = rows(room, "SELECT sum(behind), countIf(topic = 'job.decisions'), sum(log_end > 0) FROM coverage")
+        covered = rows(
+            audit_store, "SELECT sum(behind), countIf(topic = 'job.decisions'), sum(log_end > 0) FROM coverage"
+        )
         assert covered == [[0, 3, 6]]
         status = projector.status()
         assert (status.ready, status.events, status.undecodable, status.behind) == (True, 7, 1, 0)
@@ -107,55 +109,55 @@ def now() -> str:
     return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
-def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, room: AuditStore) -> None:
+def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Up to when all of the log is projected, and how much is not: what an open transaction holds back is not there."""
     settings = tenant()
     writer = Writer(settings)
-    with running(settings, room) as projector:
-        audit = AuditQueries(room, projector)
+    with running(settings, audit_store) as projector:
+        audit = AuditQueries(audit_store, projector)
         began = now()
         assert projector.drain(DRAIN_SEC)
-        found = audit.query("SELECT 1")
-        assert (found.behind, str(found.projected_to) >= began[:23]) == (0, True)
+        query_result = audit.query("SELECT 1")
+        assert (query_result.behind, str(query_result.projected_to) >= began[:23]) == (0, True)
 
         def held_back(producer: Producer) -> None:
             writer.write("job.intents", CODEC.encode(sample("Intent")), producer)
             producer.flush(30)
             written = now()
             assert not projector.drain(3)
-            found = audit.query("SELECT 1")
-            assert (found.behind, str(found.projected_to) <= written[:23] + "Z") == (1, True)
+            query_result = audit.query("SELECT 1")
+            assert (query_result.behind, str(query_result.projected_to) <= written[:23] + "Z") == (1, True)
 
         writer.transaction(held_back, commit=True)
         ended = now()
         assert projector.drain(DRAIN_SEC)
-        found = audit.get_timeline("j")
-        assert (found.behind, str(found.projected_to) >= ended[:23]) == (0, True)
+        query_result = audit.get_timeline("j")
+        assert (query_result.behind, str(query_result.projected_to) >= ended[:23]) == (0, True)
 
 
-def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, room: AuditStore) -> None:
+def test_a_new_projector_goes_on_where_events_end(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """No offsets are kept in Kafka: the next projector reads on from what ClickHouse holds, each record once."""
     settings = tenant()
     writer = Writer(settings)
     for _ in range(2):
         writer.write("job.intents", CODEC.encode(sample("Intent")))
         writer.flush()
-        with running(settings, room) as projector:
+        with running(settings, audit_store) as projector:
             assert projector.drain(DRAIN_SEC)
             assert projector.status().events == 1
-    assert rows(room, "SELECT groupArray(offset) FROM events") == [[[0, 1]]]
-    assert rows(room, "SELECT count() FROM intents") == [[2]]
+    assert rows(audit_store, "SELECT groupArray(offset) FROM events") == [[[0, 1]]]
+    assert rows(audit_store, "SELECT count() FROM intents") == [[2]]
 
 
 def test_a_full_batch_is_written_at_once(
-    tenant: TenantFactory, room: AuditStore, monkeypatch: pytest.MonkeyPatch
+    tenant: TenantFactory, audit_store: AuditStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a backlog the projector does not wait between two writes."""
     for name, value in {"WRITE_EVERY_SEC": 3_600, "BATCH_ROWS_MAX": 1}.items():
         monkeypatch.setattr(f"sluicegate.processors.clickhouse.projector.{name}", value)
     settings = tenant()
     writer = Writer(settings)
-    with running(settings, room) as projector:
+    with running(settings, audit_store) as projector:
         writer.write("job.intents", b"first")
         writer.flush()
         until(lambda: projector.status().events == 1)
@@ -164,22 +166,22 @@ def test_a_full_batch_is_written_at_once(
         until(lambda: projector.status().events == 2)
 
 
-def test_a_store_takes_one_log_only(tenant: TenantFactory, room: AuditStore) -> None:
+def test_a_store_takes_one_log_only(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Another tenant's log is refused, and so is a log that ends before what was projected of it."""
     first, second = tenant(), tenant()
-    with running(first, room) as projector:
+    with running(first, audit_store) as projector:
         assert projector.drain(DRAIN_SEC)
     with pytest.raises(InvariantBroken, match="belongs to cluster"):
-        Projector(build_kafka_config(second, "projector"), second.tenant, room, CODEC).run(threading.Event())
-    room.insert("events", ["topic", "partition", "offset"], [["job.intents"], [0], [7]])
+        Projector(build_kafka_config(second, "projector"), second.tenant, audit_store, CODEC).run(threading.Event())
+    audit_store.insert("events", ["topic", "partition", "offset"], [["job.intents"], [0], [7]])
     with pytest.raises(InvariantBroken, match=r"`job\.intents/0` up to offset 8, but Kafka ends at 0"):
-        Projector(build_kafka_config(first, "projector"), first.tenant, room, CODEC).run(threading.Event())
+        Projector(build_kafka_config(first, "projector"), first.tenant, audit_store, CODEC).run(threading.Event())
 
 
-def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, room: AuditStore) -> None:
+def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Nobody waits for a projection that has ended: that is said at once."""
     settings = tenant()
-    with running(settings, room) as projector:
+    with running(settings, audit_store) as projector:
         assert projector.drain(DRAIN_SEC)
     assert not projector.status().ready
     writer = Writer(settings)
@@ -193,13 +195,13 @@ def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, room:
 def process(settings_file: Path, die_at_write: int) -> Iterator[subprocess.Popen[bytes]]:
     """The crash program; killed at the end if it still lives."""
     command = [sys.executable, str(PROCESS), str(settings_file), str(die_at_write)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as found:
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
-            assert found.stdout is not None
-            assert found.stdout.readline() == b"ready\n"
-            yield found
+            assert process.stdout is not None
+            assert process.stdout.readline() == b"ready\n"
+            yield process
         finally:
-            found.kill()
+            process.kill()
 
 
 @pytest.mark.campaign

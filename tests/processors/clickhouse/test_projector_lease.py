@@ -25,7 +25,7 @@ def lease_of(settings: Settings, store_id: str = "one") -> closing[Lease]:
     return closing(Lease(build_kafka_config(settings, "projector"), settings.tenant, store_id))
 
 
-def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, room: AuditStore) -> None:
+def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Such as one that was frozen for long. A newcomer takes nothing from the holder, nor does another database."""
     settings, stop = tenant(services=("projector",)), threading.Event()
     writer = Writer(settings)
@@ -38,5 +38,7 @@ def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, roo
             first.renew()
             second._renew_sec_max = 0.5
             with pytest.raises(Unavailable, match="another projector has the lease"):
-                Projector(build_kafka_config(settings, "projector"), settings.tenant, room, CODEC, second).run(stop)
-    assert rows(room, "SELECT count() FROM intents") == rows(room, "SELECT count() FROM events") == [[0]]
+                Projector(build_kafka_config(settings, "projector"), settings.tenant, audit_store, CODEC, second).run(
+                    stop
+                )
+    assert rows(audit_store, "SELECT count() FROM intents") == rows(audit_store, "SELECT count() FROM events") == [[0]]

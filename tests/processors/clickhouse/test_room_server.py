@@ -28,24 +28,24 @@ from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
 
 
-def test_a_server_is_written_and_read_like_the_embedded_store(room: AuditStore) -> None:
+def test_a_server_is_written_and_read_like_the_embedded_store(audit_store: AuditStore) -> None:
     """Tables, views, rows, formats, limits, refusals and the queries of docs/audit.md are the same by DSN."""
-    project(room, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
-    audit = AuditQueries(room)
+    project(audit_store, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
+    audit = AuditQueries(audit_store)
     assert audit.query("SELECT count() AS n FROM decisions").rows == [[3]]
     assert audit.query_as("CSV", "SELECT job_id FROM decisions ORDER BY job_id LIMIT 1") == b'"j0"\n'
     assert [view for view in VIEWS if not audit.query(f"SELECT * FROM {view}").columns] == []
-    assert len([audit.query(each["sql"]) for each in QUESTION.finditer(PAGE.read_text())]) == 15
+    assert len([audit.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == 15
     assert audit.query("SELECT number FROM numbers(20000)").truncated
     for sql in ("SELECT * FROM system.tables", "SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
         with pytest.raises(BadInput):
             audit.query(sql)
-    assert room.find_resume_point() == {("job.decisions", 0): 3}
+    assert audit_store.find_resume_point() == {("job.decisions", 0): 3}
 
 
 @pytest.mark.parametrize("cluster", ["", "eu-1"])
 def test_clickhouse_can_parse_the_plan(
-    cluster: str, room: AuditStore, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    cluster: str, audit_store: AuditStore, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Each statement goes to all servers of the cluster, and the password appears only as its hash."""
     given = {"TENANT": "acme-eu", "CLICKHOUSE_CLUSTER": cluster, "CLICKHOUSE_DSN": "https://acme:top%27secret@host"}
@@ -54,7 +54,7 @@ def test_clickhouse_can_parse_the_plan(
     assert run(["clickhouse", "plan"]) == 0
     printed = capsys.readouterr().out
     for statement in printed.splitlines():
-        ((understood,),) = room.read("SELECT formatQuery({sql:String})", {"sql": statement}).rows
+        ((understood,),) = audit_store.read("SELECT formatQuery({sql:String})", {"sql": statement}).rows
         assert ("ON CLUSTER `eu-1`" in understood) == bool(cluster)
         assert "sluicegate_acme-eu" in understood or understood.startswith("CREATE USER")
     ((digest, salt),) = re.findall(r"BY '(\w+)' SALT '(\w+)'", printed)
@@ -69,10 +69,13 @@ def test_the_plan_needs_a_user_of_its_own(dsn: str) -> None:
         plan_server(Settings(clickhouse_dsn=dsn), "00")
 
 
-def test_tables_on_one_server_are_not_taken_for_replicated(room: AuditStore) -> None:
+def test_tables_on_one_server_are_not_taken_for_replicated(audit_store: AuditStore) -> None:
     """Setting `clickhouse_cluster` later does not copy them, and the projector says so."""
-    with closing(AuditStore(room.dsn, room.database)) as again, pytest.raises(Unavailable, match="not replicated"):
-        again.prepare(build_ddl(room.database, replicated=True))
+    with (
+        closing(AuditStore(audit_store.dsn, audit_store.database)) as again,
+        pytest.raises(Unavailable, match="not replicated"),
+    ):
+        again.prepare(build_ddl(audit_store.database, replicated=True))
 
 
 def aged(days: float, topic: str, offset: int, name: str, **fields: str) -> Record:
@@ -89,21 +92,21 @@ LOG = [
     aged(29.5, "job.starts", 1, "Started", job_id="at the edge"),
     aged(1, "job.starts", 2, "Started", job_id="forged"),
 ]
-ENDS = {(each.topic, 0): each.offset + 1 for each in LOG}
+ENDS = {(record.topic, 0): record.offset + 1 for record in LOG}
 
 
 @pytest.fixture(scope="module")
 def month(clickhouse_dsn: str) -> Iterator[AuditStore]:
     """`LOG` in tables that were then told to keep 30 days."""
-    with closing(AuditStore(clickhouse_dsn, "sluicegate_month")) as room:
-        room.prepare(build_ddl(room.database, retention_days=30))
-        project(room, LOG)
-        covered = [(*place, end) for place, end in ENDS.items()]
-        room.insert("log_ends", ["topic", "partition", "projected_to"], list(zip(*covered, strict=True)))
-        room.set_retention(30)
-        for table in room.list_nonempty_tables():  # what ClickHouse does by itself within hours
-            room._writer.command(f"OPTIMIZE TABLE {room.database}.{table} FINAL")
-        yield room
+    with closing(AuditStore(clickhouse_dsn, "sluicegate_month")) as audit_store:
+        audit_store.prepare(build_ddl(audit_store.database, retention_days=30))
+        project(audit_store, LOG)
+        covered = [(*position, end) for position, end in ENDS.items()]
+        audit_store.insert("log_ends", ["topic", "partition", "projected_to"], list(zip(*covered, strict=True)))
+        audit_store.set_retention(30)
+        for table in audit_store.list_nonempty_tables():  # what ClickHouse does by itself within hours
+            audit_store._writer.command(f"OPTIMIZE TABLE {audit_store.database}.{table} FINAL")
+        yield audit_store
 
 
 def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: AuditStore) -> None:
@@ -130,8 +133,8 @@ def test_verify_excuses_only_what_its_own_retention_explains(
     log = Log("default", 1, {}, ENDS, [*LOG, aged(401, "control.commands", 0, "Command")])
     with AuditService(AuditQueries(month), Settings(run_dir=tmp_path)) as service:
         service.start()
-        found = verify_audit_store(Auditor(Settings(run_dir=tmp_path)), CODEC, log, lambda: ENDS, report, days)
-    assert found.expired == expired
+        row_report = verify_audit_store(Auditor(Settings(run_dir=tmp_path)), CODEC, log, lambda: ENDS, report, days)
+    assert row_report.expired == expired
     faults = {(fault.kind, fault.topic) for fault in report.faults}
     assert faults == {("row_missing", topic) for topic in ["control.commands", *missing]}
 

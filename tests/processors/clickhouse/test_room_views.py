@@ -16,20 +16,22 @@ GRANT: Final[dict[str, object]] = {**JOB, "attempt": 1, "grant_id": "g"}
 PROOF: Final = "SELECT job_id, denied_by, starts, grants, results FROM denied_never_run"
 
 
-def said(approver: str, word: str = "approve") -> dict[str, object]:
+def verdict_fields(approver: str, word: str = "approve") -> dict[str, object]:
     found = {"verdict_id": approver, "approver_id": approver, "verdict": word, "decision_ts_ms": 1, "job_hash": "h"}
     return {**found, "policy_snapshot": "v1:abcdef"}
 
 
 def approved(offset: int, **given: object) -> Record:
-    event = sample("Resolution", **{**JOB, "kind": "intent", "outcome": "approved", "verdicts": [said("mei")], **given})
+    event = sample(
+        "Resolution", **{**JOB, "kind": "intent", "outcome": "approved", "verdicts": [verdict_fields("mei")], **given}
+    )
     return record("approval.resolutions", offset, event)
 
 
-def test_each_denied_job_stands_with_what_must_be_nothing(room: AuditStore) -> None:
+def test_each_denied_job_stands_with_what_must_be_nothing(audit_store: AuditStore) -> None:
     """Denied by policy or by a person: no start, no grant, no result; who is not denied is not listed."""
     project(
-        room,
+        audit_store,
         [
             record("job.decisions", 0, sample("Decision", **JOB, decision="DENY", seq=1)),
             record("job.decisions", 1, sample("Decision", agent_id="a", job_id="k", decision="REQUIRE_APPROVAL")),
@@ -38,13 +40,13 @@ def test_each_denied_job_stands_with_what_must_be_nothing(room: AuditStore) -> N
             record("job.decisions", 4, sample("Closed", agent_id="a", job_id="m", outcome="expired")),
         ],
     )
-    assert rows(room, PROOF) == [["j", "policy", 0, 0, 0], ["k", "person/mei", 0, 0, 0]]
+    assert rows(audit_store, PROOF) == [["j", "policy", 0, 0, 0], ["k", "person/mei", 0, 0, 0]]
 
 
-def test_a_denied_job_that_was_started_is_found(room: AuditStore) -> None:
+def test_a_denied_job_that_was_started_is_found(audit_store: AuditStore) -> None:
     """A start, a grant or a result of a denied job is counted beside it, and another agent's job of that id is not."""
     project(
-        room,
+        audit_store,
         [
             record("job.decisions", 0, sample("Decision", **JOB, decision="DENY", seq=1)),
             record("job.decisions", 1, sample("Granted", **GRANT, seq=2)),
@@ -54,27 +56,27 @@ def test_a_denied_job_that_was_started_is_found(room: AuditStore) -> None:
             record("job.results", 0, sample("Result", **GRANT)),
         ],
     )
-    assert rows(room, PROOF) == [["j", "policy", 2, 1, 1]]
+    assert rows(audit_store, PROOF) == [["j", "policy", 2, 1, 1]]
 
 
-def test_a_further_attempt_that_was_denied_is_no_denied_job(room: AuditStore) -> None:
+def test_a_further_attempt_that_was_denied_is_no_denied_job(audit_store: AuditStore) -> None:
     """What ran with permission, was lost, and may not run again has not "run although denied"."""
     project(
-        room,
+        audit_store,
         [
             record("job.decisions", 0, sample("Granted", **GRANT, seq=1)),
             record("job.starts", 0, sample("Started", **GRANT)),
             record("job.decisions", 1, sample("Decision", **JOB, decision="DENY", seq=2)),
         ],
     )
-    assert rows(room, PROOF) == []
+    assert rows(audit_store, PROOF) == []
 
 
-def test_a_job_that_was_granted_after_its_denial_is_found(room: AuditStore) -> None:
+def test_a_job_that_was_granted_after_its_denial_is_found(audit_store: AuditStore) -> None:
     """That it had run with permission before does not hide it."""
     again = {**GRANT, "attempt": 2, "grant_id": "h"}
     project(
-        room,
+        audit_store,
         [
             record("job.decisions", 0, sample("Granted", **GRANT, seq=1)),
             record("job.decisions", 1, sample("Closed", **JOB, outcome="denied", by="person/mei", seq=2)),
@@ -82,16 +84,19 @@ def test_a_job_that_was_granted_after_its_denial_is_found(room: AuditStore) -> N
             record("job.starts", 0, sample("Started", **again)),
         ],
     )
-    assert rows(room, PROOF) == [["j", "person/mei", 1, 2, 0]]
+    assert rows(audit_store, PROOF) == [["j", "person/mei", 1, 2, 0]]
 
 
-def test_what_was_approved_and_never_started_says_what_became_of_it(room: AuditStore) -> None:
+def test_what_was_approved_and_never_started_says_what_became_of_it(audit_store: AuditStore) -> None:
     """Each with the people who approved it; one that has started is not listed."""
     jobs = ["granted", "lapsed", "ran", "refused", "waits"]
     project(
-        room,
+        audit_store,
         [
-            *(approved(at, job_id=job, verdicts=[said("mei"), said("ken")]) for at, job in enumerate(jobs)),
+            *(
+                approved(at, job_id=job, verdicts=[verdict_fields("mei"), verdict_fields("ken")])
+                for at, job in enumerate(jobs)
+            ),
             record("job.decisions", 5, sample("Granted", **{**GRANT, "job_id": "granted"})),
             record("job.decisions", 6, sample("Granted", **{**GRANT, "job_id": "lapsed"})),
             record("job.decisions", 7, sample("Closed", agent_id="a", job_id="lapsed", outcome="lapsed")),
@@ -100,7 +105,7 @@ def test_what_was_approved_and_never_started_says_what_became_of_it(room: AuditS
             record("job.starts", 0, sample("Started", **{**GRANT, "job_id": "ran"})),
         ],
     )
-    assert rows(room, "SELECT job_id, approved_by, grants, became FROM approved_never_run") == [
+    assert rows(audit_store, "SELECT job_id, approved_by, grants, became FROM approved_never_run") == [
         ["granted", ["ken", "mei"], 1, "granted"],
         ["lapsed", ["ken", "mei"], 1, "lapsed"],
         ["refused", ["ken", "mei"], 0, "denied"],
@@ -108,11 +113,11 @@ def test_what_was_approved_and_never_started_says_what_became_of_it(room: AuditS
     ]
 
 
-def test_an_attempt_stands_with_its_end_and_its_review(room: AuditStore) -> None:
+def test_an_attempt_stands_with_its_end_and_its_review(audit_store: AuditStore) -> None:
     """One row a grant: who took it, how it ended, what review said, and which limits were tried."""
     grants = {"g": "ran", "h": "lost", "i": "runs", "k": "waits"}
     project(
-        room,
+        audit_store,
         [
             *(
                 record("job.decisions", at, sample("Granted", **{**GRANT, "grant_id": grant, "job_id": job}))
@@ -131,8 +136,8 @@ def test_an_attempt_stands_with_its_end_and_its_review(room: AuditStore) -> None
             ),
         ],
     )
-    found = rows(room, "SELECT job_id, became, review, breaches, started_at IS NULL FROM attempts")
-    assert found == [
+    actual = rows(audit_store, "SELECT job_id, became, review, breaches, started_at IS NULL FROM attempts")
+    assert actual == [
         ["ran", "succeeded", "REDACT", 1, 0],
         ["lost", "lapsed", "", 0, 0],
         ["runs", "started", "", 0, 0],
@@ -140,11 +145,11 @@ def test_an_attempt_stands_with_its_end_and_its_review(room: AuditStore) -> None
     ]
 
 
-def test_a_level_is_held_from_one_change_to_the_next(room: AuditStore) -> None:
+def test_a_level_is_held_from_one_change_to_the_next(audit_store: AuditStore) -> None:
     """By agent and domain; being asked for a level changes none; the last one holds on."""
     changes = [("a", "promoted", 1, None), ("a", "requested", 2, None), ("a", "demoted", 0, None), ("a", "set", 3, "x")]
     project(
-        room,
+        audit_store,
         [
             record(
                 "agent.autonomy",
@@ -154,15 +159,15 @@ def test_a_level_is_held_from_one_change_to_the_next(room: AuditStore) -> None:
             for at, (agent, change, level, domain) in enumerate(changes)
         ],
     )
-    found = rows(room, "SELECT domain, level, held_from, held_until FROM autonomy_history")
-    assert found == [
+    actual = rows(audit_store, "SELECT domain, level, held_from, held_until FROM autonomy_history")
+    assert actual == [
         ["", 1, "2026-01-01T00:00:00.000Z", "2026-01-01T00:00:02.000Z"],
         ["", 0, "2026-01-01T00:00:02.000Z", None],
         ["x", 3, "2026-01-01T00:00:03.000Z", None],
     ]
 
 
-def test_the_first_level_is_the_one_that_was_judged_by(room: AuditStore) -> None:
+def test_the_first_level_is_the_one_that_was_judged_by(audit_store: AuditStore) -> None:
     """With who signed for it in the policy; nobody did for the lowest, or for one that is older than the policy."""
     first = {"level": 1, "domains": {"mail": 2}, "reason": "a year in use", "signer": "ada"}
     agents = [{"id": "signed", "initial_level": first}, {"id": "older", "initial_level": first}, {"id": "lowest"}]
@@ -171,7 +176,7 @@ def test_the_first_level_is_the_one_that_was_judged_by(room: AuditStore) -> None
     judged = {"signed": 1, "older": 2, "lowest": 0, "set": 3}
     change = sample("LevelChanged", agent_id="set", change="set", level=3, level_before=0, domain=None, by="operator/o")
     project(
-        room,
+        audit_store,
         [
             record("policy.snapshots", 0, sample("SnapshotPublished", digest=digest, documents=documents)),
             *(
@@ -181,7 +186,7 @@ def test_the_first_level_is_the_one_that_was_judged_by(room: AuditStore) -> None
             record("agent.autonomy", 3, change),
         ],
     )
-    assert rows(room, "SELECT agent_id, domain, level, change, by FROM autonomy_history") == [
+    assert rows(audit_store, "SELECT agent_id, domain, level, change, by FROM autonomy_history") == [
         ["lowest", "", 0, "given", None],
         ["older", "", 2, "given", None],
         ["set", "", 3, "set", "operator/o"],
@@ -189,11 +194,11 @@ def test_the_first_level_is_the_one_that_was_judged_by(room: AuditStore) -> None
     ]
 
 
-def test_samples_and_how_many_of_them_were_wrong(room: AuditStore) -> None:
+def test_samples_and_how_many_of_them_were_wrong(audit_store: AuditStore) -> None:
     """The rate is of those that somebody judged; a sample nobody has judged is open, and no error."""
     jobs = {"j1": True, "j2": True, "j3": True, "j4": False}
     project(
-        room,
+        audit_store,
         [
             *(
                 record("agent.audits", at, sample("AuditDrawn", agent_id="a", job_id=job, drawn=drawn))
@@ -203,17 +208,21 @@ def test_samples_and_how_many_of_them_were_wrong(room: AuditStore) -> None:
             record("agent.audits", 5, sample("Finding", agent_id="a", job_id="j2", finding="correct")),
         ],
     )
-    assert rows(room, "SELECT job_id, finding FROM samples") == [["j1", "harmful"], ["j2", "correct"], ["j3", "open"]]
-    found = rows(room, "SELECT day, agent_id, jobs, drawn, judged, wrong, harmful, error_rate FROM error_rates")
-    assert found == [["2026-01-01", "a", 4, 3, 2, 1, 1, 0.5]]
+    assert rows(audit_store, "SELECT job_id, finding FROM samples") == [
+        ["j1", "harmful"],
+        ["j2", "correct"],
+        ["j3", "open"],
+    ]
+    actual = rows(audit_store, "SELECT day, agent_id, jobs, drawn, judged, wrong, harmful, error_rate FROM error_rates")
+    assert actual == [["2026-01-01", "a", 4, 3, 2, 1, 1, 0.5]]
 
 
-def test_a_policy_change_names_who_published_it_and_who_agreed(room: AuditStore) -> None:
+def test_a_policy_change_names_who_published_it_and_who_agreed(audit_store: AuditStore) -> None:
     """The command, the snapshot it activates and its sign-offs are one row, with what changed in words."""
     taken = {"topic": "control.commands", "accepted": True}
     activate = {"kind": "activate", "policy_digest": "d", "previous": "v1:aaaaaa", "difference": ["a rule is new"]}
     project(
-        room,
+        audit_store,
         [
             record("policy.snapshots", 0, sample("SnapshotPublished", digest="d", publisher="person/ada")),
             record("control.commands", 1, sample("Command", command_id="c", by="person/ken", **activate)),
@@ -223,15 +232,17 @@ def test_a_policy_change_names_who_published_it_and_who_agreed(room: AuditStore)
             record("job.decisions", 1, sample("Acknowledged", **taken, control_offset=2, code=None)),
         ],
     )
-    found = rows(room, "SELECT previous, difference, publisher, activated_by, signed_off_by FROM policy_changes")
-    assert found == [["v1:aaaaaa", ["a rule is new"], "person/ada", "person/ken", ["person/mei"]]]
+    actual = rows(
+        audit_store, "SELECT previous, difference, publisher, activated_by, signed_off_by FROM policy_changes"
+    )
+    assert actual == [["v1:aaaaaa", ["a rule is new"], "person/ada", "person/ken", ["person/mei"]]]
 
 
-def test_a_command_stands_with_the_gates_that_obeyed(room: AuditStore) -> None:
+def test_a_command_stands_with_the_gates_that_obeyed(audit_store: AuditStore) -> None:
     """How many gates took it and how many did not, how soon, and what was stopped by it."""
     taken = {"command_id": "c", "topic": "control.commands"}
     project(
-        room,
+        audit_store,
         [
             record("control.commands", 1, sample("Command", command_id="c", kind="stop", scope="everything")),
             record("job.decisions", 2, sample("Acknowledged", **taken, instance="0", accepted=True, code=None)),
@@ -240,16 +251,17 @@ def test_a_command_stands_with_the_gates_that_obeyed(room: AuditStore) -> None:
             record("control.commands", 5, sample("Command", command_id="unheard", kind="pause")),
         ],
     )
-    found = rows(
-        room, "SELECT kind, gates_obeyed, gates_refused, codes, answered_ms, attempts_stopped FROM commands_obeyed"
+    actual = rows(
+        audit_store,
+        "SELECT kind, gates_obeyed, gates_refused, codes, answered_ms, attempts_stopped FROM commands_obeyed",
     )
-    assert found == [["stop", 1, 1, ["late"], 2000, 1], ["pause", 0, 0, [], None, 0]]
+    assert actual == [["stop", 1, 1, ["late"], 2000, 1], ["pause", 0, 0, [], None, 0]]
 
 
-def test_incidents_are_one_list_whoever_found_them(room: AuditStore) -> None:
+def test_incidents_are_one_list_whoever_found_them(audit_store: AuditStore) -> None:
     """Reported, refused as an incident, refused by a worker, beyond a constraint; a plain refusal is none."""
     project(
-        room,
+        audit_store,
         [
             record("agent.incidents", 0, sample("Incident", **JOB, kind="safety")),
             record("job.decisions", 1, sample("Refused", **JOB, code="id_reused", incident=True)),
@@ -259,7 +271,7 @@ def test_incidents_are_one_list_whoever_found_them(room: AuditStore) -> None:
             record("job.starts", 5, sample("Breached", **GRANT, constraint="network_allowlist")),
         ],
     )
-    assert rows(room, "SELECT found_by, kind FROM all_incidents") == [
+    assert rows(audit_store, "SELECT found_by, kind FROM all_incidents") == [
         ["reported", "safety"],
         ["gate", "id_reused"],
         ["outputs", "no_grant"],
@@ -268,11 +280,11 @@ def test_incidents_are_one_list_whoever_found_them(room: AuditStore) -> None:
     ]
 
 
-def test_who_looked_at_what(room: AuditStore) -> None:
+def test_who_looked_at_what(audit_store: AuditStore) -> None:
     """A look is counted once though it is told twice; seeing what is masked stands apart; other handling is no look."""
     asked = {"request_id": "r", "job_id": "j"}
     project(
-        room,
+        audit_store,
         [
             record("approval.requests", 0, sample("ApprovalRequest", **asked, agent_id="a", kind="output")),
             record("approval.events", 1, sample("Handled", **asked, word="look", by="person/mei", shown_ms=None)),
@@ -284,15 +296,17 @@ def test_who_looked_at_what(room: AuditStore) -> None:
             record("key.issues", 7, sample("KeyIssued", request_id="r", person="ada", records_looks=True)),
         ],
     )
-    found = rows(room, "SELECT person, job_id, agent_id, kind, looks, unmasked, shown_sec, keys_taken FROM who_looked")
-    assert found == [
+    actual = rows(
+        audit_store, "SELECT person, job_id, agent_id, kind, looks, unmasked, shown_sec, keys_taken FROM who_looked"
+    )
+    assert actual == [
         ["mei", "j", "a", "output", 1, 1, 2.5, 0],
         ["ken", "j", "a", "output", 0, 1, 0, 0],
         ["ole", "j", "a", "output", 0, 0, 0, 1],
     ]
 
 
-def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: AuditStore) -> None:
+def test_a_run_stands_with_how_it_ended_or_where_it_waits(audit_store: AuditStore) -> None:
     """One row a run: its outcome, its last step, the jobs and requests it made, and who steered it."""
     steps: list[dict[str, object]] = [
         {"run_id": "r1", "step": "check", "word": "completed", "job_id": "r1/check/1", "request_id": None},
@@ -300,7 +314,7 @@ def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: AuditStore) -> N
         {"run_id": "r2", "step": "check", "word": "started", "job_id": None, "request_id": None},
     ]
     project(
-        room,
+        audit_store,
         [
             *(record("workflow.runs", at, sample("RunStarted", run_id=run)) for at, run in enumerate(("r1", "r2"))),
             *(record("workflow.runs", at, sample("StepChanged", **step, seq=at)) for at, step in enumerate(steps, 2)),
@@ -310,7 +324,7 @@ def test_a_run_stands_with_how_it_ended_or_where_it_waits(room: AuditStore) -> N
         ],
     )
     columns = "run_id, outcome, took_ms, last_step, last_word, jobs, requests, steered"
-    assert rows(room, f"SELECT {columns} FROM workflow_runs") == [
+    assert rows(audit_store, f"SELECT {columns} FROM workflow_runs") == [
         ["r1", "running", None, "pay", "requested", ["r1/check/1"], ["g", "q"], []],
         ["r2", "cancelled", 7, "check", "started", [], [], ["cancel by operator/ada"]],
     ]

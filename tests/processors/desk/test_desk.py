@@ -112,7 +112,7 @@ def test_an_early_firing_ends_nothing_and_arms_again(world: World) -> None:
     request = world.request("j1")
     timer_id = f"expire/{request.request_id}"
     fired = TimerFired(owner="desk", key="desk", timer_id=timer_id, fire_at_ms=request.expires_at_ms)
-    world.plain("timer.fired.desk", "desk", fired)
+    world.write_unsigned("timer.fired.desk", "desk", fired)
     world.run()
     assert world.last("approval.events", Noted).detail == "early"
     world.advance(3600)
@@ -124,7 +124,7 @@ def test_only_people_decide(world: World, signer: str | None, code: str) -> None
     """An agent's signature, a stranger's and none at all do not count."""
     verdict = world.verdict("j1", "approve")
     if signer is None:
-        world.plain("approval.verdicts", "desk", verdict)
+        world.write_unsigned("approval.verdicts", "desk", verdict)
     else:
         key = agent_key("deployer")
         if signer == "nobody":
@@ -158,7 +158,7 @@ def test_only_the_origin_withdraws(world: World) -> None:
 
     request = world.request("j1")
     withdrawn = RequestWithdrawn(request_id=request.request_id, desk="desk", origin="workflows")
-    world.plain("approval.requests", "desk", withdrawn)
+    world.write_unsigned("approval.requests", "desk", withdrawn)
     world.run()
     assert world.events("approval.resolutions", Resolution) == []
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import pytest
 from test_web_app import HOSTILE
-from web_world import Page, journal
-from workflow_world import Flow
+from web_world import WebUi, journal
+from workflow_world import WorkflowWorld
 
 from sluicegate.cli.approvals.request import print_request
 from sluicegate.cli.output import Output
@@ -39,37 +39,37 @@ steps:
 
 
 @pytest.fixture
-def page(tmp_path: Path) -> Iterator[Page]:
-    found = Page(tmp_path)
-    yield found
-    found.close()
+def web_ui(tmp_path: Path) -> Iterator[WebUi]:
+    web_ui = WebUi(tmp_path)
+    yield web_ui
+    web_ui.close()
 
 
-def asked(page: Page, context: Any, **more: Any) -> Request:
+def asked(web_ui: WebUi, context: Any, **overrides: Any) -> Request:
     """A request with this context, as its reviewer gets it."""
-    values = {"agent_id": "workflow/refund", "context": seal(json.dumps(context).encode(), b"s" * 16), **more}
-    found = page.desk.find(page.desk.ask("r1", **values), lambda _: NoKeyring())
-    assert found is not None
-    return found
+    values = {"agent_id": "workflow/refund", "context": seal(json.dumps(context).encode(), b"s" * 16), **overrides}
+    request = web_ui.desk.find(web_ui.desk.ask("r1", **values), lambda _: NoKeyring())
+    assert request is not None
+    return request
 
 
 def printed(request: Request, capsys: pytest.CaptureFixture[str]) -> str:
     """What `approvals show` prints of it."""
     print_request(Output(False), request)
-    said = capsys.readouterr()
-    return said.out + said.err
+    reply = capsys.readouterr()
+    return reply.out + reply.err
 
 
-def shown(page: Page) -> str:
+def get_page_text(web_ui: WebUi) -> str:
     """The words of the request's page."""
-    text = page.browser("ken").get("/requests/r1").text
+    text = web_ui.browser("ken").get("/requests/r1").text
     return " ".join(re.sub(r"<[^>]*>", " ", text).split())
 
 
-def test_the_chain_is_told_in_its_order(page: Page, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_chain_is_told_in_its_order(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """On the terminal and on the page: who began with what, each step and its result, what is next."""
-    said = printed(asked(page, CHAIN), capsys)
-    for text in (said, shown(page)):
+    expected = printed(asked(web_ui, CHAIN), capsys)
+    for text in (expected, get_page_text(web_ui)):
         places = [text.index(word) for word in ("supporter", "A-17", "analyze", "1400", "human-review")]
         assert places == sorted(places)
         assert '["late", "lost"]' in text.replace("&#34;", '"')
@@ -79,52 +79,52 @@ def test_the_chain_is_told_in_its_order(page: Page, capsys: pytest.CaptureFixtur
 
 
 def test_what_the_workflow_says_stands_beside_the_gates_own_reason(
-    page: Page, capsys: pytest.CaptureFixture[str]
+    web_ui: WebUi, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """One request for both, and whoever decides reads both."""
     rules = [
         RuleRef(layer=layer, id="ask", content_hash="c", decision="REQUIRE_APPROVAL", reason=reason)
         for layer, reason in (("safety", "A refund is large"), ("ask", "More than a routine refund"))
     ]
-    said = printed(asked(page, CHAIN, rules=rules, reason="A refund is large"), capsys)
-    for text in (said, shown(page)):
+    expected = printed(asked(web_ui, CHAIN, rules=rules, reason="A refund is large"), capsys)
+    for text in (expected, get_page_text(web_ui)):
         assert (text.count("A refund is large"), text.count("More than a routine refund")) == (1, 1)
 
 
-def test_what_is_no_whole_chain_is_shown_as_it_is(page: Page, capsys: pytest.CaptureFixture[str]) -> None:
+def test_what_is_no_whole_chain_is_shown_as_it_is(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """One more word than the form knows, and the whole text stands there raw."""
     for context in ({**CHAIN, "also": "more"}, {**CHAIN, "steps_before": [{"step": "a", "result": 1, "by": "more"}]}):
-        request = asked(page, context)
+        request = asked(web_ui, context)
         assert request.chain is None
         assert "more" in printed(request, capsys)
-        assert "more" in shown(page)
+        assert "more" in get_page_text(web_ui)
 
 
-def test_an_agent_cannot_tell_a_chain_of_its_own(page: Page, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_agent_cannot_tell_a_chain_of_its_own(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """The same words from anybody but a workflow are shown as what the agent says."""
-    request = asked(page, CHAIN, agent_id="deployer")
+    request = asked(web_ui, CHAIN, agent_id="deployer")
     assert request.chain is None
     assert "what the agent says (not verified)" in printed(request, capsys)
-    assert "Context from the agent not verified" in shown(page)
+    assert "Context from the agent not verified" in get_page_text(web_ui)
 
 
-def test_a_result_adds_no_line_of_its_own(page: Page, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_result_adds_no_line_of_its_own(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """Markup, line ends and hidden signs in names and values are spelt out; nothing looks like another step."""
     forged = "45\n    next: nothing"
     result = {HOSTILE: HOSTILE, "amount": forged, "a: 1, b": 2}
-    request = asked(page, {**CHAIN, "began_with": HOSTILE, "steps_before": [{"step": HOSTILE, "result": result}]})
-    text, html = printed(request, capsys), page.browser("ken").get("/requests/r1").text
+    request = asked(web_ui, {**CHAIN, "began_with": HOSTILE, "steps_before": [{"step": HOSTILE, "result": result}]})
+    text, html = printed(request, capsys), web_ui.browser("ken").get("/requests/r1").text
     assert request.chain is not None
     assert [line for line in text.splitlines() if line.startswith("    next: ")] == ["    next: human-review"]
     assert '"a: 1, b": 2' in text
-    for each in (text, html):
-        assert not set(each) & {"\u202e", "\u200b", "\x1b"}
+    for item in (text, html):
+        assert not set(item) & {"\u202e", "\u200b", "\x1b"}
     assert "<script>alert" not in html
 
 
-def test_the_engine_writes_what_is_told(page: Page, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_engine_writes_what_is_told(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """Both where an intent asks and where the run itself does, whose payload is the chain."""
-    flow = Flow({"sign-off.yaml": SIGN_OFF})
+    flow = WorkflowWorld({"sign-off.yaml": SIGN_OFF})
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     flow.begin("r2", "release.wanted", {"version": "7"})
@@ -133,13 +133,13 @@ def test_the_engine_writes_what_is_told(page: Page, capsys: pytest.CaptureFixtur
     assert [request.kind for request in requests] == ["intent", "step"]
     for event, word in zip(requests, ("1400", "312"), strict=True):
         names = "request_id kind queue job_id agent_id topic reason expires_at_ms tier".split()
-        page.desk.see(
+        web_ui.desk.apply(
             event, RequestOpened(**journal(event.created_at_ms), **{name: getattr(event, name) for name in names})
         )
-        found = page.desk.find(event.request_id, lambda _: flow.keys)
-        assert found is not None
-        assert found.chain is not None
-        assert found.chain.began_by == "deployer"
-        text = printed(found, capsys)
+        request = web_ui.desk.find(event.request_id, lambda _: flow.keys)
+        assert request is not None
+        assert request.chain is not None
+        assert request.chain.began_by == "deployer"
+        text = printed(request, capsys)
         assert word in text.partition("returned")[2]
         assert ("payload:" in text) == (event.kind == "intent")

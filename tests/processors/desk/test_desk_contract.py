@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_world import CONTRACT, OVERSIGHT, SIGNERS, Desk, changed, people
+from desk_world import CONTRACT, OVERSIGHT, SIGNERS, Desk, contract_with, people
 
 from sluicegate.schemas.events import (
     Alarmed,
@@ -17,12 +17,12 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
 
-NEVER_SECOND = changed(CONTRACT, sampled_second_review_rate=0.0)
+NEVER_SECOND = contract_with(CONTRACT, sampled_second_review_rate=0.0)
 """The contract without second reviews: in these tests each approval stands for itself."""
 
 
 def without(**changes: Any) -> dict[str, Any]:
-    return changed(NEVER_SECOND, **changes)
+    return contract_with(NEVER_SECOND, **changes)
 
 
 @pytest.mark.parametrize(("limit", "refused"), [(40, "at_limit"), (None, None)])
@@ -31,12 +31,12 @@ def test_nobody_holds_more_than_the_limit(limit: int | None, refused: str | None
     desk = Desk(without(max_open_requests_per_reviewer=limit))
     for number in range(41):
         desk.ask(f"r{number}", queue="ops-approvers" if number % 2 else "finance-approvers")
-    assert {desk.do("claim", f"r{number}", "bob") for number in range(40)} == {None}
-    assert desk.do("claim", "r40", "bob") == refused
-    assert desk.judge("r40", "approve", "bob") == refused
+    assert {desk.send_handling("claim", f"r{number}", "bob") for number in range(40)} == {None}
+    assert desk.send_handling("claim", "r40", "bob") == refused
+    assert desk.send_verdict("r40", "approve", "bob") == refused
     if refused:
-        assert desk.do("release", "r0", "bob") is None
-        assert desk.do("claim", "r40", "bob") is None
+        assert desk.send_handling("release", "r0", "bob") is None
+        assert desk.send_handling("claim", "r40", "bob") is None
 
 
 @pytest.mark.parametrize("after_sec", [1200, None])
@@ -47,11 +47,12 @@ def test_what_nobody_decides_goes_up(after_sec: int | None) -> None:
     desk.advance(1199)
     assert desk.events("approval.events", RequestEscalated) == []
     desk.advance(1)
-    found = desk.events("approval.events", RequestEscalated)
-    assert [(each.queue_before, each.queue, each.by) for each in found] == (
-        [("ops-approvers", "leads", None)] if after_sec else []
-    )
-    assert desk.judge("r1", "approve", "eva") == (None if after_sec else "not_in_queue")
+    request_escalated_events = desk.events("approval.events", RequestEscalated)
+    assert [
+        (request_escalated.queue_before, request_escalated.queue, request_escalated.by)
+        for request_escalated in request_escalated_events
+    ] == ([("ops-approvers", "leads", None)] if after_sec else [])
+    assert desk.send_verdict("r1", "approve", "eva") == (None if after_sec else "not_in_queue")
 
 
 def test_at_the_top_of_the_ladder_a_lead_is_alarmed_once() -> None:
@@ -73,18 +74,18 @@ def test_who_approves_without_a_pause_rests(approvals: int | None) -> None:
     desk = Desk(without(cooldown_after_approvals=approvals, max_open_requests_per_reviewer=None))
     for number in range(84):
         desk.ask(f"r{number}")
-    assert desk.do("claim", "r83", "bob") is None
-    assert {desk.judge(f"r{number}", "approve", "bob") for number in range(80)} == {None}
+    assert desk.send_handling("claim", "r83", "bob") is None
+    assert {desk.send_verdict(f"r{number}", "approve", "bob") for number in range(80)} == {None}
     refused = "resting" if approvals else None
-    assert desk.do("claim", "r80", "bob") == refused
-    assert desk.judge("r81", "approve", "bob") == refused
-    assert desk.judge("r82", "deny", "bob") is None
-    assert desk.judge("r83", "approve", "bob") is None
+    assert desk.send_handling("claim", "r80", "bob") == refused
+    assert desk.send_verdict("r81", "approve", "bob") == refused
+    assert desk.send_verdict("r82", "deny", "bob") is None
+    assert desk.send_verdict("r83", "approve", "bob") is None
     rests = [event for event in desk.events("approval.events", DutyChanged) if event.word == "rest"]
     assert len(rests) == (1 if approvals else 0)
     desk.log.advance(900_001)
-    assert desk.do("claim", "r80", "ann") is None
-    assert desk.judge("r81", "approve", "bob") == ("already_resolved" if not approvals else None)
+    assert desk.send_handling("claim", "r80", "ann") is None
+    assert desk.send_verdict("r81", "approve", "bob") == ("already_resolved" if not approvals else None)
 
 
 def test_a_pause_of_half_an_hour_begins_the_count_anew() -> None:
@@ -92,7 +93,7 @@ def test_a_pause_of_half_an_hour_begins_the_count_anew() -> None:
     desk = Desk(without(cooldown_after_approvals=3))
     for number in range(4):
         desk.ask(f"r{number}", due_sec=20_000)
-        assert desk.judge(f"r{number}", "approve", "ann") is None
+        assert desk.send_verdict(f"r{number}", "approve", "ann") is None
         desk.log.advance(30 * 60_000)
     assert desk.events("approval.events", DutyChanged) == []
 
@@ -102,13 +103,13 @@ def test_a_rest_of_the_contract_is_ended_by_nobody() -> None:
     desk = Desk(without(cooldown_after_approvals=2))
     for number in range(5):
         desk.ask(f"r{number}")
-    assert [desk.judge(f"r{number}", "approve", "ann") for number in range(3)] == [None, None, "resting"]
+    assert [desk.send_verdict(f"r{number}", "approve", "ann") for number in range(3)] == [None, None, "resting"]
     assert (desk.duty("back", "ann"), desk.duty("back", "ann", "eva")) == (None, None)
-    assert desk.do("claim", "r3", "ann") == "resting"
+    assert desk.send_handling("claim", "r3", "ann") == "resting"
     assert desk.duty("rest", "bob", until_ms=desk.log.clock_ms + 60_000) is None
-    assert desk.do("claim", "r3", "bob") == "resting"
+    assert desk.send_handling("claim", "r3", "bob") == "resting"
     assert desk.duty("back", "bob") is None
-    assert desk.do("claim", "r3", "bob") is None
+    assert desk.send_handling("claim", "r3", "bob") is None
 
 
 @pytest.mark.parametrize("balanced", [True, False])
@@ -117,21 +118,21 @@ def test_oversight_moves_what_nobody_holds(balanced: bool) -> None:
     desk = Desk(without(auto_rebalance=balanced))
     desk.ask()
     refused = None if balanced else "not_balanced"
-    assert desk.program(OVERSIGHT, "move", "r1", to="security-approvers") == refused
-    assert desk.judge("r1", "approve", "dan") == (None if balanced else "not_in_queue")
+    assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="security-approvers") == refused
+    assert desk.send_verdict("r1", "approve", "dan") == (None if balanced else "not_in_queue")
 
 
 def test_a_move_needs_people_with_the_skills() -> None:
     """Money stays with people who know money; nobody but oversight moves anything; what is held stays."""
     desk = Desk(NEVER_SECOND)
     desk.ask(queue="finance-approvers")
-    assert desk.program(OVERSIGHT, "move", "r1", to="security-approvers") is None  # dan knows money
-    assert desk.judge("r1", "approve", "cleo") == "not_in_queue"
-    assert desk.do("move", "r1", "eva", to="leads") == "wrong_signer"
+    assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="security-approvers") is None  # dan knows money
+    assert desk.send_verdict("r1", "approve", "cleo") == "not_in_queue"
+    assert desk.send_handling("move", "r1", "eva", to="leads") == "wrong_signer"
     desk.ask("r2", tier="high")
-    assert desk.program(OVERSIGHT, "move", "r2", to="security-approvers") == "tier_high"
-    assert desk.do("claim", "r1", "dan") is None
-    assert desk.program(OVERSIGHT, "move", "r1", to="ops-approvers") == "claimed"
+    assert desk.send_program_handling(OVERSIGHT, "move", "r2", to="security-approvers") == "tier_high"
+    assert desk.send_handling("claim", "r1", "dan") is None
+    assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="ops-approvers") == "claimed"
 
 
 def epoch(desk: Desk) -> None:
@@ -142,11 +143,11 @@ def epoch(desk: Desk) -> None:
 
 def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
     """`sampled_second_review_rate`: afterwards at tier medium, by another person, in a request of its own."""
-    desk = Desk(changed(CONTRACT, cooldown_after_approvals=None))
+    desk = Desk(contract_with(CONTRACT, cooldown_after_approvals=None))
     epoch(desk)
     for number in range(60):
         desk.ask(f"r{number}")
-        assert desk.judge(f"r{number}", "approve", "ann") is None
+        assert desk.send_verdict(f"r{number}", "approve", "ann") is None
     draws = desk.events("approval.events", SecondReviewDrawn)
     taken = [draw for draw in draws if draw.drawn]
     assert len(draws) == 60
@@ -154,8 +155,8 @@ def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
     first = taken[0]
     assert first.second_request_id is not None
     assert not first.before_grant
-    assert desk.judge(first.second_request_id, "approve", "ann") == "own_agent"
-    assert desk.judge(first.second_request_id, "deny", "bob") is None
+    assert desk.send_verdict(first.second_request_id, "approve", "ann") == "own_agent"
+    assert desk.send_verdict(first.second_request_id, "deny", "bob") is None
     second = desk.ended(first.second_request_id)
     assert second is not None
     assert (second.kind, second.outcome, second.of_request_id) == ("second_review", "denied", first.request_id)
@@ -163,15 +164,15 @@ def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
 
 def test_at_tier_high_the_second_person_decides_before_anything_runs() -> None:
     """With every approval drawn: one approval resolves nothing, the same person cannot give the second."""
-    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0))
+    desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     epoch(desk)
     for number in (1, 2):
         desk.ask(f"r{number}", tier="high")
-        assert desk.judge(f"r{number}", "approve", "ann") is None
+        assert desk.send_verdict(f"r{number}", "approve", "ann") is None
         assert desk.outcome(f"r{number}") is None
-    assert desk.judge("r1", "approve", "ann") == "already_voted"
-    assert desk.judge("r1", "approve", "bob") is None
-    assert desk.judge("r2", "deny", "bob") is None
+    assert desk.send_verdict("r1", "approve", "ann") == "already_voted"
+    assert desk.send_verdict("r1", "approve", "bob") is None
+    assert desk.send_verdict("r2", "deny", "bob") is None
     assert (desk.outcome("r1"), desk.outcome("r2")) == ("approved", "denied")
     ended = desk.ended("r1")
     assert ended is not None
@@ -182,7 +183,7 @@ def test_without_a_key_every_approval_is_looked_at_twice() -> None:
     """No epoch, no sample that could be foreseen: then all are drawn, and the journal says with which probability."""
     desk = Desk()
     desk.ask()
-    desk.judge("r1", "approve", "ann")
+    desk.send_verdict("r1", "approve", "ann")
     (draw,) = desk.events("approval.events", SecondReviewDrawn)
     assert (draw.drawn, draw.probability, draw.epoch) == (True, "1", 0)
 
@@ -194,11 +195,17 @@ def test_incomplete_evidence(field: str, strict: bool) -> None:
     desk = Desk(without(reject_if_incomplete=strict))
     desk.ask()
     changes: dict[str, Any] = {"decision_ts_ms" if field == "decision_ts" else field: None}
-    assert desk.judge("r1", "approve", "ann", **changes) == ("incomplete" if strict else None)
-    rest = without(required_fields=[each for each in CONTRACT["evidence_contract"]["required_fields"] if each != field])
+    assert desk.send_verdict("r1", "approve", "ann", **changes) == ("incomplete" if strict else None)
+    rest = without(
+        required_fields=[
+            required_field
+            for required_field in CONTRACT["evidence_contract"]["required_fields"]
+            if required_field != field
+        ]
+    )
     lenient = Desk(rest)
     lenient.ask()
-    assert lenient.judge("r1", "approve", "ann", **changes) is None
+    assert lenient.send_verdict("r1", "approve", "ann", **changes) is None
 
 
 def test_how_long_a_request_waited_stands_in_its_end() -> None:
@@ -206,7 +213,7 @@ def test_how_long_a_request_waited_stands_in_its_end() -> None:
     desk = Desk(NEVER_SECOND)
     desk.ask()
     desk.log.advance(90_000)
-    desk.judge("r1", "approve", "ann")
+    desk.send_verdict("r1", "approve", "ann")
     (resolved,) = desk.events("approval.events", Resolved)
     assert 90_000 <= resolved.waited_ms < 91_000
     assert desk.alarm(queue="ops-approvers", measured_sec=1000, target_sec=900) is None
@@ -216,9 +223,9 @@ def test_how_long_a_request_waited_stands_in_its_end() -> None:
 
 def test_a_queue_without_people_is_an_alarm() -> None:
     """A request that only its agent's owner could decide waits for nobody: a lead hears of it at once."""
-    found = people()
-    found["queues"]["lonely"] = {"members": ["ann"]}
-    desk = Desk(NEVER_SECOND, found)
+    actual = people()
+    actual["queues"]["lonely"] = {"members": ["ann"]}
+    desk = Desk(NEVER_SECOND, actual)
     desk.ask(queue="lonely", agent_owner="ann")
     assert [event.code for event in desk.events("approval.events", Alarmed)] == ["nobody_may_take"]
 
@@ -227,14 +234,14 @@ def test_a_queue_without_people_is_an_alarm() -> None:
 def test_a_request_does_not_wait_for_people_who_are_away(deputy: str | None) -> None:
     """Everybody is away until after its deadline, without a deputy: it goes to the next queue at once, as an alarm."""
     away = {"from": "2020-01-01T00:00Z", "until": "2099-01-01T00:00Z", **({"deputy": deputy} if deputy else {})}
-    found = people(ann={"away": [away]})
-    found["queues"]["lonely"] = {"members": ["ann"], "escalates_to": "leads"}
-    desk = Desk(NEVER_SECOND, found)
+    actual = people(ann={"away": [away]})
+    actual["queues"]["lonely"] = {"members": ["ann"], "escalates_to": "leads"}
+    desk = Desk(NEVER_SECOND, actual)
     desk.ask(queue="lonely")
     codes = [event.code for event in desk.events("approval.events", Alarmed)]
     queues = [event.queue for event in desk.events("approval.events", RequestEscalated)]
     assert (codes, queues) == (([], []) if deputy else (["nobody_there"], ["leads"]))
-    assert desk.judge("r1", "approve", deputy or "eva") is None
+    assert desk.send_verdict("r1", "approve", deputy or "eva") is None
     assert desk.outcome() == "approved"
 
 
@@ -242,23 +249,23 @@ def test_a_claim_is_journaled_with_its_end() -> None:
     """Five minutes; renewed by the same again."""
     desk = Desk(NEVER_SECOND)
     desk.ask()
-    desk.do("claim", "r1", "ann")
+    desk.send_handling("claim", "r1", "ann")
     desk.log.advance(200_000)
-    desk.do("claim", "r1", "ann")
+    desk.send_handling("claim", "r1", "ann")
     first, second = (event.until_ms or 0 for event in desk.events("approval.events", Handled))
     assert second - first >= 200_000
 
 
 def test_a_second_look_that_nobody_could_take_is_an_alarm_and_lets_nothing_run() -> None:
     """The queue above gets it in time, and its people may."""
-    found = people()
-    found["queues"]["pair"] = {"members": ["ann", "bob"], "escalates_to": "leads"}
-    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1.0), found)
+    actual = people()
+    actual["queues"]["pair"] = {"members": ["ann", "bob"], "escalates_to": "leads"}
+    desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0), actual)
     desk.ask(queue="pair", agent_owner="bob", tier=None)
-    assert desk.judge("r1", "approve", "ann") is None
+    assert desk.send_verdict("r1", "approve", "ann") is None
     assert (desk.outcome(), [event.code for event in desk.events("approval.events", Alarmed)]) == (
         None,
         ["nobody_may_take"],
     )
     desk.advance(1200)
-    assert (desk.judge("r1", "approve", "eva"), desk.outcome()) == (None, "approved")
+    assert (desk.send_verdict("r1", "approve", "eva"), desk.outcome()) == (None, "approved")

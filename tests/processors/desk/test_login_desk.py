@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 from desk_world import SIGNERS
-from login_world import FIRST_OPERATOR, MEMBER, Company, on_page, reviewers
+from login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer, reviewers
 from world import CODEC, TENANT
 
 from sluicegate.policies.changes.difference import diff_bundles
@@ -16,7 +16,7 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.processors.desk import logins
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Command, LoginAccepted, LoginChecked, MemberRevoked, Threshold
-from sluicegate.streams.contract.engine import Out
+from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.contract.topics import COMMANDS, LOGINS, MESSAGE_BYTES_MAX, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import LOGIN_KEPT_MS, Names, seal_names
@@ -32,9 +32,9 @@ Edit = Callable[[dict[str, Any]], object]
 
 def test_a_group_gives_its_queues_and_no_others() -> None:
     """The desk decides by the groups in the log, whatever the web UI signs."""
-    company = Company()
+    company = LoginWorld()
     company.ask(queue="finance-approvers")
-    assert company.judge("r1", "approve", "u-new") == "unknown_key"
+    assert company.send_verdict("r1", "approve", "u-new") == "unknown_key"
     for groups, code in (
         (["finance-approvers", "lead"], "unknown_key"),
         (["ops"], "not_in_queue"),
@@ -42,39 +42,41 @@ def test_a_group_gives_its_queues_and_no_others() -> None:
         (["treasury"], None),
     ):
         assert company.log_in("u-new", *groups) is None
-        assert company.judge("r1", "approve", "u-new") == code
+        assert company.send_verdict("r1", "approve", "u-new") == code
     assert company.outcome() == "approved"
 
 
 def test_who_leaves_a_group_loses_it_and_no_old_record_brings_it_back() -> None:
     """Their approval of a request that is still open no longer counts, either."""
-    company = Company()
+    company = LoginWorld()
     company.ask(thresholds=TWO_TREASURERS)
     company.log_in("u-1", "treasury")
     then_ms = company.log.clock_ms
-    assert company.judge("r1", "approve", "u-1") is None
+    assert company.send_verdict("r1", "approve", "u-1") is None
     company.log_in("u-1", "ops")
     assert company.log_in("u-1", "treasury", checked_at_ms=then_ms) == "repeated"
     company.log_in("u-2", "treasury")
-    assert (company.judge("r1", "approve", "u-2"), company.outcome()) == (None, None)
+    assert (company.send_verdict("r1", "approve", "u-2"), company.outcome()) == (None, None)
 
 
 def test_a_login_expires_at_the_desk_but_an_approval_stays() -> None:
     """After `valid_sec` neither the web UI, nor the person's own key, nor a deputy can use their groups."""
-    company = Company()
+    company = LoginWorld()
     for request in ("r1", "r2"):
         company.ask(request, thresholds=TWO_TREASURERS, due_sec=WEEK_SEC)
     company.log_in("u-ann", "treasury")
-    assert company.judge("r1", "approve", "ann") is None
+    assert company.send_verdict("r1", "approve", "ann") is None
     assert company.duty("delegate", "ann", to="bob", until_ms=company.log.clock_ms + 2 * VALID_MS) is None
-    assert company.do("claim", "r2", "bob") is None
+    assert company.send_handling("claim", "r2", "bob") is None
     company.log.advance(VALID_MS)
     company.log_in("u-2", "treasury")
-    assert (company.judge("r1", "approve", "u-2"), company.outcome()) == (None, "approved")
-    assert company.judge("r2", "approve", "ann") == company.do("claim", "r2", "ann") == "login_expired"
-    assert company.judge("r2", "approve", "bob") == "not_in_queue"
+    assert (company.send_verdict("r1", "approve", "u-2"), company.outcome()) == (None, "approved")
+    assert (
+        company.send_verdict("r2", "approve", "ann") == company.send_handling("claim", "r2", "ann") == "login_expired"
+    )
+    assert company.send_verdict("r2", "approve", "bob") == "not_in_queue"
     company.own_keys = True
-    assert company.judge("r2", "approve", "ann") == "login_expired"
+    assert company.send_verdict("r2", "approve", "ann") == "login_expired"
 
 
 @pytest.mark.parametrize(("due_sec", "outcome"), [(60, "approved"), (WEEK_SEC, "expired")])
@@ -82,7 +84,7 @@ def test_silence_approves_only_if_somebody_could_have_answered(due_sec: int, out
     """Somebody whose login has expired may have left."""
     document = reviewers()
     document["queues"]["ops-approvers"] = {}
-    company = Company(document)
+    company = LoginWorld(document)
     company.log_in("u-1", "ops")
     company.ask(on_timeout="approve", tier="low", due_sec=due_sec)
     company.advance(due_sec)
@@ -91,49 +93,57 @@ def test_silence_approves_only_if_somebody_could_have_answered(due_sec: int, out
 
 def test_one_human_is_one_pair_of_eyes() -> None:
     """Not two by page and own key, by id and subject, or by being listed between two approvals."""
-    company = Company()
+    company = LoginWorld()
     company.ask(thresholds=TWO)
     company.ask("r2", thresholds=TWO)
     company.log_in("u-ann", "ops")
     company.log_in("u-1", "ops")
-    assert company.judge("r1", "approve", "ann") is company.judge("r2", "approve", "u-1") is None
-    assert company.judge("r1", "approve", "u-ann") == "unknown_key"
+    assert company.send_verdict("r1", "approve", "ann") is company.send_verdict("r2", "approve", "u-1") is None
+    assert company.send_verdict("r1", "approve", "u-ann") == "unknown_key"
     document = reviewers()
     document["people"].append({"id": "gus", "name": "Gus", "subject": "u-1"})
     company.change(document)
-    assert (company.judge("r2", "approve", "gus"), company.outcome("r2")) == (None, None)
+    assert (company.send_verdict("r2", "approve", "gus"), company.outcome("r2")) == (None, None)
     company.own_keys = True
-    assert company.judge("r1", "approve", "ann") == "already_voted"
+    assert company.send_verdict("r1", "approve", "ann") == "already_voted"
 
 
 def test_nobody_approves_their_own_job_under_any_of_their_names() -> None:
     """An agent may name its user by id, subject or e-mail address."""
-    company = Company()
+    company = LoginWorld()
     company.log_in("u-ann", "ops", aliases=["ann@example.com"])
     for number, own in enumerate(
         ({"agent_owner": "ann"}, {"on_behalf_of": "u-ann"}, {"on_behalf_of": "ann@example.com"})
     ):
         company.ask(f"r{number}", **own)
-        assert company.judge(f"r{number}", "approve", "ann") == "own_agent"
+        assert company.send_verdict(f"r{number}", "approve", "ann") == "own_agent"
 
 
 def test_a_page_signs_only_for_those_whom_the_policy_gives_it() -> None:
     """`all` leaves out people with an account, and a subject that is spelled like an id is not that person."""
-    company = Company()
+    company = LoginWorld()
     company.ask()
     company.log_in("cleo", "ops")
     company.log_in("none", "ops")
-    assert [company.do("look", "r1", each) for each in ("ann", "bob", "cleo")] == ["unknown_key", None, "unknown_key"]
+    assert [company.send_handling("look", "r1", item) for item in ("ann", "bob", "cleo")] == [
+        "unknown_key",
+        None,
+        "unknown_key",
+    ]
     company.log_in("u-ann")
     company.change(reviewers(people="all", oidc=False))
-    assert [company.do("look", "r1", each) for each in ("ann", "none", "cleo")] == ["unknown_key", "unknown_key", None]
+    assert [company.send_handling("look", "r1", item) for item in ("ann", "none", "cleo")] == [
+        "unknown_key",
+        "unknown_key",
+        None,
+    ]
 
 
 def test_only_a_listed_page_reports_logins_and_they_end_with_it() -> None:
     """Not another page, an operator or a person; not about another provider or the future."""
-    company = Company()
+    company = LoginWorld()
     company.enrol("other-1")
-    for by in (on_page("web/web", "other-1"), on_page("person/bob"), FIRST_OPERATOR, SIGNERS["bob"]):
+    for by in (make_web_signer("web/web", "other-1"), make_web_signer("person/bob"), FIRST_OPERATOR, SIGNERS["bob"]):
         assert company.log_in("u-1", "ops", by=by) in ("wrong_signer", "unknown_key")
     assert company.log_in("u-1", "ops", issuer="https://evil.example") == "wrong_signer"
     assert company.log_in("u-1", "ops", checked_at_ms=company.log.clock_ms + VALID_MS) == "ahead"
@@ -147,11 +157,11 @@ def test_only_a_listed_page_reports_logins_and_they_end_with_it() -> None:
 
 def test_verify_replays_the_groups_from_the_log() -> None:
     """With other groups in the record of the login, the approval no longer follows."""
-    company = Company(agents="agents: [{ id: deployer, owner: ann, version: '1', key: { kind: hmac } }]")
+    company = LoginWorld(agents="agents: [{ id: deployer, owner: ann, version: '1', key: { kind: hmac } }]")
     company.log_in("u-1", "ops")
     company.submit("j1", "job.crm.update")
     company.run()
-    company.say(company.signer("u-1"), company.verdict("j1", "approve", "u-1"))
+    company.send(company.signer("u-1"), company.verdict("j1", "approve", "u-1"))
     company.run()
     company.log_in("u-1")
     assert company.grants("j1")
@@ -163,7 +173,7 @@ def test_verify_replays_the_groups_from_the_log() -> None:
 
 def test_no_topic_shows_a_name_or_an_address() -> None:
     """A login adds nothing to `control.commands`, and only holders of the key read its names."""
-    company = Company()
+    company = LoginWorld()
     commands = len(company.log.records(COMMANDS))
     assert company.log_in("u-1", "ops", name="Noor Haddad", aliases=["noor@example.com"]) is None
     assert len(company.log.records(COMMANDS)) == commands
@@ -174,7 +184,7 @@ def test_no_topic_shows_a_name_or_an_address() -> None:
 
 def test_a_login_that_the_desk_cannot_check_in_full_is_refused() -> None:
     """Unreadable names would hide whose job it is; under another key a copy would meet no earlier login."""
-    company = Company()
+    company = LoginWorld()
     assert company.log_in("u-1", "ops", names=seal_names(b"x" * 32, Names(), "id")) == "malformed"
     company.log_in("u-1", "ops")
     first = company.last("approval.verdicts", LoginChecked)
@@ -186,37 +196,44 @@ def test_a_login_that_the_desk_cannot_check_in_full_is_refused() -> None:
 
 def test_readers_believe_only_new_logins_that_the_desk_has_signed() -> None:
     """The desk's Kafka password neither makes up a login nor brings an old one back."""
-    company = Company()
+    company = LoginWorld()
     company.log_in("u-1", "ops")
     (old,) = company.log.records(LOGINS)
     forged = msgspec.structs.replace(company.last(LOGINS, LoginAccepted), seq=99)
     company.log_in("u-1")
-    company.plain(LOGINS, "desk", forged)
-    for signer in (on_page("web/web"), on_page("desk/desk"), FIRST_OPERATOR, Ed25519Signer("desk/desk", b"x" * 32)):
+    company.write_unsigned(LOGINS, "desk", forged)
+    for signer in (
+        make_web_signer("web/web"),
+        make_web_signer("desk/desk"),
+        FIRST_OPERATOR,
+        Ed25519Signer("desk/desk", b"x" * 32),
+    ):
         company.signed(signer, LOGINS, "desk", forged)
-    company.log.append(Out(LOGINS, old.key, old.value, old.headers))
+    company.log.append(OutputRecord(LOGINS, old.key, old.value, old.headers))
     assert company.terms().accounts == {}
 
 
 def test_the_desk_forgets_a_login_after_30_days() -> None:
     """Its state does not grow with the people who have ever logged in."""
-    company = Company()
+    company = LoginWorld()
     company.log_in("u-1", "ops")
     company.log.advance(LOGIN_KEPT_MS)
     company.log_in("u-2", "ops")
     company.ask()
-    assert [company.do("look", "r1", person) for person in ("u-1", "u-2")] == ["unknown_key", None]
+    assert [company.send_handling("look", "r1", person) for person in ("u-1", "u-2")] == ["unknown_key", None]
     assert list(company.terms().accounts) == ["u-2"]
 
 
-def command(company: Company, kind: Any, by: str = "person/bob", *, own: bool = False, **more: Any) -> str | None:
-    event = Command(command_id=company.number("c"), kind=kind, scope="everything", reason="because", by=by, **more)
-    return company.control(SIGNERS["bob"] if own else on_page(by), event)
+def command(
+    company: LoginWorld, kind: Any, by: str = "person/bob", *, own: bool = False, **overrides: Any
+) -> str | None:
+    event = Command(command_id=company.number("c"), kind=kind, scope="everything", reason="because", by=by, **overrides)
+    return company.control(SIGNERS["bob"] if own else make_web_signer(by), event)
 
 
 def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> None:
     """Where policies need a sign-off, only the member id names a web UI; its name could be enrolled again."""
-    company = Company(reviewers(may_pause=True), bundle="sign_off: { people: 1 }")
+    company = LoginWorld(reviewers(may_pause=True), bundle="sign_off: { people: 1 }")
     assert company.log_in("u-1", "ops") == "wrong_signer"
     for page in ({"may_pause": True}, {"may_pause": True, "people": "all"}):
         company.change({**reviewers(), "pages": {MEMBER: reviewers(**page)["pages"]["page"]}})
@@ -231,7 +248,7 @@ def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> Non
 
 def test_a_page_pauses_only_with_may_pause_and_workers_agree() -> None:
     """Workers compile no policy, and must still know every pause."""
-    company = Company()
+    company = LoginWorld()
     assert command(company, "pause") == "unknown_key"
     company.change(reviewers(may_pause=True))
     assert command(company, "pause", own=True) == "wrong_signer"
@@ -250,7 +267,7 @@ def bundle(edit: Edit = id, **files: str) -> Bundle:
 
 
 @pytest.mark.parametrize(
-    ("edit", "said"),
+    ("edit", "expected"),
     [
         (lambda it: it["people"][1].pop("subject"), "could log in as a second person"),
         (lambda it: it["people"][2].update(subject="u-ann"), "same `subject`"),
@@ -263,9 +280,9 @@ def bundle(edit: Edit = id, **files: str) -> Bundle:
         (lambda it: it.pop("oidc"), "there is no provider"),
     ],
 )
-def test_an_unsafe_login_is_a_fault_of_the_policy(edit: Edit, said: str) -> None:
+def test_an_unsafe_login_is_a_fault_of_the_policy(edit: Edit, expected: str) -> None:
     """It is found before it is published."""
-    with pytest.raises(SluicegateError, match=said):
+    with pytest.raises(SluicegateError, match=expected):
         bundle(edit)
 
 
@@ -299,20 +316,20 @@ def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str
 
 def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
     """A gate that cannot write it ends, and tries the same at its next start. A Kafka password would be enough."""
-    company = Company()
+    company = LoginWorld()
     event = Command(command_id="x" * (MESSAGE_BYTES_MAX // 2), kind="pause", scope="", by="")
-    company.plain(COMMANDS, "", event)
-    last = company.state().last
+    company.write_unsigned(COMMANDS, "", event)
+    last = company.state().last_result
     assert last is not None
     assert len(last.command_id) < MESSAGE_BYTES_MAX // 100
 
 
 def test_a_page_cannot_pause_the_workers_alone() -> None:
     """Workers do not know which ids a person's own key has used. `control show` would not list such a pause."""
-    company = Company(reviewers(may_pause=True))
+    company = LoginWorld(reviewers(may_pause=True))
     event = Command(command_id="used", kind="break_glass", scope="everything", by="person/bob")
     company.control(SIGNERS["bob"], event)
-    company.control(on_page(event.by), msgspec.structs.replace(event, kind="pause"))
+    company.control(make_web_signer(event.by), msgspec.structs.replace(event, kind="pause"))
     records = [*company.log.records(SNAPSHOTS), *company.log.records(COMMANDS)]
     worker = reduce(ControlFold(CODEC, TENANT, company.trusted), records, ControlState())
     assert worker.pauses == company.state().pauses
@@ -320,18 +337,18 @@ def test_a_page_cannot_pause_the_workers_alone() -> None:
 
 def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
     """Its `resume` leaves a command that this version cannot read in force."""
-    company = Company(reviewers(may_pause=True))
+    company = LoginWorld(reviewers(may_pause=True))
     before = msgspec.structs.replace(company.state(), unknown_at=0)
     event = Command(command_id="c", kind="resume", scope="everything", reason=IGNORE_UNKNOWN, by="person/bob")
-    assert company.control(on_page(event.by), event) is None
+    assert company.control(make_web_signer(event.by), event) is None
     assert company.fold(before, company.log.records(COMMANDS)[-1]).unknown_at == 0
 
 
 def test_the_logins_of_a_revoked_page_take_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
     """A thief could otherwise keep new people out for 30 days."""
     monkeypatch.setattr(logins, "LOGINS_MAX", 1)
-    company = Company()
+    company = LoginWorld()
     assert [company.log_in("made-up"), company.log_in("u-1", "ops")] == [None, "too_many_logins"]
     company.control(FIRST_OPERATOR, MemberRevoked(command_id="c", member_id=MEMBER, by=FIRST_OPERATOR.key_id))
     company.enrol("page-new")
-    assert company.log_in("u-1", "ops", by=on_page("web/web", "page-new")) is None
+    assert company.log_in("u-1", "ops", by=make_web_signer("web/web", "page-new")) is None

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from world import CODEC, TENANT, World, policy_files
 
-from sluicegate.policies.trust.sampling import drawn
+from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.events import (
     AuditDrawn,
     Decision,
@@ -77,39 +77,39 @@ def reveal(world: World, number: int, **changed: Any) -> None:
 
 @pytest.fixture
 def world() -> World:
-    found = World(files())
-    begin_epoch(found)
-    return found
+    world = World(files())
+    begin_epoch(world)
+    return world
 
 
 def run(
-    world: World, job_id: str, topic: str = "job.crm.read", content: bytes = b'{"ok":true}', **more: Any
+    world: World, job_id: str, topic: str = "job.crm.read", content: bytes = b'{"ok":true}', **overrides: Any
 ) -> AuditDrawn:
     """Submit, approve where it must be, finish; how it was drawn."""
-    succeeded = more.pop("succeeded", True)
-    world.submit(job_id, topic, **more)
+    succeeded = overrides.pop("succeeded", True)
+    world.submit(job_id, topic, **overrides)
     if world.last("job.decisions", Decision).decision == "REQUIRE_APPROVAL":
         world.decide(job_id, "approve")
     (grant,) = world.grants(job_id)
     world.start(grant)
     world.finish(grant, content, succeeded=succeeded)
-    found = world.last("agent.audits", AuditDrawn)
-    assert found.job_id == job_id
-    return found
+    draw = world.last("agent.audits", AuditDrawn)
+    assert draw.job_id == job_id
+    return draw
 
 
-def sampled(world: World, topic: str = "job.crm.read", **more: Any) -> str:
+def sampled(world: World, topic: str = "job.crm.read", **overrides: Any) -> str:
     """Run jobs until one is drawn; its id."""
     for number in range(100):
         job_id = f"{topic}-{number}-{world.numbers}"
-        if run(world, job_id, topic, **more).drawn:
+        if run(world, job_id, topic, **overrides).drawn:
             return job_id
     raise AssertionError("nothing was drawn")
 
 
-def find(world: World, job_id: str, choice: str, person: str = "ken", **more: Any) -> None:
+def find(world: World, job_id: str, choice: str, person: str = "ken", **overrides: Any) -> None:
     fields = {**WRONG, "choice": choice} if choice != "correct" else {"choice": choice}
-    world.decide(job_id, "approve" if choice == "correct" else "deny", person, **{**fields, **more})
+    world.decide(job_id, "approve" if choice == "correct" else "deny", person, **{**fields, **overrides})
 
 
 def refusal(world: World) -> str:
@@ -118,24 +118,35 @@ def refusal(world: World) -> str:
 
 def test_every_finished_job_is_on_record_with_its_probability(world: World) -> None:
     """Drawn or not: stratum, probability, epoch; and the draw is what the key says."""
-    found = [run(world, f"j{number}", ("job.crm.read", "job.deploy", "job.x")[number % 3]) for number in range(30)]
+    audit_draws = [
+        run(world, f"j{number}", ("job.crm.read", "job.deploy", "job.x")[number % 3]) for number in range(30)
+    ]
     key = derive_epoch_key(world.audit_master, 1)
-    assert {(each.stratum, each.probability) for each in found} == {("read", "0.25"), ("prod", "1"), ("other", "0.5")}
-    assert [each.number for each in found] == list(range(1, 31))
-    for each in found:
-        assert each.drawn == drawn(key, "deployer", each.job_id, Decimal(each.probability))
-        assert (each.epoch, each.mandatory, each.outcome) == (1, False, "succeeded")
-    assert {each.drawn for each in found if each.stratum == "read"} == {True, False}
+    assert {(draw.stratum, draw.probability) for draw in audit_draws} == {
+        ("read", "0.25"),
+        ("prod", "1"),
+        ("other", "0.5"),
+    }
+    assert [draw.number for draw in audit_draws] == list(range(1, 31))
+    for draw in audit_draws:
+        assert draw.drawn == is_drawn(key, "deployer", draw.job_id, Decimal(draw.probability))
+        assert (draw.epoch, draw.mandatory, draw.outcome) == (1, False, "succeeded")
+    assert {draw.drawn for draw in audit_draws if draw.stratum == "read"} == {True, False}
     assert world.verified().clean
     assert world.verified().recomputed["AuditDrawn"] == 30
 
 
 def test_a_drawn_job_is_a_request_with_the_whole_record(world: World) -> None:
     """Payload, result, how it ended, the rules, facts and constraints it was judged by, who approved it."""
-    found = run(world, "m", "job.pay.bill", payload=b'{"amount":6000}')
-    assert (found.mandatory, found.drawn, found.probability, found.queue) == (True, True, "1", "finance")
+    draw = run(world, "m", "job.pay.bill", payload=b'{"amount":6000}')
+    assert (draw.mandatory, draw.drawn, draw.probability, draw.queue) == (
+        True,
+        True,
+        "1",
+        "finance",
+    )
     request = world.request("m")
-    assert (request.kind, request.request_id, request.queue) == ("audit", found.request_id, "finance")
+    assert (request.kind, request.request_id, request.queue) == ("audit", draw.request_id, "finance")
     assert request.output is not None
     assert world.keys.open(request.output)[0] == b'{"ok":true}'
     assert world.keys.open(request.payload)[0] == b'{"amount":6000}'
@@ -189,14 +200,14 @@ def test_what_is_wrong_says_what_and_how_bad(world: World) -> None:
     find(world, job, "harmful", error_class="x" * 65)
     assert refusal(world) == "bad_finding"
     find(world, job, "wrong")
-    found = world.last("agent.audits", Finding)
-    assert (found.finding, found.error_class, found.severity, found.note) == (
+    finding = world.last("agent.audits", Finding)
+    assert (finding.finding, finding.error_class, finding.severity, finding.note) == (
         "wrong",
         "wrong-customer",
         "high",
         "because",
     )
-    assert (found.job_id, found.stratum, found.probability) == (job, "read", "0.25")
+    assert (finding.job_id, finding.stratum, finding.probability) == (job, "read", "0.25")
     assert world.last("approval.events", VerdictAccepted).severity == "high"
     find(world, job, "correct", "mia")
     assert refusal(world) == "already_resolved"
@@ -228,8 +239,8 @@ def case_of(world: World) -> dict[str, Any]:
     """What is counted of the agent now, as the case for a promotion says it."""
     while not [event for event in world.events("agent.autonomy", LevelChanged) if event.change == "requested"]:
         run(world, f"more-{world.numbers}")
-    found: dict[str, Any] = json.loads(world.keys.open(world.request("").payload)[0])
-    return found
+    document: dict[str, Any] = json.loads(world.keys.open(world.request("").payload)[0])
+    return document
 
 
 def test_what_was_right_at_another_level_is_no_evidence_at_this_one() -> None:
@@ -288,9 +299,13 @@ def test_an_overdue_sample_goes_to_another_queue_and_never_expires() -> None:
     run(world, "d", "job.deploy")
     for number in (1, 2):
         world.advance(61)
-        found = world.last("approval.events", RequestEscalated)
+        request_escalated = world.last("approval.events", RequestEscalated)
         before = "ops" if number == 1 else "leads"
-        assert (found.number, found.queue_before, found.queue) == (number, before, "leads")
+        assert (request_escalated.number, request_escalated.queue_before, request_escalated.queue) == (
+            number,
+            before,
+            "leads",
+        )
     world.log.advance(61_000)
     find(world, "d", "correct")
     assert world.last("approval.events", Resolved).outcome == "approved"
@@ -334,9 +349,9 @@ def test_policies_without_audit_draw_nothing() -> None:
 
 def accepted(world: World) -> str | None:
     state = world.state()
-    assert state.last is not None
-    assert state.last.accepted == (state.last.code is None)
-    return state.last.code
+    assert state.last_result is not None
+    assert state.last_result.accepted == (state.last_result.code is None)
+    return state.last_result.code
 
 
 def test_an_epochs_key_is_told_when_no_gate_can_draw_with_it_any_more(world: World) -> None:
@@ -402,12 +417,12 @@ def test_a_changed_draw_is_found(world: World, field: str) -> None:
     world.log.advance(REVEAL_AFTER_MS)
     reveal(world, 1)
     records = world.records()
-    place = next(at for at, record in enumerate(records) if record.topic == "agent.audits")
-    event = CODEC.decode(records[place].value)
+    index = next(at for at, record in enumerate(records) if record.topic == "agent.audits")
+    event = CODEC.decode(records[index].value)
     assert isinstance(event, AuditDrawn)
     other = {"drawn": not event.drawn, "probability": "0.01", "epoch": 0, "stratum": "spare"}[field]
     changed = msgspec.structs.replace(event, **{field: other})
-    records[place] = msgspec.structs.replace(records[place], value=CODEC.encode(changed))
+    records[index] = msgspec.structs.replace(records[index], value=CODEC.encode(changed))
     report = world.verified(records)
     assert not report.clean
 

@@ -38,9 +38,9 @@ def test_an_activation_waits_for_the_people_the_active_bundle_asks_for() -> None
     log = log_of(a=TWO, b=FREE)
     command_id = log.activate("b", settings='{"attempts_max":7}')
     assert (log.last.accepted, log.last.code, log.active) == (True, "awaiting_sign_off", "a")
-    log.agree("ken", command_id, "b")
+    log.sign_off("ken", command_id, "b")
     assert (log.last.accepted, log.last.code, log.active) == (True, "awaiting_sign_off", "a")
-    log.agree("rosa", command_id, "b")
+    log.sign_off("rosa", command_id, "b")
     assert (log.last.accepted, log.last.code, log.active) == (True, None, "b")
     assert (log.state.settings.attempts_max, log.state.proposed) == (7, None)
 
@@ -65,10 +65,10 @@ def test_the_roles_of_the_active_bundle_stand_when_both_ask_for_as_many() -> Non
     """The author of a new bundle cannot choose easier signers."""
     easy = SnapshotTerms(sign_off_people=1, sign_off_roles=(), persons=PERSONS)
     log = log_of(a=ONE, b=easy)
-    log.agree("mia", log.activate("b"), "b")
+    log.sign_off("mia", log.activate("b"), "b")
     assert (log.refused(), log.active) == (None, "a")
     unasked = log_of(a=ONE, b=FREE)
-    unasked.agree("mia", unasked.activate("b"), "b")
+    unasked.sign_off("mia", unasked.activate("b"), "b")
     assert (unasked.refused(), unasked.active) == ("role_missing", "a")
 
 
@@ -80,30 +80,30 @@ def test_more_people_are_no_substitute_for_the_role_that_was_asked_for() -> None
     log = log_of(a=active, b=SnapshotTerms(sign_off_people=2, persons=PERSONS))
     command_id = log.activate("b")
     for person, now in (("ken", "a"), ("rosa", "a"), ("mia", "b")):
-        log.agree(person, command_id, "b")
+        log.sign_off(person, command_id, "b")
         assert (log.refused(), log.active) == (None, now)
 
 
 def test_one_word_counts_for_both_bundles() -> None:
     """A person who fits what both ask for is asked once."""
     log = log_of(a=ONE, b=SnapshotTerms(sign_off_people=1, persons=PERSONS))
-    log.agree("ken", log.activate("b"), "b")
+    log.sign_off("ken", log.activate("b"), "b")
     assert log.active == "b"
 
 
 def test_any_reviewer_agrees_where_no_role_is_named() -> None:
     """No roles: everybody in `reviewers.yaml` with a key."""
     log = log_of(a=SnapshotTerms(sign_off_people=1, persons=PERSONS), b=FREE)
-    log.agree("mia", log.activate("b"), "b")
+    log.sign_off("mia", log.activate("b"), "b")
     assert log.active == "b"
 
 
 def test_whoever_activates_does_not_agree_as_a_person() -> None:
     """`operator/olga` and `person/olga` are one person; another operator's activation she may agree to."""
     log = log_of(a=ONE, b=FREE)
-    log.agree("olga", log.activate("b"), "b")
+    log.sign_off("olga", log.activate("b"), "b")
     assert (log.refused(), log.active) == ("own_activation", "a")
-    log.agree("olga", log.activate("b", signer=REX), "b")
+    log.sign_off("olga", log.activate("b", signer=REX), "b")
     assert log.active == "b"
 
 
@@ -113,8 +113,8 @@ def test_one_key_is_one_person_under_two_names() -> None:
     log = log_of(a=SnapshotTerms(sign_off_people=2, persons=both), b=FREE)
     kim = Ed25519Signer("person/kim", b"k" * 32)
     command_id = log.activate("b")
-    log.agree("ken", command_id, "b")
-    log.say("sign_off", signer=kim, ref=command_id, policy_digest=digest_of("b"))
+    log.sign_off("ken", command_id, "b")
+    log.send_command("sign_off", signer=kim, ref=command_id, policy_digest=digest_of("b"))
     assert (log.refused(), log.active) == ("signed_before", "a")
 
 
@@ -124,7 +124,7 @@ def test_whoever_activates_does_not_agree_under_another_name_of_the_same_key() -
     log = log_of(
         a=SnapshotTerms(sign_off_people=1, persons={zoe.key_id: Person(Ed25519Verifier(zoe.public()))}), b=FREE
     )
-    log.say("sign_off", signer=zoe, ref=log.activate("b"), policy_digest=digest_of("b"))
+    log.send_command("sign_off", signer=zoe, ref=log.activate("b"), policy_digest=digest_of("b"))
     assert (log.refused(), log.active) == ("own_activation", "a")
 
 
@@ -132,15 +132,15 @@ def test_who_could_agree_counts_each_key_once_and_not_the_operators() -> None:
     """So that what nobody could bring about is refused before it is published."""
     people = {**persons(olga=(), ken=()), "person/kim": persons(ken=())["person/ken"], **persons(rosa=())}
     able = list_possible_signers(SnapshotTerms(persons=people), OLGA.key_id, PEOPLE["rosa"].public())
-    assert [each.verifier.public for each in able] == [PEOPLE["ken"].public()]
+    assert [person.verifier.public for person in able] == [PEOPLE["ken"].public()]
 
 
 def test_one_person_counts_once() -> None:
     """Two commands of one person are one word."""
     log = log_of(a=TWO, b=FREE)
     command_id = log.activate("b")
-    log.agree("ken", command_id, "b")
-    log.agree("ken", command_id, "b")
+    log.sign_off("ken", command_id, "b")
+    log.sign_off("ken", command_id, "b")
     assert (log.refused(), log.active) == ("signed_before", "a")
 
 
@@ -148,11 +148,11 @@ def test_a_newer_activation_takes_the_place_of_an_open_proposal() -> None:
     """The words given to the old one do not count for the new one, even of the same snapshot."""
     log = log_of(a=ONE, b=FREE, c=FREE)
     old, new = log.activate("b"), log.activate("c")
-    log.agree("ken", old, "b")
+    log.sign_off("ken", old, "b")
     assert log.refused() == "no_proposal"
-    log.agree("ken", new, "b")
+    log.sign_off("ken", new, "b")
     assert log.refused() == "no_proposal"
-    log.agree("ken", new, "c")
+    log.sign_off("ken", new, "c")
     assert log.active == "c"
 
 
@@ -162,7 +162,7 @@ def test_a_refused_activation_leaves_the_open_proposal() -> None:
     command_id = log.activate("b")
     log.activate("bad")
     assert log.refused() == "unusable_snapshot"
-    log.agree("ken", command_id, "b")
+    log.sign_off("ken", command_id, "b")
     assert log.active == "b"
 
 
@@ -171,35 +171,35 @@ def test_a_proposal_counts_for_24_hours(ms_more: int, active: str) -> None:
     """Exactly so long, in log time."""
     log = log_of(a=ONE, b=FREE)
     command_id = log.activate("b")
-    log.later(24)
+    log.advance(24)
     log.now_ms += ms_more
-    log.agree("ken", command_id, "b")
+    log.sign_off("ken", command_id, "b")
     assert log.active == active
 
 
 def test_agreement_with_nothing_is_refused() -> None:
     """There is no proposal, or it is another one."""
     log = log_of(a=ONE, b=FREE)
-    log.agree("ken", "c0", "b")
+    log.sign_off("ken", "c0", "b")
     assert log.refused() == "no_proposal"
 
 
 def test_a_person_of_the_new_bundle_only_is_nobody_yet() -> None:
     """The people are those of the active bundle, or a bundle could bring its own signers."""
     log = log_of(a=SnapshotTerms(sign_off_people=1, persons=persons(ken=("boss",))), b=ONE)
-    log.agree("rosa", log.activate("b"), "b")
+    log.sign_off("rosa", log.activate("b"), "b")
     assert (log.refused(), log.active) == ("unknown_key", "a")
 
 
 def test_a_going_back_needs_the_same_word() -> None:
     """A rollback is an activation like any other; the former snapshots are known in their order."""
     log = log_of(a=FREE, b=ONE)
-    log.agree("ken", log.activate("b"), "b")
+    log.sign_off("ken", log.activate("b"), "b")
     assert list(log.state.activated) == [digest_of("a"), digest_of("b")]
     command_id = log.activate("a")
     assert log.last.code == "awaiting_sign_off"
-    log.agree("ken", command_id, "a")
-    assert list(log.state.activated) == [digest_of(each) for each in "aba"]
+    log.sign_off("ken", command_id, "a")
+    assert list(log.state.activated) == [digest_of(item) for item in "aba"]
 
 
 def test_former_activations_are_bounded() -> None:
@@ -217,22 +217,22 @@ def test_former_activations_are_bounded() -> None:
 # --- break-glass
 
 
-def broken(
+def break_glass(
     log: ControlLog, person: str = "rosa", sec: int = 60, scope: str = "agent:deployer", reason: str = "fire"
 ) -> str:
     """A person breaks the glass for some seconds."""
-    return log.say("break_glass", scope, PEOPLE[person], until_ms=log.now_ms + sec * 1000, reason=reason)
+    return log.send_command("break_glass", scope, PEOPLE[person], until_ms=log.now_ms + sec * 1000, reason=reason)
 
 
 def test_a_broken_glass_holds_for_its_scope_and_time() -> None:
     """By a person of the named role, with a reason, until its end."""
     log = log_of(a=GLASS)
-    command_id = broken(log)
-    found = log.state.find_break_glass(log.now_ms, *JOB)
-    assert found is not None
-    assert (found.command_id, found.by, found.reason) == (command_id, "person/rosa", "fire")
-    assert log.state.find_break_glass(found.until_ms - 1, *JOB) is not None
-    assert log.state.find_break_glass(found.until_ms, *JOB) is None
+    command_id = break_glass(log)
+    actual = log.state.find_break_glass(log.now_ms, *JOB)
+    assert actual is not None
+    assert (actual.command_id, actual.by, actual.reason) == (command_id, "person/rosa", "fire")
+    assert log.state.find_break_glass(actual.until_ms - 1, *JOB) is not None
+    assert log.state.find_break_glass(actual.until_ms, *JOB) is None
     assert log.state.find_break_glass(log.now_ms, "other", *JOB[1:]) is None
 
 
@@ -251,22 +251,22 @@ def test_a_broken_glass_holds_for_its_scope_and_time() -> None:
 def test_each_break_glass_counts_or_is_refused_by_name(person: str, sec: int, reason: str, code: str | None) -> None:
     """Role, reason and time box, each at its bound."""
     log = log_of(a=GLASS)
-    broken(log, person, sec, reason=reason)
+    break_glass(log, person, sec, reason=reason)
     assert log.refused() == code
-    assert (len(log.state.glasses) == 1) == (code is None)
+    assert (len(log.state.break_glass_accesses) == 1) == (code is None)
 
 
 def test_a_break_glass_without_an_end_is_refused() -> None:
     """It is always time-boxed."""
     log = log_of(a=GLASS)
-    log.say("break_glass", signer=PEOPLE["rosa"], reason="fire")
+    log.send_command("break_glass", signer=PEOPLE["rosa"], reason="fire")
     assert log.refused() == "bad_until"
 
 
 def test_a_glass_covers_by_the_actions_own_tags() -> None:
     """An agent adds tags as it likes, and must not choose by them what runs without a person."""
     log = log_of(a=GLASS)
-    broken(log, scope="tag:hotfix")
+    break_glass(log, scope="tag:hotfix")
     job = ("deployer", "job.deploy.prod", ("hotfix",), "j1")
     assert log.state.find_break_glass(log.now_ms, *job) is None
     assert log.state.find_break_glass(log.now_ms, *job, action_tags=("prod",)) is None
@@ -276,8 +276,8 @@ def test_a_glass_covers_by_the_actions_own_tags() -> None:
 def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
     """What forbids keeps its wide cover: the tags that the agent added count there."""
     log = log_of(a=GLASS)
-    broken(log, scope="tag:hotfix")
-    log.say("pause", "tag:risky")
+    break_glass(log, scope="tag:hotfix")
+    log.send_command("pause", "tag:risky")
     assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix", "risky"), "j1", ("hotfix",)) is None
     assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix",), "j1", ("hotfix",)) is not None
 
@@ -285,17 +285,17 @@ def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
 def test_no_glass_is_broken_over_a_job() -> None:
     """A job id is the agent's choice: the one that was announced would be the one it takes."""
     log = log_of(a=GLASS)
-    broken(log, scope="job:a/j1")
-    assert (log.refused(), log.state.glasses) == ("bad_scope", ())
+    break_glass(log, scope="job:a/j1")
+    assert (log.refused(), log.state.break_glass_accesses) == ("bad_scope", ())
 
 
 def test_a_bundle_that_names_no_role_has_no_glass_to_break() -> None:
     """Nor is there one before any bundle is active."""
     log = log_of(a=FREE)
-    broken(log)
+    break_glass(log)
     assert log.refused() == "no_break_glass"
     before = ControlLog()
-    broken(before)
+    break_glass(before)
     assert before.refused() == "unknown_key"
 
 
@@ -303,21 +303,21 @@ def test_a_bundle_that_names_no_role_has_no_glass_to_break() -> None:
 def test_a_pause_stands_before_a_broken_glass(kind: str) -> None:
     """Whichever came first; after the resume the glass holds again, within its time."""
     log = log_of(a=GLASS)
-    broken(log, sec=60)
-    log.say(kind, "tag:prod")
+    break_glass(log, sec=60)
+    log.send_command(kind, "tag:prod")
     assert log.state.find_break_glass(log.now_ms, *JOB) is None
-    log.say("resume", "tag:prod")
+    log.send_command("resume", "tag:prod")
     assert log.state.find_break_glass(log.now_ms, *JOB) is not None
 
 
 def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
     """One that came before it does not, so that the glass can be broken anew."""
     log = log_of(a=GLASS)
-    broken(log, scope="everything")
-    log.say("revoke", "agent:deployer")
+    break_glass(log, scope="everything")
+    log.send_command("revoke", "agent:deployer")
     assert log.state.find_break_glass(log.now_ms, *JOB) is None
     assert log.state.find_break_glass(log.now_ms, "other", *JOB[1:]) is not None
-    broken(log)
+    break_glass(log)
     assert log.state.find_break_glass(log.now_ms, *JOB) is not None
 
 
@@ -325,29 +325,29 @@ def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
 def test_a_glass_whose_whole_scope_is_revoked_is_gone(scope: str, left: int) -> None:
     """Nobody reads of a broken glass that lets nothing through any more."""
     log = log_of(a=GLASS)
-    broken(log)
-    log.say("revoke", scope)
-    assert len(log.state.glasses) == left
+    break_glass(log)
+    log.send_command("revoke", scope)
+    assert len(log.state.break_glass_accesses) == left
 
 
 def test_a_glass_ends_with_the_right_to_break_it() -> None:
     """A bundle that names another role, or takes the person out, ends it."""
     log = log_of(a=GLASS, b=GLASS, c=FREE)
-    broken(log)
+    break_glass(log)
     log.activate("b")
-    assert len(log.state.glasses) == 1
+    assert len(log.state.break_glass_accesses) == 1
     log.activate("c")
-    assert not log.state.glasses
+    assert not log.state.break_glass_accesses
 
 
 def test_glasses_that_are_over_are_dropped_and_open_ones_bounded() -> None:
     """One more than `BREAK_GLASS_MAX` is refused: what nobody can survey is not opened."""
     log = log_of(a=GLASS)
     for _ in range(BREAK_GLASS_MAX):
-        broken(log)
+        break_glass(log)
     assert log.refused() is None
-    broken(log)
+    break_glass(log)
     assert log.refused() == "too_many_open"
     log.now_ms += 60_000
-    log.say("pause", "agent:x", signer=OLGA)
-    assert not log.state.glasses
+    log.send_command("pause", "agent:x", signer=OLGA)
+    assert not log.state.break_glass_accesses

@@ -39,10 +39,10 @@ def files(**bundle: Any) -> dict[str, str]:
 GLASS = {"break_glass": {"role": "incident-commander", "max_sec": 3600}}
 
 
-def say(world: World, person: str, kind: Any, scope: str = "everything", **more: Any) -> None:
+def send_command(world: World, person: str, kind: Any, scope: str = "everything", **overrides: Any) -> None:
     """A person's signed command."""
     by = PEOPLE[person]
-    command = Command(command_id=world.number("command"), kind=kind, scope=scope, by=by.key_id, **more)
+    command = Command(command_id=world.number("command"), kind=kind, scope=scope, by=by.key_id, **overrides)
     world.signed(by, COMMANDS, scope, command)
 
 
@@ -81,7 +81,7 @@ def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
     assert world.state().active == before
     world.submit("j1", "job.unheard.of")
     assert world.last("job.decisions", Decision).decision == "REQUIRE_APPROVAL"
-    say(world, "ken", "sign_off", ref=proposed.command_id, policy_digest=proposed.snapshot.digest)
+    send_command(world, "ken", "sign_off", ref=proposed.command_id, policy_digest=proposed.snapshot.digest)
     world.submit("j2", "job.unheard.of")
     assert world.last("job.decisions", Decision).decision == "DENY"
     assert world.verified().clean
@@ -90,7 +90,7 @@ def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
 def test_a_broken_glass_lets_run_what_waits_for_people_and_no_denial() -> None:
     """Within its scope; a pause of the scope stands before it."""
     world = World(files(**GLASS))
-    say(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 60_000)
+    send_command(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 60_000)
     world.submit("j1", "job.deploy.prod")
     assert len(grants(world)) == 1
     world.command("pause", "agent:deployer")
@@ -205,8 +205,8 @@ def test_what_an_activation_changes_of_the_settings_is_told() -> None:
     """An agent may do more under them, and nobody would see it in the policies."""
     world = World(files())
     world.activate(files(default="deny"), in_flight_max=5_000, hold_first_sec=9)
-    told = [event for event in world.events(COMMANDS, Command) if event.kind == "activate"]
-    assert told[-1].difference[:2] == [
+    commands = [event for event in world.events(COMMANDS, Command) if event.kind == "activate"]
+    assert commands[-1].difference[:2] == [
         "wider: setting `in_flight_max` from `1000` to `5000`",
         "setting `hold_first_sec` from `5` to `9`",
     ]

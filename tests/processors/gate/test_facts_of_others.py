@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import yaml
-from erasure_world import Erasing
+from erasure_world import ErasureWorld
 from test_gate_edits import approve
 from world import World, agent_key, policy_files
 
@@ -206,7 +206,7 @@ def test_an_answer_that_nothing_waits_for_changes_nothing() -> None:
 def test_the_log_is_verified_after_an_erasure(tmp_path: Path, whose: str) -> None:
     """What was compared is in the journal, so it is computed again without the payload."""
 
-    class Sealing(Erasing):
+    class Sealing(ErasureWorld):
         store = KeyStore(tmp_path / "keystore.db", make=True)
         keys = StoreKeyring(store, creates=True)
 

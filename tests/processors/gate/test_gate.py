@@ -157,7 +157,7 @@ def test_a_used_id_is_forgotten_only_after_the_idempotency_window() -> None:
 
 def test_an_unsigned_intent_is_refused(world: World) -> None:
     """No signature, no job; nobody is told that it was the agent's own."""
-    world.plain("job.intents", "deployer", world.intent("j1", "job.crm.read"))
+    world.write_unsigned("job.intents", "deployer", world.intent("j1", "job.crm.read"))
     world.run()
     assert (refusal(world).code, refusal(world).authenticated, refusal(world).incident) == ("unsigned", False, True)
 
@@ -352,8 +352,8 @@ def test_a_snapshot_that_does_not_compile_is_not_activated(world: World) -> None
     world.signed(OPERATOR, "policy.snapshots", digest, bad)
     world.command("activate", policy_snapshot=name, policy_digest=digest)
     state = world.state()
-    assert state.last is not None
-    assert (state.last.accepted, state.last.code, state.active) == (False, "unusable_snapshot", before)
+    assert state.last_result is not None
+    assert (state.last_result.accepted, state.last_result.code, state.active) == (False, "unusable_snapshot", before)
     world.submit("j1", "job.crm.read")
     assert len(world.grants("j1")) == 1
 

@@ -18,8 +18,8 @@ from sluicegate.schemas.events import ApprovalRequest, Decision
 def test_one_large_refund_split_into_small_ones_is_held() -> None:
     """The window holds the sum, this intent included; the threshold is strict, and what is held counts, too."""
     world = World(files(refunds=REFUNDS))
-    said = [refund(world, f"j{number}", 25).decision for number in range(6)]
-    assert said == ["ALLOW"] * 4 + ["REQUIRE_APPROVAL"] * 2
+    expected = [refund(world, f"j{number}", 25).decision for number in range(6)]
+    assert expected == ["ALLOW"] * 4 + ["REQUIRE_APPROVAL"] * 2
     last = world.last("job.decisions", Decision)
     assert [rule.id for rule in last.rules] == ["split"]
     assert facts(last)["amount_usd_24h"] == 150.0
@@ -81,7 +81,7 @@ rules:
     for number in range(3):
         world.decide(f"j{number}", "approve")
     last = [event for event in world.events("job.decisions", Decision) if event.again_after]
-    assert [each.decision for each in last] == ["ALLOW", "DENY", "DENY"]
+    assert [decision.decision for decision in last] == ["ALLOW", "DENY", "DENY"]
 
 
 def test_what_is_judged_again_after_the_window_holds_its_own_share() -> None:
@@ -122,8 +122,8 @@ rules:
 def test_a_retry_storm_is_held() -> None:
     """The same order again and again, whatever else the payload says: the fourth try waits."""
     world = World(files(retries=RETRIES))
-    said = [refund(world, f"j{number}", number, order="o-1").decision for number in range(4)]
-    assert said == ["ALLOW", "ALLOW", "ALLOW", "REQUIRE_APPROVAL"]
+    expected = [refund(world, f"j{number}", number, order="o-1").decision for number in range(4)]
+    assert expected == ["ALLOW", "ALLOW", "ALLOW", "REQUIRE_APPROVAL"]
     assert facts(world.last("job.decisions", Decision))["retry_count"] == 3.0
     assert world.verified().faults == []
 
@@ -330,14 +330,14 @@ rules:
     world = World(files(bundle=bundle, releases=rules))
     monday = datetime.datetime(2026, 12, 21, tzinfo=datetime.UTC).timestamp() * 1000
     world.log.advance(int(monday) - world.log.clock_ms)
-    found = {}
+    actual = {}
     for hour in range(7 * 24):
         world.submit(f"j{hour}", "job.release.web", b"{}")
         decision = world.last("job.decisions", Decision)
-        found[hour] = decision.decision == "ALLOW"
-        assert facts(decision)["release_window"] == found[hour]
+        actual[hour] = decision.decision == "ALLOW"
+        assert facts(decision)["release_window"] == actual[hour]
         world.log.advance(3_600_000)
-    assert [hour for hour, allowed in found.items() if allowed] == [
+    assert [hour for hour, allowed in actual.items() if allowed] == [
         24 * day + hour for day in range(5) for hour in (8, 9, 10)
     ]
     assert world.verified().faults == []

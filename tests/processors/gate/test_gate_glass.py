@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from test_control_world import GLASS, files, grants, say
+from test_control_world import GLASS, files, grants, send_command
 from world import World
 
 from sluicegate.schemas.events import ApprovalRequest, Decision, Noted, VerdictAccepted
 
 
-def broken(scope: str = "agent:deployer", sec: int = 60, **settings: int) -> World:
+def world_with_break_glass(scope: str = "agent:deployer", sec: int = 60, **settings: int) -> World:
     """A world in which rosa has broken the glass for a scope."""
     world = World(files(**GLASS), **settings)
-    say(world, "rosa", "break_glass", scope, reason="fire", until_ms=world.log.clock_ms + sec * 1000)
+    send_command(world, "rosa", "break_glass", scope, reason="fire", until_ms=world.log.clock_ms + sec * 1000)
     return world
 
 
 def test_a_tag_that_the_agent_adds_puts_nothing_under_a_broken_glass() -> None:
     """The glass goes by what the platform team says of the topic."""
-    world = broken("tag:hotfix")
+    world = world_with_break_glass("tag:hotfix")
     world.submit("j1", "job.deploy.prod", risk_tags=["hotfix"])
     assert grants(world) == []
     assert world.request("j1").kind == "intent"
@@ -25,16 +25,16 @@ def test_a_tag_that_the_agent_adds_puts_nothing_under_a_broken_glass() -> None:
 
 def test_a_tag_of_the_topic_does() -> None:
     """So a class of work can be let through."""
-    world = broken("tag:prod")
+    world = world_with_break_glass("tag:prod")
     world.submit("j1", "job.deploy.prod")
     assert len(grants(world)) == 1
 
 
 def test_a_grant_ends_with_the_glass_and_its_next_attempt_is_judged_again() -> None:
     """The time box holds for starts, and for whatever is granted again."""
-    world = broken(sec=60)
+    world = world_with_break_glass(sec=60)
     world.submit("j1", "job.deploy.prod")
-    glass_until_ms = world.state().glasses[0].until_ms
+    glass_until_ms = world.state().break_glass_accesses[0].until_ms
     assert grants(world)[0].start_by_ms == glass_until_ms
     world.log.advance(2 * 3_600_000)
     world.lapse(grants(world)[-1])
@@ -46,7 +46,7 @@ def test_a_grant_ends_with_the_glass_and_its_next_attempt_is_judged_again() -> N
 
 def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
     """The next attempt waits for people, though the glass is still broken."""
-    world = broken(sec=3_600, start_within_sec=1)
+    world = world_with_break_glass(sec=3_600, start_within_sec=1)
     world.submit("j1", "job.deploy.prod")
     world.decide("j1", "deny")
     world.log.advance(5_000)
@@ -54,13 +54,13 @@ def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
     assert len(grants(world)) == 1
     assert world.request("j1").kind == "intent"
     noted = [event for event in world.events("job.decisions", Noted) if event.kind == "break_glass_review"]
-    assert [each.detail for each in noted] == ["it was wrong to run this"]
+    assert [noted.detail for noted in noted] == ["it was wrong to run this"]
     assert world.verified().clean
 
 
 def test_whoever_broke_the_glass_and_whom_the_job_acts_for_may_not_review_it() -> None:
     """Three people are out: the agent's owner, the person it acts for, and whoever broke it."""
-    world = broken()
+    world = world_with_break_glass()
     world.submit("j1", "job.deploy.prod", on_behalf_of="ken")
     request = world.request("j1")
     assert (request.kind, request.on_behalf_of, request.excluded) == ("break_glass", "ken", ["rosa"])
@@ -73,7 +73,7 @@ def test_whoever_broke_the_glass_and_whom_the_job_acts_for_may_not_review_it() -
 
 def test_reviews_take_no_room_among_the_open_requests() -> None:
     """What was let through in an emergency keeps nobody from asking afterwards."""
-    world = broken(open_requests_max=1)
+    world = world_with_break_glass(open_requests_max=1)
     for number in range(3):
         world.submit(f"j{number}", "job.deploy.prod")
     assert len(grants(world)) == 3
@@ -84,7 +84,7 @@ def test_reviews_take_no_room_among_the_open_requests() -> None:
 
 def test_a_job_is_reviewed_once() -> None:
     """Another attempt under the same glass asks nobody twice."""
-    world = broken(sec=3_600, start_within_sec=1)
+    world = world_with_break_glass(sec=3_600, start_within_sec=1)
     world.submit("j1", "job.deploy.prod")
     world.log.advance(5_000)
     world.lapse(grants(world)[-1])

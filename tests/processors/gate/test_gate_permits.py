@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import yaml
-from erasure_world import ACTIONS, FILES, Erasing, erasing, pay
+from erasure_world import ACTIONS, FILES, ErasureWorld, make_erasure_world, pay
 from gate_world import faults, resolve
 from world import World, policy_files
 
@@ -33,10 +33,10 @@ def world() -> World:
     return World(files())
 
 
-def submit(world: World, job_id: str, amount: Any = 100, topic: str = "job.pay.out", **more: Any) -> Decision:
+def submit(world: World, job_id: str, amount: Any = 100, topic: str = "job.pay.out", **overrides: Any) -> Decision:
     """A payment, and what was decided of it."""
-    fields = {name: more.pop(name) for name in ("agent", "ask", "risk_tags") if name in more}
-    payload = {"amount": amount, "to": job_id, "final": False, **more}
+    fields = {name: overrides.pop(name) for name in ("agent", "ask", "risk_tags") if name in overrides}
+    payload = {"amount": amount, "to": job_id, "final": False, **overrides}
     world.submit(job_id, topic, json.dumps(payload).encode(), **fields)
     return next(event for event in world.events("job.decisions", Decision)[::-1] if event.job_id == job_id)
 
@@ -51,11 +51,11 @@ def permitted(world: World, job_id: str = "first", **changes: Any) -> str:
 def test_the_same_again_runs_as_often_as_was_permitted(world: World) -> None:
     """Each use names the request that permitted it, and is counted; then people are asked again."""
     request_id = permitted(world)
-    found = [submit(world, job_id) for job_id in ("a", "b", "c")]
-    assert [each.permit_id for each in found] == [request_id, request_id, None]
+    decisions = [submit(world, job_id) for job_id in ("a", "b", "c")]
+    assert [decision.permit_id for decision in decisions] == [request_id, request_id, None]
     assert [len(world.grants(job_id)) for job_id in ("a", "b", "c")] == [1, 1, 0]
     assert world.grants("a")[0].request_id == request_id
-    assert found[2].request_id == world.request("c").request_id
+    assert decisions[2].request_id == world.request("c").request_id
     assert world.verified().clean
 
 
@@ -100,8 +100,10 @@ def test_a_permit_ends_with_its_time(world: World) -> None:
 def test_a_budget_is_taken_from_and_never_exceeded(world: World) -> None:
     """Amounts add up exactly; one that is missing or negative is not covered."""
     permitted(world, permit=Permit(uses_max=9, lasts_sec=3600, budget_usd=0.3))
-    found = [submit(world, f"j{number}", amount) for number, amount in enumerate((0.1, None, 0.4, -5, 0.1, 0.1, 0.1))]
-    assert [each.permit_id is not None for each in found] == [True, False, False, False, True, True, False]
+    decisions = [
+        submit(world, f"j{number}", amount) for number, amount in enumerate((0.1, None, 0.4, -5, 0.1, 0.1, 0.1))
+    ]
+    assert [decision.permit_id is not None for decision in decisions] == [True, False, False, False, True, True, False]
     assert world.verified().clean
 
 
@@ -186,7 +188,7 @@ def test_permits_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.parametrize("gone", [("first",), ("a",), ("first", "a"), ("c",)])
 def test_permits_are_verified_after_an_erasure(tmp_path: Path, gone: tuple[str, ...]) -> None:
     """Of the job that was approved, of one that ran on it, of one that was asked about: what stands is recomputed."""
-    world: Erasing = erasing(tmp_path)
+    world: ErasureWorld = make_erasure_world(tmp_path)
     pay(world, "first")
     resolve(world, world.request("first"), permit=PERMIT)
     for job_id in ("a", "b", "c"):
@@ -204,9 +206,9 @@ def test_a_permit_costs_one_write_and_only_where_it_is_used(world: World, monkey
     written: list[str] = []
     put = StepContext.put
 
-    def counting(turn: GateContext, name: str, entry: Any) -> None:
+    def counting(ctx: GateContext, name: str, entry: Any) -> None:
         written.append(name)
-        put(turn, name, entry)
+        put(ctx, name, entry)
 
     permitted(world)
     monkeypatch.setattr(StepContext, "put", counting)

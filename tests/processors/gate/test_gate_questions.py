@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from erasure_world import erasing, pay
+from erasure_world import make_erasure_world, pay
 from gate_world import faults, resolve
 from world import PEOPLE, TENANT, World, agent_key, policy_files
 
@@ -35,9 +35,9 @@ from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, seal
 
 @pytest.fixture
 def world() -> World:
-    found = World()
-    found.submit("j1", "job.deploy.web")
-    return found
+    world = World()
+    world.submit("j1", "job.deploy.web")
+    return world
 
 
 def ask(world: World, job_id: str = "j1", question_id: str = "q1", origin: str = "gate", **changes: Any) -> Question:
@@ -51,21 +51,21 @@ def ask(world: World, job_id: str = "j1", question_id: str = "q1", origin: str =
         text="why on a Friday?",
     )
     question = msgspec.structs.replace(question, **changes)
-    world.plain("approval.resolutions", "deployer", question)
+    world.write_unsigned("approval.resolutions", "deployer", question)
     world.run()
     return question
 
 
 def answer(world: World, question: Question, signer: Any = None, **changes: Any) -> None:
-    told = Answer(
+    answer = Answer(
         job_id=question.job_id,
         agent_id="deployer",
         request_id=question.request_id,
         question_id=question.question_id,
         answer=seal(b'"it is a holiday"', bytes(SALT_BYTES)),
     )
-    told = msgspec.structs.replace(told, **changes)
-    world.signed(signer or agent_key("deployer"), "job.intents", "deployer", told)
+    answer = msgspec.structs.replace(answer, **changes)
+    world.signed(signer or agent_key("deployer"), "job.intents", "deployer", answer)
     world.run()
 
 
@@ -79,9 +79,13 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
     asked = world.last("job.decisions", Questioned)
     assert (asked.question_id, asked.request_id, asked.text) == (question.question_id, request_id, "why on a Friday?")
     answer(world, question)
-    told = world.last("approval.requests", RequestAnswered)
-    assert (told.question_id, told.request_id, told.desk) == (question.question_id, request_id, "desk")
-    assert world.keys.open(told.answer)[0] == b'"it is a holiday"'
+    request_answered = world.last("approval.requests", RequestAnswered)
+    assert (request_answered.question_id, request_answered.request_id, request_answered.desk) == (
+        question.question_id,
+        request_id,
+        "desk",
+    )
+    assert world.keys.open(request_answered.answer)[0] == b'"it is a holiday"'
     assert world.last("job.decisions", Answered).question_id == question.question_id
     note = world.last("approval.events", Noted)
     assert (note.kind, note.detail) == ("answer", question.question_id)
@@ -117,7 +121,7 @@ def test_an_answer_is_refused_by_its_code(world: World, changes: Any, code: str)
 
 def test_an_answer_is_sealed_as_payloads_are(tmp_path: Path) -> None:
     """Under the key of its own job; plain text and another job's key are refused."""
-    world = erasing(tmp_path)
+    world = make_erasure_world(tmp_path)
     pay(world)
     question = ask(world)
     answer(world, question)
@@ -174,8 +178,8 @@ def test_the_desks_second_look_comes_back_to_the_gate() -> None:
     world = World(policy_files(**{"contract.yaml": contract}))
     world.submit("j1", "job.crm.read", ask=Ask(reason="unsure"))
     world.decide("j1", "approve")
-    found = world.last("approval.events", SecondReviewDrawn)
-    world.decide("j1", "deny", "mia", request_id=found.second_request_id)
+    review_drawn = world.last("approval.events", SecondReviewDrawn)
+    world.decide("j1", "deny", "mia", request_id=review_drawn.second_request_id)
     assert notes(world) == ["second_review", "incident"]
     assert world.verified().clean
 

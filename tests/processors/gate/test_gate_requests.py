@@ -19,7 +19,7 @@ from sluicegate.schemas.events import (
     Refused,
     Resolution,
     Threshold,
-    TimeoutWord,
+    TimeoutAction,
 )
 
 RULES = """
@@ -64,10 +64,10 @@ def files(**extra: str) -> dict[str, str]:
     reviewers = policy_files()["reviewers.yaml"]
     queues = "queues: { default: {}, ops: {}, leads: {}, finance: { members: [ken, mia] } }\n"
     queues = queues.replace("{}", "{ members: [ken, mia, rosa] }")
-    found = policy_files(**{"rules.yaml": RULES, "contract.yaml": CONTRACT, "actions.yaml": ACTIONS, **extra})
-    found["reviewers.yaml"] = reviewers + queues
-    del found["safety-policy.yaml"]
-    return found
+    files = policy_files(**{"rules.yaml": RULES, "contract.yaml": CONTRACT, "actions.yaml": ACTIONS, **extra})
+    files["reviewers.yaml"] = reviewers + queues
+    del files["safety-policy.yaml"]
+    return files
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_an_agent_cannot_bring_about_that_silence_approves() -> None:
 
 def test_an_agent_does_not_keep_a_question_open_that_silence_denies(world: World) -> None:
     """A workflow may say that its request goes up instead; an agent gets what follows from the action."""
-    words: tuple[TimeoutWord, ...] = ("escalate", "approve", "deny")
+    words: tuple[TimeoutAction, ...] = ("escalate", "approve", "deny")
     for word in words:
         world.submit(word, "job.delete", ask=Ask(reason="unsure", on_timeout=word))
         assert (world.request(word).tier, world.request(word).on_timeout) == ("high", "deny")
@@ -142,11 +142,26 @@ def test_other_requests_are_placed_and_expire() -> None:
     world.start(world.grants("f2")[0])
     world.finish(world.grants("f2")[0])
     sample, level = world.request("f2"), world.request("")
-    assert [each.kind for each in (lost, output, sample, level)] == ["lost_attempt", "output", "audit", "level"]
-    assert [each.queue for each in (lost, output, sample, level)] == ["ops", "ops", DEFAULT_QUEUE, "leads"]
-    assert [each.tier for each in (lost, output, sample, level)] == ["high", "high", "high", "medium"]
-    assert [each.category for each in (lost, output, sample)] == ["storage"] * 3
-    assert {each.on_timeout for each in (lost, output, sample, level)} == {None}
+    assert [approval_request.kind for approval_request in (lost, output, sample, level)] == [
+        "lost_attempt",
+        "output",
+        "audit",
+        "level",
+    ]
+    assert [approval_request.queue for approval_request in (lost, output, sample, level)] == [
+        "ops",
+        "ops",
+        DEFAULT_QUEUE,
+        "leads",
+    ]
+    assert [approval_request.tier for approval_request in (lost, output, sample, level)] == [
+        "high",
+        "high",
+        "high",
+        "medium",
+    ]
+    assert [approval_request.category for approval_request in (lost, output, sample)] == ["storage"] * 3
+    assert {approval_request.on_timeout for approval_request in (lost, output, sample, level)} == {None}
     assert world.last("agent.autonomy", LevelChanged).change == "requested"
     assert world.verified().clean
 
@@ -220,4 +235,6 @@ def test_the_audit_report_tells_apart_what_nobody_approved() -> None:
         world.submit(job_id, "job.look")
         resolve(world, world.request(job_id), SILENCE if job_id == "j1" else "ken")
     report = build_audit_report(world.records(), CODEC, TENANT, OPERATORS, (0, 2**60))
-    assert [(each.job_id, each.by, each.topic) for each in report.timed_out] == [("j1", SILENCE, "job.look")]
+    assert [
+        (timeout_approval.job_id, timeout_approval.by, timeout_approval.topic) for timeout_approval in report.timed_out
+    ] == [("j1", SILENCE, "job.look")]

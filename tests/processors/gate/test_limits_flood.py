@@ -69,16 +69,16 @@ def run(limits: dict[str, int], *, flooded: bool) -> World:
     ids=["requests bind", "jobs bind"],
 )
 def limits(request: pytest.FixtureRequest) -> dict[str, int]:
-    found: dict[str, int] = request.param
-    return found
+    param: dict[str, int] = request.param
+    return param
 
 
 @pytest.fixture(scope="module")
 def world(limits: dict[str, int]) -> World:
     """After the flood; everything is still in the first minute."""
-    found = run(limits, flooded=True)
-    assert found.log.clock_ms < EPOCH_MS + MINUTE_MS
-    return found
+    world = run(limits, flooded=True)
+    assert world.log.clock_ms < EPOCH_MS + MINUTE_MS
+    return world
 
 
 def of_flooder(world: World, cls: type[T], topic: str = "job.decisions") -> list[T]:
@@ -103,7 +103,7 @@ def test_others_are_judged_as_without_the_flood(world: World, limits: dict[str, 
     """Every field of every decision and the number of grants and requests, as in a world without the flooder."""
     quiet = run(limits, flooded=False)
     assert judged(world) == judged(quiet)
-    assert {each["decision"] for each in judged(world).values()} == {"ALLOW", "REQUIRE_APPROVAL"}
+    assert {item["decision"] for item in judged(world).values()} == {"ALLOW", "REQUIRE_APPROVAL"}
     granted = [event for event in world.events("job.decisions", Granted) if event.agent_id in OTHERS]
     requests = [event for event in world.events("approval.requests", ApprovalRequest) if event.agent_id in OTHERS]
     assert len(granted) == len(quiet.events("job.decisions", Granted))
@@ -122,9 +122,9 @@ def test_the_desk_is_not_buried(world: World, limits: dict[str, int]) -> None:
 
 def test_everything_is_answered_once_and_what_is_refused_is_counted(world: World, limits: dict[str, int]) -> None:
     """One answer in the journal for each intent; decisions, repetitions and refusals by code are all that was sent."""
-    answers = [each for each in of_flooder(world, object) if isinstance(each, Answer)]
+    answers = [item for item in of_flooder(world, object) if isinstance(item, Answer)]
     assert set(Counter((answer.cause.partition, answer.cause.offset) for answer in answers).values()) == {1}
-    refused = Counter(each.code for each in of_flooder(world, Refused))
+    refused = Counter(refused.code for refused in of_flooder(world, Refused))
     decided, repeated = of_flooder(world, Decision), of_flooder(world, Repeated)
     assert refused.total() + len(decided) + len(repeated) == FLOODED
     bound = {"open_requests_max", "topics_per_day_max"} if limits is REQUESTS_BIND else {"in_flight_max"}
@@ -136,10 +136,10 @@ def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -
     """The state holds the flooder's card and one entry per job that was taken, however many were refused."""
     states = world.log.group(APPLICATIONS["gate"]).state
     entries = states[choose_partition(FLOODER.encode(), 3), FLOODER.encode()]
-    taken = {each.job_id for each in of_flooder(world, Decision)}
+    taken = {decision.job_id for decision in of_flooder(world, Decision)}
     jobs = {name.removeprefix("job/") for name in entries if name.startswith("job/")}
     assert jobs == taken
-    refused = {each.job_id for each in of_flooder(world, Refused)} - taken
+    refused = {refused.job_id for refused in of_flooder(world, Refused)} - taken
     assert refused
     assert not refused & jobs
     assert len(entries) <= len(taken) + 1
@@ -156,7 +156,7 @@ def test_the_next_minute_is_the_flooders_again() -> None:
     world = World(files(), **{**REQUESTS_BIND, "intents_per_min_max": 5})
     for number in range(8):
         world.submit(f"j{number}", "job.crm.read", agent=FLOODER)
-    assert [each.code for each in of_flooder(world, Refused)] == ["intents_per_min_max"] * 3
+    assert [refused.code for refused in of_flooder(world, Refused)] == ["intents_per_min_max"] * 3
     world.log.advance(MINUTE_MS)
     world.submit("next", "job.crm.read", agent=FLOODER)
     assert of_flooder(world, Decision)[-1].job_id == "next"

@@ -116,7 +116,7 @@ def test_observed_topics_are_shown_as_wider_and_their_end_is_not() -> None:
     without = {name: text for name, text in files({}).items() if name != "shop.yaml"}
     steps = [parse_bundle(texts) for texts in (without, files({}), files(ENFORCED), files({}))]
     lines = [list(diff_bundles(old, new)) for old, new in pairwise(steps)]
-    assert [any(line.startswith("wider") for line in each) for each in lines] == [True, False, True]
+    assert [any(line.startswith("wider") for line in line) for line in lines] == [True, False, True]
 
 
 def test_a_change_of_a_definition_is_shown_from_where_it_begins() -> None:

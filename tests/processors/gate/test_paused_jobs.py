@@ -60,5 +60,5 @@ def test_whoever_submits_a_paused_job_again_learns_that_it_is_paused() -> None:
     world.submit("j1", "job.crm.read")
     repeated = world.last("job.decisions", Repeated)
     fold = JobFold(Handle.of_job("deployer", "j1").at(repeated.cause.partition, repeated.cause.offset))
-    fold.see(repeated)
+    fold.apply(repeated)
     assert (fold.state, fold.judged) == ("paused", None)

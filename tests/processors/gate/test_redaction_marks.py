@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import erasing
+from erasure_world import make_erasure_world
 from world import World, policy_files
 
 from sluicegate.schemas.events import Decision, LevelChanged
@@ -110,7 +110,7 @@ def test_a_mark_is_ours_by_its_own_name_and_not_by_words_nearby(output: str) -> 
 
 def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:
     """Neither the output nor the payload can be read then."""
-    world = erasing(tmp_path)
+    world = make_erasure_world(tmp_path)
     world.activate(policy_files(**RULES), sealing="aes-256-gcm")
     read(world, ENV)
     assert write(world, {"content": "DB_PASSWORD=[REDACTED]"}) == "redaction-mark"

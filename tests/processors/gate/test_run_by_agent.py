@@ -59,15 +59,15 @@ def outcomes(world: World) -> list[str]:
 
 
 def entries(world: World, topic: str, job_id: str = "j") -> list[Entry]:
-    found = [Entry(record, CODEC.decode(record.value)) for record in world.log.records(topic)]
-    return [each for each in found if getattr(each.event, "job_id", None) == job_id]
+    entries = [Entry(record, CODEC.decode(record.value)) for record in world.log.records(topic)]
+    return [entry for entry in entries if getattr(entry.event, "job_id", None) == job_id]
 
 
 def seen(world: World) -> Job:
     return Job("deployer", "j", [entry for topic in TOPICS for entry in entries(world, topic)], world.keys)
 
 
-def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: AuditStore) -> None:
+def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, audit_store: AuditStore) -> None:
     """Two API instances may ask at once. Nothing ran under the second."""
     grant = granted(world)
     assert seen(world).state == "ready"
@@ -75,19 +75,19 @@ def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, room: 
     world.start(grant, "second")
     refused = world.last("job.results", Refused)
     assert (refused.code, refused.incident, seen(world).runner) == ("taken", False, "first")
-    project(room, world.records())
-    assert rows(room, "SELECT * FROM executions_without_grant") == []
+    project(audit_store, world.records())
+    assert rows(audit_store, "SELECT * FROM executions_without_grant") == []
 
 
-def test_a_claim_that_came_too_late_is_no_run(world: World, room: AuditStore) -> None:
+def test_a_claim_that_came_too_late_is_no_run(world: World, audit_store: AuditStore) -> None:
     """No permission was handed out for it."""
     world.submit("j", "job.own.pay")
     world.decide("j", "approve")
     world.advance(300)
     world.start(world.grants("j", AGENT_POOL)[0])
-    project(room, world.records())
-    assert rows(room, "SELECT job_id FROM approved_never_run") == [["j"]]
-    assert rows(room, "SELECT attempt FROM attempts WHERE started_at IS NOT NULL") == []
+    project(audit_store, world.records())
+    assert rows(audit_store, "SELECT job_id FROM approved_never_run") == [["j"]]
+    assert rows(audit_store, "SELECT attempt FROM attempts WHERE started_at IS NOT NULL") == []
 
 
 def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
@@ -100,7 +100,7 @@ def test_an_agent_needs_no_heartbeat_within_its_run_time(world: World) -> None:
     assert outcomes(world) == ["succeeded"]
 
 
-def test_what_is_never_reported_is_unknown_and_counted(world: World, room: AuditStore) -> None:
+def test_what_is_never_reported_is_unknown_and_counted(world: World, audit_store: AuditStore) -> None:
     """It is not permitted again, even if a retry is safe. A late report corrects the count."""
     world.command("set_level", "agent:deployer", level=1, reason="good so far")
     grant = granted(world)
@@ -112,12 +112,12 @@ def test_what_is_never_reported_is_unknown_and_counted(world: World, room: Audit
     changed = world.last("agent.autonomy", LevelChanged)
     assert (changed.change, changed.level) == ("set", 1)
     assert world.verified().faults == []
-    project(room, world.records())
-    assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 0, 1]]
+    project(audit_store, world.records())
+    assert rows(audit_store, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 0, 1]]
     projected = world.records()
     world.finish(grant)
-    project(room, [record for record in world.records() if record not in projected])
-    assert rows(room, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 1, 0]]
+    project(audit_store, [record for record in world.records() if record not in projected])
+    assert rows(audit_store, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 1, 0]]
 
 
 def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World) -> None:
@@ -142,7 +142,7 @@ def test_however_far_each_topic_is_read_the_api_says_nothing_false(world: World)
     topics = [entries(world, topic) for topic in TOPICS]
     for lengths in itertools.product(*[range(len(topic) + 1) for topic in topics]):
         job = Job(
-            "deployer", "j", [each for read, n in zip(topics, lengths, strict=True) for each in read[:n]], world.keys
+            "deployer", "j", [entry for read, n in zip(topics, lengths, strict=True) for entry in read[:n]], world.keys
         )
         assert job.runner is None or (job.runner == "w1" and job.grant in (None, second)), lengths
         assert not job.has_ended or (job.fold.outcome and job.fold.outcome.value == {"ok": True}), lengths
@@ -189,7 +189,7 @@ def test_only_an_operator_changes_a_token_and_only_once(world: World) -> None:
     def change(command_id: str, digest: str | None, by: Signer = OPERATOR, scope: str = "agent:deployer") -> str | None:
         event = TokenChanged(command_id=command_id, scope=scope, token_sha256=digest, by=by.key_id)
         world.signed(by, "control.commands", scope, event)
-        last = world.state().last
+        last = world.state().last_result
         return None if last is None else last.code
 
     assert change("1", "aa") is change("2", "bb") is None

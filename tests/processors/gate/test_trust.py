@@ -51,12 +51,12 @@ OUTPUTS = 'rules: [ { id: held, match: { topics: ["*"] }, detect: { ssn: quarant
 
 def files(**extra: str) -> dict[str, str]:
     mine = {"levels.yaml": AUTONOMY, "forbidden.yaml": FORBIDDEN, "output-policy.yaml": OUTPUTS, **extra}
-    found = policy_files(**mine)
-    del found["safety-policy.yaml"]
-    actions = yaml.safe_load(found["actions.yaml"])
+    files = policy_files(**mine)
+    del files["safety-policy.yaml"]
+    actions = yaml.safe_load(files["actions.yaml"])
     actions["actions"].append({"topics": ["job.crm.read"], "failures_count": True})  # the job that fails here
-    found["actions.yaml"] = yaml.safe_dump(actions)
-    return found
+    files["actions.yaml"] = yaml.safe_dump(actions)
+    return files
 
 
 @pytest.fixture
@@ -86,10 +86,10 @@ def run(world: World, job_id: str, topic: str = "job.crm.read", content: bytes =
     world.finish(grant, content, **changed)
 
 
-def climb(world: World, level: int = 1) -> None:
+def earn_level(world: World, level: int = 1) -> None:
     for number in range(level):
-        for each in range(3):
-            run(world, f"climb-{number}-{each}")
+        for item in range(3):
+            run(world, f"climb-{number}-{item}")
         sign_off(world, "approve")
 
 
@@ -104,8 +104,8 @@ def set_level(world: World, level: int, **fields: Any) -> None:
 
 
 def decided(world: World) -> tuple[str, int | None]:
-    found = world.last("job.decisions", Decision)
-    return found.decision, found.level
+    decision = world.last("job.decisions", Decision)
+    return decision.decision, decision.level
 
 
 def test_an_agent_climbs_by_what_came_back_and_by_a_persons_word(world: World) -> None:
@@ -138,7 +138,7 @@ def test_nobody_signs_off_their_own_agent(world: World) -> None:
 
 def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
     """With one job in flight and one that comes right behind: the first runs on, the second is judged lower."""
-    climb(world, 2)
+    earn_level(world, 2)
     intents = [world.intent(job, "job.crm.write") for job in ("before", "after")]
     incident = Incident(incident_id="i1", agent_id="deployer", kind="safety", note="wrong number")
     world.signed(agent_key("deployer"), "job.intents", "deployer", intents[0])
@@ -147,8 +147,8 @@ def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
     world.run()
     world.signed(agent_key("deployer"), "job.intents", "deployer", intents[1])
     world.run()
-    found = [(event.job_id, event.decision, event.level) for event in world.events("job.decisions", Decision)[-2:]]
-    assert found == [("before", "ALLOW", 2), ("after", "REQUIRE_APPROVAL", 0)]
+    actual = [(event.job_id, event.decision, event.level) for event in world.events("job.decisions", Decision)[-2:]]
+    assert actual == [("before", "ALLOW", 2), ("after", "REQUIRE_APPROVAL", 0)]
     assert changes(world)[-1] == ("demoted", 2, 0)
     assert world.last("agent.autonomy", LevelChanged).by == OPERATOR.key_id
     assert world.verified().clean
@@ -156,7 +156,7 @@ def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
 
 def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
     """What a rule forbids takes the level; that nothing is allowed by default is no rule."""
-    climb(world)
+    earn_level(world)
     world.submit("bad", "job.forbidden")
     assert decided(world) == ("DENY", 1)
     assert changes(world)[-1] == ("demoted", 1, 0)
@@ -168,7 +168,7 @@ def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
 
 def test_a_breach_counts_before_anybody_looks_at_its_output(world: World) -> None:
     """A handler that goes beyond a constraint costs the level at once; its success has no effect."""
-    climb(world)
+    earn_level(world)
     world.submit("j", "job.crm.read")
     (grant,) = world.grants("j")
     world.start(grant)
@@ -182,7 +182,7 @@ def test_a_breach_counts_before_anybody_looks_at_its_output(world: World) -> Non
         detail="example.org",
         prevented=True,
     )
-    world.plain("job.starts", "deployer", breached)
+    world.write_unsigned("job.starts", "deployer", breached)
     world.finish(grant)
     assert world.last("job.results", Quarantined).rule == "breach"
     assert changes(world)[-1] == ("demoted", 1, 0)
@@ -234,8 +234,12 @@ def test_a_person_sets_a_level_and_the_next_intent_knows(world: World) -> None:
     set_level(world, 2)
     world.submit("j", "job.crm.write")
     assert decided(world) == ("ALLOW", 2)
-    found = world.last("agent.autonomy", LevelChanged)
-    assert (found.change, found.reason, found.by) == ("set", "known from elsewhere", OPERATOR.key_id)
+    level_changed = world.last("agent.autonomy", LevelChanged)
+    assert (level_changed.change, level_changed.reason, level_changed.by) == (
+        "set",
+        "known from elsewhere",
+        OPERATOR.key_id,
+    )
     report_incident(world)
     world.submit("k", "job.crm.write")
     assert decided(world) == ("REQUIRE_APPROVAL", 0)
@@ -246,9 +250,9 @@ def test_a_person_sets_a_level_and_the_next_intent_knows(world: World) -> None:
 def test_a_level_is_set_of_one_agent_and_is_a_number(world: World, scope: str, level: int | None) -> None:
     """Anything else is refused as `bad_level`."""
     world.command("set_level", scope, level=level)
-    said = world.state().last
-    assert said is not None
-    assert said.code == "bad_level"
+    expected = world.state().last_result
+    assert expected is not None
+    assert expected.code == "bad_level"
     assert world.state().levels == {}
 
 
@@ -256,14 +260,14 @@ def test_a_level_is_set_of_one_agent_and_is_a_number(world: World, scope: str, l
 def test_nobody_sets_a_level_without_a_reason(world: World, reason: str | None) -> None:
     """A level that nobody can account for is not given."""
     world.command("set_level", "agent:deployer", level=2, reason=reason)
-    said = world.state().last
-    assert said is not None
-    assert (said.code, world.state().levels) == ("no_reason", {})
+    expected = world.state().last_result
+    assert expected is not None
+    assert (expected.code, world.state().levels) == ("no_reason", {})
 
 
 def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
     """What another version earned says nothing of this one."""
-    climb(world)
+    earn_level(world)
     agents = yaml.safe_load(files()["agents.yaml"])
     agents["agents"][0]["version"] = "2"
     world.activate(files(**{"agents.yaml": yaml.safe_dump(agents)}))
@@ -285,7 +289,7 @@ def test_an_agent_begins_at_the_level_that_its_document_gives(world: World) -> N
 
 def test_what_is_asked_for_is_withdrawn_when_the_level_falls(world: World) -> None:
     """A sign-off that comes afterwards changes nothing."""
-    climb(world)
+    earn_level(world)
     for number in range(3):
         run(world, f"j{number}")
     assert changes(world)[-1] == ("requested", 1, 2)
@@ -317,13 +321,13 @@ def test_a_refusal_and_silence_begin_the_counting_anew(world: World, word: str) 
 
 def test_a_level_that_somebody_else_wrote_is_found(world: World) -> None:
     """`verify` recomputes every change of level; one that was altered stands out."""
-    climb(world)
+    earn_level(world)
     records = world.records()
-    place = next(at for at, record in enumerate(records) if record.topic == "agent.autonomy")
-    event = CODEC.decode(records[place].value)
+    index = next(at for at, record in enumerate(records) if record.topic == "agent.autonomy")
+    event = CODEC.decode(records[index].value)
     assert isinstance(event, LevelChanged)
     altered = CODEC.encode(msgspec.structs.replace(event, level=3))
-    records[place] = msgspec.structs.replace(records[place], value=altered)
+    records[index] = msgspec.structs.replace(records[index], value=altered)
     report = world.verified(records)
     assert {fault.topic for fault in report.faults} == {"agent.autonomy"}
 
@@ -352,7 +356,7 @@ def test_one_sees_what_the_next_level_would_have_let_through(world: World) -> No
     world.submit("other", "job.crm.read", agent="reader")
     first = ahead(world, 1)
     assert (first.intents, first.newly_spared) == (3, {"intents": 2, "approved": 1, "open": 1})
-    assert [each.job_id for each in first.widened] == ["read", "open"]
+    assert [widened_decision.job_id for widened_decision in first.widened] == ["read", "open"]
     second = ahead(world, 2)
     assert second.newly_spared == {"intents": 3, "approved": 1, "denied": 1, "open": 1}
     assert ahead(world, 0).widened_count == 0
@@ -362,14 +366,16 @@ def test_one_sees_what_the_next_level_would_have_let_through(world: World) -> No
 
 def test_what_was_judged_at_another_level_is_compared_with_that(world: World) -> None:
     """After the climb to 1, what was let through there is not spared by 2."""
-    climb(world, 1)
+    earn_level(world, 1)
     world.submit("read", "job.crm.read")
     world.submit("write", "job.crm.write")
-    found = ahead(world, 2)
-    assert [(each.job_id, each.before) for each in found.widened if each.job_id == "write"] == [
-        ("write", "REQUIRE_APPROVAL")
-    ]
-    assert "read" not in [each.job_id for each in found.widened]
+    impact_report = ahead(world, 2)
+    assert [
+        (widened_decision.job_id, widened_decision.before)
+        for widened_decision in impact_report.widened
+        if widened_decision.job_id == "write"
+    ] == [("write", "REQUIRE_APPROVAL")]
+    assert "read" not in [widened_decision.job_id for widened_decision in impact_report.widened]
 
 
 def test_only_jobs_of_the_named_topics_count() -> None:
@@ -379,7 +385,7 @@ def test_only_jobs_of_the_named_topics_count() -> None:
     for number in range(4):
         run(world, f"x{number}", "job.x.read", succeeded=number < 3)
     assert changes(world) == []
-    climb(world)
+    earn_level(world)
     assert world.events("agent.autonomy", LevelChanged)[0].errors_count == 0
     world.submit("bad", "job.forbidden")
     assert changes(world)[-1] == ("demoted", 1, 0)

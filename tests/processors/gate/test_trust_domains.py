@@ -33,13 +33,13 @@ def test_a_level_is_earned_in_a_domain_of_topics(domains: World) -> None:
     assert level_request(domains).domain == "crm"
     sign_off(domains, "approve")
     assert in_domains(domains) == [("requested", "crm", 1), ("promoted", "crm", 1)]
-    for topic, said in (
+    for topic, expected in (
         ("job.crm.read", ("ALLOW", 1)),
         ("job.pay.read", ("REQUIRE_APPROVAL", 0)),
         ("job.x.read", ("REQUIRE_APPROVAL", 0)),
     ):
         domains.submit(topic, topic)
-        assert decided(domains) == said
+        assert decided(domains) == expected
     assert domains.verified().clean
 
 
@@ -49,13 +49,15 @@ def test_an_incident_costs_the_level_everywhere(domains: World) -> None:
     run(domains, "a", "job.crm.read")
     run(domains, "b", "job.pay.read")
     report_incident(domains)
-    found = domains.events("agent.autonomy", LevelChanged)
-    assert [(each.change, each.domain) for each in found[-3:]] == [
+    level_changed_events = domains.events("agent.autonomy", LevelChanged)
+    assert [(level_changed.change, level_changed.domain) for level_changed in level_changed_events[-3:]] == [
         ("demoted", None),
         ("demoted", "crm"),
         ("demoted", "pay"),
     ]
-    assert [each.number for each in found] == list(range(1, len(found) + 1))
+    assert [level_changed.number for level_changed in level_changed_events] == list(
+        range(1, len(level_changed_events) + 1)
+    )
     domains.submit("next", "job.pay.read")
     assert decided(domains) == ("REQUIRE_APPROVAL", 0)
     assert domains.verified().clean
@@ -90,7 +92,7 @@ def test_a_document_gives_a_level_by_domain() -> None:
     assert decided(world) == ("ALLOW", 1)
 
 
-def test_the_auditor_reads_the_levels_that_the_gate_judged_by(room: AuditStore) -> None:
+def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: AuditStore) -> None:
     """A level is given when an agent is first judged in a domain; what policies say before or after gives none."""
     world = World(giving(1, crm=2))
     world.submit("a", "job.x.read")
@@ -100,8 +102,8 @@ def test_the_auditor_reads_the_levels_that_the_gate_judged_by(room: AuditStore) 
             world.submit(world.number("job"), topic)
             assert decided(world) == ("ALLOW", 1)
     report_incident(world)
-    project(room, world.records())
-    assert rows(room, "SELECT domain, level, change, by, held_until IS NULL FROM autonomy_history") == [
+    project(audit_store, world.records())
+    assert rows(audit_store, "SELECT domain, level, change, by, held_until IS NULL FROM autonomy_history") == [
         ["", 1, "given", "person/ken", 0],
         ["", 0, "demoted", "operator/olga", 1],
         ["crm", 1, "given", "person/ken", 0],
@@ -115,5 +117,5 @@ def test_the_next_level_is_tried_in_its_domain_only(domains: World) -> None:
     domains.submit("a", "job.crm.write")
     domains.submit("b", "job.pay.write")
     policy = compile_bundle(parse_bundle(files(**{"levels.yaml": DOMAINS})))
-    found = compute_log_impact(domains.records(), CODEC, policy, override=LevelOverride("deployer", 2, "pay"))
-    assert [each.job_id for each in found.widened] == ["b"]
+    impact_report = compute_log_impact(domains.records(), CODEC, policy, override=LevelOverride("deployer", 2, "pay"))
+    assert [widened_decision.job_id for widened_decision in impact_report.widened] == ["b"]

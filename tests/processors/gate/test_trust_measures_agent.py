@@ -58,9 +58,9 @@ def next_level(world: World, **fields: Any) -> int | None:
 def score(world: World, folder: Path) -> tuple[int, int]:
     """Successes and errors, on which the gate and the web UI agree."""
     with closing(Index(folder, PROJECTIONS, int)) as index:
-        page = Follower(index)
-        page.check(world)
-        return page.score(world).successes, page.score(world).errors
+        follower = Follower(index)
+        follower.check(world)
+        return follower.score(world).successes, follower.score(world).errors
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import yaml
 from test_audits import AUDIT, LEVELS, begin_epoch, files, find, refusal, run
-from test_control_world import GLASS, say
+from test_control_world import GLASS, send_command
 from test_control_world import files as with_roles
 from world import PEOPLE, World
 
@@ -19,8 +19,10 @@ ALL = AUDIT.replace("rate: 0.5", "rate: 1.0").replace("read: 0.5", "read: 1.0")
 
 
 def asked(world: World, job_id: str, kind: str) -> ApprovalRequest:
-    found = [event for event in world.events("approval.requests", ApprovalRequest) if event.job_id == job_id]
-    return next(each for each in found if each.kind == kind)
+    approval_requests = [
+        event for event in world.events("approval.requests", ApprovalRequest) if event.job_id == job_id
+    ]
+    return next(approval_request for approval_request in approval_requests if approval_request.kind == kind)
 
 
 def counted(world: World) -> tuple[int, int]:
@@ -31,8 +33,8 @@ def counted(world: World) -> tuple[int, int]:
     return last.successes_count, last.errors_count
 
 
-def resolve(world: World, request: ApprovalRequest, word: Any, **more: Any) -> None:
-    verdict = world.verdict(request.job_id, word, "mia", request_id=request.request_id, **more)
+def resolve(world: World, request: ApprovalRequest, word: Any, **overrides: Any) -> None:
+    verdict = world.verdict(request.job_id, word, "mia", request_id=request.request_id, **overrides)
     found = {"policy_snapshot": request.policy_snapshot, "job_hash": request.job_hash}
     world.signed(PEOPLE["mia"], "approval.verdicts", verdict.desk, msgspec.structs.replace(verdict, **found))
     world.run()
@@ -45,16 +47,16 @@ def test_a_job_that_a_review_and_an_audit_find_wrong_is_one_error(first: str) ->
     world = World(files(**{"audit-policy.yaml": ALL, "autonomy.yaml": LEVELS, **roles}))
     begin_epoch(world)
     run(world, "good", "job.x")
-    say(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 3_600_000)
+    send_command(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 3_600_000)
     world.submit("j", "job.ask.now")
     (grant,) = world.grants("j")
     world.start(grant)
     world.finish(grant)
     review, sample = asked(world, "j", "break_glass"), asked(world, "j", "audit")
     assert sample.approved_by == ["rosa"]
-    for each in (review, sample) if first == "review" else (sample, review):
-        said = {"choice": "wrong", "error_class": "c", "severity": "low"} if each is sample else {}
-        resolve(world, each, "deny", **said)
+    for approval_request in (review, sample) if first == "review" else (sample, review):
+        expected = {"choice": "wrong", "error_class": "c", "severity": "low"} if approval_request is sample else {}
+        resolve(world, approval_request, "deny", **expected)
     assert world.last("agent.audits", Finding).job_id == "j"
     assert counted(world) == (1, 1)
     assert world.verified().clean
@@ -74,7 +76,7 @@ def test_a_job_id_that_comes_again_is_another_job() -> None:
     world.start(grant)
     world.finish(grant)
     drawn = [event for event in world.events("agent.audits", AuditDrawn) if event.job_id == "same"]
-    assert len({each.request_id for each in drawn}) == 2
+    assert len({draw.request_id for draw in drawn}) == 2
     resolve(world, old, "deny", choice="harmful", error_class="c", severity="high")
     newer = world.request("same")
     assert newer.request_id != old.request_id
@@ -89,7 +91,7 @@ def test_a_finding_on_an_agent_that_is_gone_stands_in_the_log() -> None:
     world = World(first)
     begin_epoch(world)
     run(world, "j", "job.x")
-    agents = [each for each in yaml.safe_load(first["agents.yaml"])["agents"] if each["id"] != "deployer"]
+    agents = [agent for agent in yaml.safe_load(first["agents.yaml"])["agents"] if agent["id"] != "deployer"]
     world.activate({**first, "agents.yaml": yaml.safe_dump({"agents": agents})})
     find(world, "j", "wrong", "mia")
     assert world.last("agent.audits", Finding).finding == "wrong"

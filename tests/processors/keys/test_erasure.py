@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import Erasing, asked, erasing, granted, held, incidents, quarantined
+from erasure_world import ErasureWorld, asked, granted, held, incidents, make_erasure_world, quarantined
 from world import agent_key, ids
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
@@ -15,11 +15,11 @@ from sluicegate.schemas.events import Closed, Output, Refused, Result
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Erasing:
-    return erasing(tmp_path)
+def world(tmp_path: Path) -> ErasureWorld:
+    return make_erasure_world(tmp_path)
 
 
-def test_a_held_job_ends_when_it_would_be_judged(world: Erasing) -> None:
+def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
     """It cannot be judged any more, so it is over; nothing loops, nobody is accused."""
     held(world)
     world.erase("j1")
@@ -33,7 +33,7 @@ def test_a_held_job_ends_when_it_would_be_judged(world: Erasing) -> None:
 
 
 @pytest.mark.parametrize("edits", [False, True])
-def test_an_approved_job_ends_when_it_would_be_granted(world: Erasing, edits: bool) -> None:
+def test_an_approved_job_ends_when_it_would_be_granted(world: ErasureWorld, edits: bool) -> None:
     """Nobody could read what people agreed to: it is granted to no worker, edited or not."""
     asked(world)
     changes: dict[str, Any] = {}
@@ -48,7 +48,7 @@ def test_an_approved_job_ends_when_it_would_be_granted(world: Erasing, edits: bo
     assert world.verified().faults == []
 
 
-def test_the_output_of_an_erased_job_ends_it_and_does_not_leave(world: Erasing) -> None:
+def test_the_output_of_an_erased_job_ends_it_and_does_not_leave(world: ErasureWorld) -> None:
     """Its handler has run: the job has a result that says so, and nothing in it."""
     granted(world)
     grant = world.grants("j1")[-1]
@@ -62,31 +62,31 @@ def test_the_output_of_an_erased_job_ends_it_and_does_not_leave(world: Erasing) 
         output_hash=hashlib.sha256(content).hexdigest(),
         output_size_bytes=len(content),
     )
-    world.plain("job.outputs", "deployer", output)
+    world.write_unsigned("job.outputs", "deployer", output)
     world.erase("j1")
     world.run()
-    found = world.last("job.results", Result)
-    assert (found.output_safety_decision, found.rule, found.output) == ("QUARANTINE", PAYLOAD_ERASED, None)
+    result = world.last("job.results", Result)
+    assert (result.output_safety_decision, result.rule, result.output) == ("QUARANTINE", PAYLOAD_ERASED, None)
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert not incidents(world)
     assert world.verified().faults == []
 
 
 @pytest.mark.parametrize(("choice", "word"), [("release", "approve"), ("release_redacted", "approve")])
-def test_a_held_output_cannot_be_released_once_it_is_erased(world: Erasing, choice: str, word: Any) -> None:
+def test_a_held_output_cannot_be_released_once_it_is_erased(world: ErasureWorld, choice: str, word: Any) -> None:
     """The job ends with a result without output, and the request is over."""
     quarantined(world)
     world.erase("j1")
     world.decide("j1", word, choice=choice)
-    found = world.last("job.results", Result)
-    assert (found.output_safety_decision, found.rule, found.output) == ("QUARANTINE", PAYLOAD_ERASED, None)
-    assert (found.choice, found.redaction_details) == (choice, [])
+    result = world.last("job.results", Result)
+    assert (result.output_safety_decision, result.rule, result.output) == ("QUARANTINE", PAYLOAD_ERASED, None)
+    assert (result.choice, result.redaction_details) == (choice, [])
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert not incidents(world)
     assert world.verified().faults == []
 
 
-def test_destroying_needs_no_key(world: Erasing) -> None:
+def test_destroying_needs_no_key(world: ErasureWorld) -> None:
     """An erased output can still be destroyed by people's word."""
     quarantined(world)
     world.erase("j1")
@@ -95,15 +95,15 @@ def test_destroying_needs_no_key(world: Erasing) -> None:
     assert world.verified().faults == []
 
 
-def test_what_comes_under_an_erased_key_is_refused_and_is_no_incident(world: Erasing) -> None:
+def test_what_comes_under_an_erased_key_is_refused_and_is_no_incident(world: ErasureWorld) -> None:
     """An agent that sends its job again cannot know; a job that nobody can read is not judged."""
     intent = world.submit("j1", "job.pay.out", b'{"amount":100,"final":false}')
     other = world.intent("j2", "job.pay.out", b'{"amount":100,"final":false}')
     world.erase("j1")
     world.erase("j2")
-    for each in (intent, other):
-        world.signed(agent_key("deployer"), "job.intents", "deployer", each)
+    for item in (intent, other):
+        world.signed(agent_key("deployer"), "job.intents", "deployer", item)
         world.run()
         refused = world.last("job.decisions", Refused)
-        assert (refused.job_id, refused.code, refused.incident) == (each.job_id, PAYLOAD_ERASED, False)
+        assert (refused.job_id, refused.code, refused.incident) == (item.job_id, PAYLOAD_ERASED, False)
     assert world.verified().faults == []

@@ -11,15 +11,15 @@ import pytest
 from erasure_world import (
     FILES,
     PHASES,
-    Erasing,
+    ErasureWorld,
     asked,
     breached,
     changed,
     done,
-    erasing,
     finish,
     granted,
     held,
+    make_erasure_world,
     pay,
     quarantined,
 )
@@ -42,13 +42,13 @@ from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Erasing:
-    return erasing(tmp_path)
+def world(tmp_path: Path) -> ErasureWorld:
+    return make_erasure_world(tmp_path)
 
 
 @pytest.mark.parametrize("phase", PHASES)
 @pytest.mark.parametrize("whose", ["job", "agent"])
-def test_what_stands_in_the_log_is_verified_after_an_erasure(world: Erasing, phase: Any, whose: str) -> None:
+def test_what_stands_in_the_log_is_verified_after_an_erasure(world: ErasureWorld, phase: Any, whose: str) -> None:
     """In every phase: decisions are recomputed from their facts, and counted apart."""
     phase(world)
     assert world.verified().clean
@@ -63,7 +63,7 @@ def test_what_stands_in_the_log_is_verified_after_an_erasure(world: Erasing, pha
 @pytest.mark.parametrize(
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny")]
 )
-def test_what_people_released_is_verified_after_an_erasure(world: Erasing, choice: str, word: Any) -> None:
+def test_what_people_released_is_verified_after_an_erasure(world: ErasureWorld, choice: str, word: Any) -> None:
     """What left stands as it left; destroying asks for no key, before or after."""
     quarantined(world)
     world.decide("j1", word, choice=choice)
@@ -74,7 +74,7 @@ def test_what_people_released_is_verified_after_an_erasure(world: Erasing, choic
 @pytest.mark.parametrize(
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny"), ("", "")]
 )
-def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: Erasing, choice: str, word: Any) -> None:
+def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: ErasureWorld, choice: str, word: Any) -> None:
     """That an attempt broke a constraint stands in events of their own: no content is needed to hold its output."""
     breached(world)
     if word:
@@ -85,7 +85,7 @@ def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: Erasing
     assert any("`rule`, `reason`" in fault.message for fault in report.faults)
 
 
-def test_a_breach_that_no_event_tells_of_is_found(world: Erasing) -> None:
+def test_a_breach_that_no_event_tells_of_is_found(world: ErasureWorld) -> None:
     """What is held for a breach was held by one that stands in the log."""
     quarantined(world)
     world.erase("j1")
@@ -94,7 +94,7 @@ def test_a_breach_that_no_event_tells_of_is_found(world: Erasing) -> None:
 
 
 @pytest.mark.parametrize("released", [False, True])
-def test_what_left_stands_under_the_key_of_its_job(world: Erasing, released: bool) -> None:
+def test_what_left_stands_under_the_key_of_its_job(world: ErasureWorld, released: bool) -> None:
     """An envelope in a result under another key would not have gone with the job."""
     if released:
         quarantined(world)
@@ -111,7 +111,7 @@ def test_what_left_stands_under_the_key_of_its_job(world: Erasing, released: boo
     assert any("`output`" in fault.message for fault in changed(world, Result, moved).faults)
 
 
-def test_an_output_that_was_not_what_its_worker_said_is_the_journals_word(world: Erasing) -> None:
+def test_an_output_that_was_not_what_its_worker_said_is_the_journals_word(world: ErasureWorld) -> None:
     """Whether hash and size were those of the output only the output could tell."""
     granted(world)
     grant = world.grants("j1")[-1]
@@ -123,7 +123,7 @@ def test_an_output_that_was_not_what_its_worker_said_is_the_journals_word(world:
     assert (report.faults, report.as_recorded) == ([], {"Refused": 1})
 
 
-def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: Erasing) -> None:
+def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: ErasureWorld) -> None:
     """What rests on hashes alone is recomputed though the content is gone."""
     asked(world)
     pay(world)
@@ -136,7 +136,7 @@ def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: Er
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_an_edited_job_that_is_held_is_verified(world: Erasing, before: bool) -> None:
+def test_an_edited_job_that_is_held_is_verified(world: ErasureWorld, before: bool) -> None:
     """Its hash stands in the journal; erased before it is granted it ends, erased afterwards it stands."""
     asked(world)
     sealed = world.keys.seal(b'{"amount":40}', bytes(16), world.request("j1").payload.key_id)
@@ -156,7 +156,7 @@ def test_an_edited_job_that_is_held_is_verified(world: Erasing, before: bool) ->
     assert world.verified().faults == []
 
 
-def test_edits_that_could_not_be_applied_are_the_journals_word(world: Erasing) -> None:
+def test_edits_that_could_not_be_applied_are_the_journals_word(world: ErasureWorld) -> None:
     """Why a person's edit found nothing only the payload could tell; that it ended so is compared."""
     asked(world)
     sealed = world.keys.seal(b'["amount"]', bytes(16), world.request("j1").payload.key_id)
@@ -167,7 +167,7 @@ def test_edits_that_could_not_be_applied_are_the_journals_word(world: Erasing) -
     assert (report.faults, report.as_recorded) == ([], {"Closed": 1})
 
 
-def test_a_denial_by_schema_is_the_journals_word(world: Erasing) -> None:
+def test_a_denial_by_schema_is_the_journals_word(world: ErasureWorld) -> None:
     """What does not fit its schema no facts tell: it is counted apart, and what follows from it is compared."""
     pay(world, amount="x", final=False)
     world.submit("j2", "job.pay.out", b'{"amount":"x"}')
@@ -178,7 +178,7 @@ def test_a_denial_by_schema_is_the_journals_word(world: Erasing) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"{", b'{"amount":1,"amount":2}'])
-def test_a_refused_content_is_the_journals_word(world: Erasing, payload: bytes) -> None:
+def test_a_refused_content_is_the_journals_word(world: ErasureWorld, payload: bytes) -> None:
     """What was wrong with it nobody can see any more."""
     world.submit("j1", "job.pay.out", payload)
     assert world.last("job.decisions", Refused).code == "malformed"
@@ -187,7 +187,7 @@ def test_a_refused_content_is_the_journals_word(world: Erasing, payload: bytes) 
     assert (report.faults, report.as_recorded) == ([], {"Refused": 1})
 
 
-def test_an_edited_job_is_verified_after_an_erasure(world: Erasing) -> None:
+def test_an_edited_job_is_verified_after_an_erasure(world: ErasureWorld) -> None:
     """The edited payload's hash is the journal's word; who let it run, under what, is recomputed."""
     asked(world)
     key_id = world.request("j1").payload.key_id
@@ -201,7 +201,7 @@ def test_an_edited_job_is_verified_after_an_erasure(world: Erasing) -> None:
 
 
 @pytest.mark.parametrize("payload", [{"amount": 950}, {"final": True}, {"amount": True}, {"amount": "x"}, {"final": 1}])
-def test_every_kind_of_fact_is_recomputed_from(world: Erasing, payload: dict[str, Any]) -> None:
+def test_every_kind_of_fact_is_recomputed_from(world: ErasureWorld, payload: dict[str, Any]) -> None:
     """Numbers, truths, what is absent or of the wrong kind: a fact of 1 was true where only that fits."""
     pay(world, **payload)
     world.erase("j1")
@@ -210,7 +210,7 @@ def test_every_kind_of_fact_is_recomputed_from(world: Erasing, payload: dict[str
     assert "Decision" not in report.recomputed
 
 
-def test_what_comes_after_an_erased_job_is_still_recomputed(world: Erasing) -> None:
+def test_what_comes_after_an_erased_job_is_still_recomputed(world: ErasureWorld) -> None:
     """Windows and scores go on; only how often the same was tried rests on what is gone, and is the journal's word."""
     counts = []
     for number in range(6):
@@ -229,7 +229,7 @@ def test_what_comes_after_an_erased_job_is_still_recomputed(world: Erasing) -> N
     assert world.verified().faults == []
 
 
-def test_a_job_that_was_judged_and_waits_for_room_is_verified(world: Erasing) -> None:
+def test_a_job_that_was_judged_and_waits_for_room_is_verified(world: ErasureWorld) -> None:
     """Its decision is not written yet, or stands further on: nothing is called a fault for it."""
     world.activate(
         policy_files(**{**FILES, "bundle.yaml": "version: v9"}),
@@ -259,7 +259,7 @@ def test_a_job_that_was_judged_and_waits_for_room_is_verified(world: Erasing) ->
 
 @pytest.mark.parametrize("payload", [{"amount": 950}, {"amount": 100}])
 def test_a_decision_that_its_facts_do_not_give_is_found_after_an_erasure(
-    world: Erasing, payload: dict[str, Any]
+    world: ErasureWorld, payload: dict[str, Any]
 ) -> None:
     """Whoever turns a decision around cannot hide behind an erasure: the recorded facts say otherwise."""
     pay(world, **payload)
@@ -283,7 +283,9 @@ def test_a_decision_that_its_facts_do_not_give_is_found_after_an_erasure(
         (Quarantined, "output_safety_decision", "ALLOW"),
     ],
 )
-def test_what_does_not_need_the_content_is_compared(world: Erasing, cls: type[Any], field: str, value: Any) -> None:
+def test_what_does_not_need_the_content_is_compared(
+    world: ErasureWorld, cls: type[Any], field: str, value: Any
+) -> None:
     """An altered field is a fault after an erasure as before it."""
     quarantined(world)
     world.erase("j1")
@@ -292,7 +294,7 @@ def test_what_does_not_need_the_content_is_compared(world: Erasing, cls: type[An
 
 
 @pytest.mark.parametrize("field", ["output_hash", "result_hash", "output"])
-def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: Erasing, field: str) -> None:
+def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: ErasureWorld, field: str) -> None:
     """What review changed nothing in is the output itself, whether or not it can be read."""
     granted(world)
     finish(world, {"ok": True})
@@ -304,7 +306,7 @@ def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: Erasin
 
 
 @pytest.mark.parametrize("phase", PHASES)
-def test_an_erasure_without_a_word_in_the_log_is_a_fault(world: Erasing, phase: Any) -> None:
+def test_an_erasure_without_a_word_in_the_log_is_a_fault(world: ErasureWorld, phase: Any) -> None:
     """Keys that are gone with nobody saying so are no erasure."""
     phase(world)
     world.erase("j1", said=False)
@@ -318,7 +320,7 @@ def test_an_erasure_without_a_word_in_the_log_is_a_fault(world: Erasing, phase: 
 
 
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results"])
-def test_what_was_judged_after_its_key_was_gone_is_found(world: Erasing, topic: str) -> None:
+def test_what_was_judged_after_its_key_was_gone_is_found(world: ErasureWorld, topic: str) -> None:
     """A gate that could not read what it judged made its facts up."""
     done(world)
     world.erase("j1")
@@ -330,16 +332,16 @@ def test_what_was_judged_after_its_key_was_gone_is_found(world: Erasing, topic: 
     assert any("after it was erased" in fault.message for fault in world.verified(records).faults)
 
 
-def test_a_word_that_no_operator_signed_is_none(world: Erasing) -> None:
+def test_a_word_that_no_operator_signed_is_none(world: ErasureWorld) -> None:
     """Whoever deletes keys and writes the command without a signature has not erased."""
     asked(world)
     world.erase("j1", said=False)
     word = Command(command_id="c-x", kind="erase", scope="job:j1", by="operator/olga", reason="x")
-    world.plain("control.commands", "job:j1", word)
+    world.write_unsigned("control.commands", "job:j1", word)
     assert [fault.kind for fault in world.verified().faults] == ["erased"]
 
 
-def test_a_word_of_an_erasure_hides_nothing_while_the_key_is_there(world: Erasing) -> None:
+def test_a_word_of_an_erasure_hides_nothing_while_the_key_is_there(world: ErasureWorld) -> None:
     """A command alone makes nothing unreadable: what can be opened is recomputed whole."""
     pay(world, amount=950)
     world.command("erase", "job:j1", reason="x")
@@ -348,7 +350,7 @@ def test_a_word_of_an_erasure_hides_nothing_while_the_key_is_there(world: Erasin
     assert world.verified().recomputed["Decision"] == 1
 
 
-def test_a_refusal_as_erased_of_what_can_be_opened_is_found(world: Erasing) -> None:
+def test_a_refusal_as_erased_of_what_can_be_opened_is_found(world: ErasureWorld) -> None:
     """A gate cannot say that something is erased which is not."""
     intent = world.submit("j1", "job.pay.out", b'{"amount":100,"final":false}')
     world.erase("j1")

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from key_log import MemoryKeyLog, ledger_of
+from key_log import MemoryKeyLog, make_key_manager
 from waiting import until
 from world import World, agent_key, policy_files
 
@@ -42,7 +42,7 @@ class Service:
     def start(self, copy: bytes) -> None:
         write_private(self.path, copy)
         self.store = KeyStore(self.path)
-        self.ledger: KeyManager = ledger_of(self.store, self.events, lambda: self.now_ms)
+        self.ledger: KeyManager = make_key_manager(self.store, self.events, lambda: self.now_ms)
 
     def key(self, job: str = "j", agent: str = "deployer", at_ms: int = 0) -> bytes:
         key_id = job_key("default", agent, at_ms or self.now_ms, job)
@@ -220,11 +220,11 @@ def test_a_step_asks_once_for_all_jobs_of_a_month(service: Service) -> None:
 
 
 @pytest.mark.parametrize(
-    ("files", "said"),
+    ("files", "expected"),
     [({"keys/../../x": ""}, "was not made by"), ({"tenant": "acme"}, "of tenant `acme`"), ({}, "is in the way")],
 )
 def test_restore_harms_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], said: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: str
 ) -> None:
     """It writes nothing outside the run folder, nothing of another tenant, and over no file."""
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "run"))
@@ -233,7 +233,7 @@ def test_restore_harms_nothing(
         for name, content in {"keys/a": "", "tenant": "default", "keystore.db": "older", **files}.items():
             archive.writestr(name, content)
     (tmp_path / "b.zip").chmod(0o600)
-    with pytest.raises(BadInput, match=said):
+    with pytest.raises(BadInput, match=expected):
         restore(tmp_path / "b.zip")
     assert [path.read_bytes() for path in (tmp_path / "run").iterdir()] == [b"newer"]
 

@@ -25,9 +25,9 @@ HOST = "127.0.0.2"
 
 
 def prepared(run_dir: Path) -> Settings:
-    found = Settings(run_dir=run_dir)
-    tls.make_service_secrets(found)
-    return found
+    settings = Settings(run_dir=run_dir)
+    tls.make_service_secrets(settings)
+    return settings
 
 
 @contextmanager
@@ -45,13 +45,13 @@ def accepted(home: Settings) -> bytes:
 
 def elsewhere(folder: Path, port: int, certificates: bytes) -> KeyClient:
     """A client on a host that has only the certificates."""
-    found = Settings(run_dir=folder / "elsewhere", keys_url=f"https://{HOST}:{port}")
-    write_private(get_keys_dir(found) / "keys.crt", certificates)
-    return create_key_client(found, SUPPORT)
+    settings = Settings(run_dir=folder / "elsewhere", keys_url=f"https://{HOST}:{port}")
+    write_private(get_keys_dir(settings) / "keys.crt", certificates)
+    return create_key_client(settings, SUPPORT)
 
 
 def asked(client: KeyClient) -> bytes:
-    return client.ask(KeyResponse, key_id=key_of("j"), create=True).key
+    return client.request(KeyResponse, key_id=key_of("j"), create=True).key
 
 
 def test_another_host_gets_its_key_with_the_public_certificate_alone(world: World, tmp_path: Path) -> None:

@@ -87,8 +87,8 @@ class World:
         self.service = KeyService(self.answers, run_dir)
         self.service.start()
 
-    def keyring(self, signer: Signer, **more: Any) -> ServiceKeyring:
-        return ServiceKeyring(KeyClient(lambda: self.service.endpoint, signer, TENANT), **more)
+    def keyring(self, signer: Signer, **overrides: Any) -> ServiceKeyring:
+        return ServiceKeyring(KeyClient(lambda: self.service.endpoint, signer, TENANT), **overrides)
 
     def post(self, body: bytes, path: str = "/key", method: str = "POST", **headers: str) -> tuple[int, dict[str, Any]]:
         """What the service answers to any bytes at all."""
@@ -112,10 +112,10 @@ def question(key_id: str, **fields: Any) -> KeyRequest:
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[World]:
-    found = World(tmp_path / "run")
-    yield found
-    found.service.stop()
-    found.store.close()
+    world = World(tmp_path / "run")
+    yield world
+    world.service.stop()
+    world.store.close()
 
 
 @pytest.mark.parametrize(("signer", "agent"), [(SUPPORT, "support"), (OPS, "ops")])
@@ -376,17 +376,17 @@ def test_an_answer_that_holds_no_key_is_an_error(world: World, monkeypatch: pyte
 
 def test_many_askers_at_once_get_the_right_keys(world: World) -> None:
     """Threads of the service share the store; the month's unit is made once."""
-    found: dict[str, bytes] = {}
+    actual: dict[str, bytes] = {}
 
     def ask(job: str) -> None:
-        found[job] = world.keyring(SUPPORT, creates=True).leaf_to_seal(key_of(job))
+        actual[job] = world.keyring(SUPPORT, creates=True).leaf_to_seal(key_of(job))
 
     threads = [threading.Thread(target=ask, args=(f"j{number}",)) for number in range(16)]
     for thread in threads:
         thread.start()
-    for each in threads:
-        each.join()
-    assert found == {f"j{number}": world.store.leaf(key_of(f"j{number}")) for number in range(16)}
+    for item in threads:
+        item.join()
+    assert actual == {f"j{number}": world.store.leaf(key_of(f"j{number}")) for number in range(16)}
 
 
 SERVICE = """
@@ -396,11 +396,12 @@ from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.store import KeyStore
 sys.path.append(sys.argv[2])
-from key_log import ledger_of
+from key_log import make_key_manager
 run = Path(sys.argv[1])
 keys = {"agent/support": HmacKey("agent/support", b"s" * 32)}
 store = KeyStore(run / "keystore.db", make=True)
-service = KeyService(KeyResponder(ledger_of(store, []), "default", keys.get, lambda *_: False, lambda _: ()), run)
+manager = make_key_manager(store, [])
+service = KeyService(KeyResponder(manager, "default", keys.get, lambda *_: False, lambda _: ()), run)
 service.start()
 print(service.endpoint, flush=True)
 sys.stdin.read()

@@ -66,24 +66,24 @@ VERBS: Final = (
 def forms(text: str) -> list[bytes]:
     """What is looked for: the text, and forms in which it could be read back."""
     plain = text.encode()
-    found = [plain, text.encode("utf-16-le"), plain.hex().encode()]
+    forms = [plain, text.encode("utf-16-le"), plain.hex().encode()]
     for before in range(3):  # base64 looks different at each place in a group of three bytes
         whole = base64.b64encode(bytes(before) + plain).decode().rstrip("=")
-        found.append(whole[4 if before else 0 : -2].encode())
-    return found
+        forms.append(whole[4 if before else 0 : -2].encode())
+    return forms
 
 
 FORMS: Final = {secret: forms(secret) for secret in SECRETS}
 
 
-class Places:
+class Locations:
     """Where what was found: secrets, and the job id that everybody sees."""
 
     def __init__(self) -> None:
         self.secrets: set[tuple[str, str]] = set()
         self.seen: set[str] = set()
 
-    def look(self, kind: str, where: str, content: bytes) -> None:
+    def search(self, kind: str, where: str, content: bytes) -> None:
         for secret, wanted in FORMS.items():
             if any(form in content for form in wanted):
                 self.secrets.add((where, secret))
@@ -96,7 +96,7 @@ class Places:
                 with file.open("rb") as content:
                     rest = b""
                     while chunk := content.read(CHUNK_BYTES):
-                        self.look(kind, str(file.relative_to(folder)), rest + chunk)
+                        self.search(kind, str(file.relative_to(folder)), rest + chunk)
                         rest = chunk[-256:]
 
 
@@ -126,12 +126,12 @@ def ended(pending: Pending) -> Outcome:
     return found
 
 
-class Story:
+class Scenario:
     """What happens once, and what the people in it read."""
 
     def __init__(self, up: Tenant) -> None:
         self.settings, self.up = up.settings(), up
-        self.places, self.read = Places(), dict[str, Any]()
+        self.places, self.read = Locations(), dict[str, Any]()
         pools = [Worker(self.settings, name) for name in ("default", "deploy")]
         for worker in pools:
             work(worker)
@@ -214,24 +214,24 @@ class Story:
         auditor.coverage(WAIT_SEC)
         for name in [row[0] for row in auditor.query("SHOW TABLES").rows]:
             rows = auditor.query(f"SELECT * FROM {name} LIMIT 10000").rows  # a table's own name
-            self.places.look("clickhouse", f"table {name}", json.dumps(rows).encode())
+            self.places.search("clickhouse", f"table {name}", json.dumps(rows).encode())
         for words in VERBS:
-            self.read[words] = said(*words.split())
-            self.places.look("verbs", words, self.read[words].encode())
+            self.read[words] = run_cli(*words.split())
+            self.places.search("verbs", words, self.read[words].encode())
         for letter in json.loads(self.read["dead-letters --json"]):
-            shown = said("dead-letters", letter["letter"], "--json")
-            self.places.look("verbs", "dead-letters show", bytes.fromhex(json.loads(shown)["hex"]) + shown.encode())
-        self.read["status"] = json.loads(said("job", "status", SEEN, "--as", "researcher", "--json"))
+            shown = run_cli("dead-letters", letter["letter"], "--json")
+            self.places.search("verbs", "dead-letters show", bytes.fromhex(json.loads(shown)["hex"]) + shown.encode())
+        self.read["status"] = json.loads(run_cli("job", "status", SEEN, "--as", "researcher", "--json"))
 
 
-def said(*words: str) -> str:
+def run_cli(*args: str) -> str:
     """What a verb prints, errors too."""
     with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(out):
-        run(words)
+        run(args)
     return out.getvalue()
 
 
-def look_at_topics(settings: Settings, places: Places) -> set[str]:
+def look_at_topics(settings: Settings, places: Locations) -> set[str]:
     """Every record of the tenant, aborted ones too; the names of the topics."""
     consumer = Consumer(
         {
@@ -255,12 +255,12 @@ def look_at_topics(settings: Settings, places: Places) -> set[str]:
         while left:
             for message in consumer.consume(2_000, 5.0):
                 assert message.error() is None, message.error()
-                place = (str(message.topic()), int(message.partition() or 0))
+                position = (str(message.topic()), int(message.partition() or 0))
                 parts = [message.key() or b"", message.value() or b""]
                 parts += [value or b"" for _, value in message.headers() or ()]
-                kind = "changelogs" if "changelog" in place[0] else "topics"
-                places.look(kind, place[0], b"\0".join(parts))
-            for at in consumer.position([TopicPartition(*place) for place in left]):
+                kind = "changelogs" if "changelog" in position[0] else "topics"
+                places.search(kind, position[0], b"\0".join(parts))
+            for at in consumer.position([TopicPartition(*position) for position in left]):
                 if at.offset >= left[str(at.topic), at.partition]:
                     del left[str(at.topic), at.partition]
     finally:
@@ -276,31 +276,31 @@ def editable(policies: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def story(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Story:
+def scenario(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Scenario:
     """The whole story; then everything has ended, and is looked through."""
     folder = tmp_path_factory.mktemp("sealed")
     with pytest.MonkeyPatch.context() as patched, running_up(broker, kafka_dir, folder, TENANT, editable) as up:
         for name, value in up.environment.items():
             patched.setenv(name, value)
         patched.chdir(folder)
-        found = Story(up)
-        look_at_topics(found.settings, found.places)
-    found.places.look_at_files("run folder", folder / "run")
+        scenario = Scenario(up)
+        look_at_topics(scenario.settings, scenario.places)
+    scenario.places.look_at_files("run folder", folder / "run")
     # Not deeper: other tests delete their topics meanwhile.
     for segments in sorted((kafka_dir / "kafka" / "data").glob(f"*{TENANT}*")):
-        found.places.look_at_files("segments", segments, "*.log")
-    return found
+        scenario.places.look_at_files("segments", segments, "*.log")
+    return scenario
 
 
-def test_nothing_that_a_job_held_is_readable_anywhere(story: Story) -> None:
+def test_nothing_that_a_job_held_is_readable_anywhere(scenario: Scenario) -> None:
     """Payload, context, edits, raw output, result, and what a handler failed with: in no topic, file, table or line."""
-    assert story.places.secrets == set()
-    assert story.places.seen >= {"topics", "changelogs", "segments", "run folder", "clickhouse", "verbs"}
+    assert scenario.places.secrets == set()
+    assert scenario.places.seen >= {"topics", "changelogs", "segments", "run folder", "clickhouse", "verbs"}
 
 
-def test_whom_it_concerns_reads_it(story: Story) -> None:
+def test_whom_it_concerns_reads_it(scenario: Scenario) -> None:
     """The agent its results as they may leave, reviewers what a request carries, the worker what was approved."""
-    read = story.read
+    read = scenario.read
     assert read["redacted"] == {"who": "[REDACTED]", "card": "[REDACTED]", "ok": True}
     assert read["status"]["outcome"]["value"] == read["redacted"]
     assert read["failed"]["error"]["message"] == "no customer with [REDACTED]"
@@ -316,14 +316,14 @@ def test_whom_it_concerns_reads_it(story: Story) -> None:
     assert read["other content"] == "id_reused"
 
 
-def test_who_recomputes_opens_it(story: Story) -> None:
+def test_who_recomputes_opens_it(scenario: Scenario) -> None:
     """`verify` finds nothing amiss, and `policy impact` leaves no sealed payload out."""
-    assert json.loads(story.read["verify --json"])["clean"] is True
-    impact = json.loads(story.read["policy impact --policies policies --json"])
+    assert json.loads(scenario.read["verify --json"])["clean"] is True
+    impact = json.loads(scenario.read["policy impact --policies policies --json"])
     assert impact["ok"] is True
     assert impact["skipped"] == {}
 
 
-def test_an_agent_outlives_a_killed_key_service(story: Story) -> None:
+def test_an_agent_outlives_a_killed_key_service(scenario: Scenario) -> None:
     """It waits until the service is back, instead of failing or leaving its payload in the clear."""
-    assert story.read["after a kill"]["who"] == "[REDACTED]"
+    assert scenario.read["after a kill"]["who"] == "[REDACTED]"

@@ -31,15 +31,15 @@ TELL: list[dict[str, Any]] = [{}]
 
 
 @pytest.fixture
-def outside(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[World]:
     with world(tmp_path) as found:
         yield found
 
 
-def channels(outside: World) -> dict[str, Channel]:
+def channels(receivers: World) -> dict[str, Channel]:
     """One of each kind."""
-    hook = {"url": outside.receiver.outside.url, "secret": outside.secret("hook", WEBHOOK_SECRET)}
-    found = outside.document(
+    hook = {"url": receivers.receiver.outside.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
+    found = receivers.document(
         slack={"slack": CHANNEL, "tell": TELL},
         hook={"webhook": hook, "tell": TELL},
         mail={"mail": ["a@example.com", "b@example.com"], "tell": TELL},
@@ -47,14 +47,14 @@ def channels(outside: World) -> dict[str, Channel]:
     return build_channels(NotifyDocument.model_validate(found))
 
 
-def news(**more: Any) -> Notification:
-    found = NotificationBuilder("https://gate.example.com").build(opened("r1", **more), CAUSE)
-    assert found is not None
-    return found
+def make_notification(**overrides: Any) -> Notification:
+    notification = NotificationBuilder("https://gate.example.com").build(opened("r1", **overrides), CAUSE)
+    assert notification is not None
+    return notification
 
 
-def send(channel: Channel, ref: str | None = None, **more: Any) -> SendResult:
-    return asyncio.run(channel.send(news(**more), "notice-1", ref))
+def send(channel: Channel, ref: str | None = None, **overrides: Any) -> SendResult:
+    return asyncio.run(channel.send(make_notification(**overrides), "notice-1", ref))
 
 
 def actions(found: dict[str, Any]) -> list[str]:
@@ -65,13 +65,13 @@ def actions(found: dict[str, Any]) -> list[str]:
 
 def test_what_others_wrote_steers_nothing() -> None:
     """No link, no call to everybody, no hidden character, no overlong text: whatever an agent calls itself."""
-    found = news(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
-    said = build_message(found, in_place=True)
-    assert list(block_faults({"channel": CHANNEL, **said})) == []
-    assert "&lt;!channel&gt;" in said["text"]
-    assert {block["text"]["type"] for block in said["blocks"] if "text" in block and "*Decide" not in str(block)} == {
-        "plain_text"
-    }
+    notification = make_notification(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
+    expected = build_message(notification, in_place=True)
+    assert list(block_faults({"channel": CHANNEL, **expected})) == []
+    assert "&lt;!channel&gt;" in expected["text"]
+    assert {
+        block["text"]["type"] for block in expected["blocks"] if "text" in block and "*Decide" not in str(block)
+    } == {"plain_text"}
 
 
 def test_plain_text_is_one_visible_line() -> None:
@@ -83,10 +83,10 @@ def test_plain_text_is_one_visible_line() -> None:
 
 def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
     """Everything else has the way to the web UI, where all of it is seen; so has the outcome."""
-    assert actions(build_message(news(), in_place=True)) == [APPROVE, DENY, OPEN]
-    assert actions(build_message(news(), in_place=False)) == [OPEN]
-    assert actions(build_message(news(tier="medium"), in_place=True)) == [OPEN]
-    assert actions(build_message(news(kind="output"), in_place=True)) == [OPEN]
+    assert actions(build_message(make_notification(), in_place=True)) == [APPROVE, DENY, OPEN]
+    assert actions(build_message(make_notification(), in_place=False)) == [OPEN]
+    assert actions(build_message(make_notification(tier="medium"), in_place=True)) == [OPEN]
+    assert actions(build_message(make_notification(kind="output"), in_place=True)) == [OPEN]
     ended = NotificationBuilder().build(resolved("r1"), CAUSE)
     assert ended is not None
     assert actions(build_message(ended, in_place=True)) == []
@@ -94,47 +94,47 @@ def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
 
 def test_a_second_look_does_not_lead_to_the_first() -> None:
     """Its message names neither agent nor action, and its end names neither person nor verdict."""
-    room = NotificationBuilder()
-    found = room.build(opened("r2", kind="second_review"), CAUSE)
-    ended = room.build(resolved("r2", "denied", kind="second_review"), CAUSE)
-    assert found is not None
+    builder = NotificationBuilder()
+    notification = builder.build(opened("r2", kind="second_review"), CAUSE)
+    ended = builder.build(resolved("r2", "denied", kind="second_review"), CAUSE)
+    assert notification is not None
     assert ended is not None
-    assert (found.agent_id, found.topic, found.reason) == (None, None, None)
+    assert (notification.agent_id, notification.topic, notification.reason) == (None, None, None)
     assert (ended.title, ended.outcome, ended.by) == ("Done", "done", None)
 
 
 def test_who_comes_later_hears_of_it() -> None:
     """A request that is moved to another queue, or takes one more person before its grant, is told anew."""
-    room = NotificationBuilder()
-    room.remember(opened("r1", tier="high"))
+    builder = NotificationBuilder()
+    builder.remember(opened("r1", tier="high"))
     about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}
     moved = Handled(**journal(), **about, handling_id="h1", word="move", by="oversight/oversight", queue="leads")
     drawn: dict[str, Any] = {"agent_id": "a", "probability": "1", "drawn": True, "epoch": 1}
-    found = room.build(moved, CAUSE)
-    assert found is not None
-    assert (found.subject, found.title, found.queue, found.topic) == (
+    notification = builder.build(moved, CAUSE)
+    assert notification is not None
+    assert (notification.subject, notification.title, notification.queue, notification.topic) == (
         "opened",
         "Moved to leads",
         "leads",
         "job.mail.send",
     )
-    assert room.build(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
-    second = room.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
+    assert builder.build(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
+    second = builder.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
     assert second is not None
     assert (second.title, second.queue) == ("One more approval needed", "ops")
-    assert room.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
+    assert builder.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
 
 
-def test_each_channel_sends(outside: World) -> None:
+def test_each_channel_sends(receivers: World) -> None:
     """Slack says what the message is called; the webhook's signature is right; one mail goes to all addresses."""
-    found = channels(outside)
-    assert send(found["slack"]) == SendResult("sent", ref=f"{CHANNEL}/1700000000.000000")
-    assert send(found["slack"], ref=f"{CHANNEL}/1700000000.000000").word == "sent"
-    assert (len(outside.slack.posted), len(outside.slack.updated), outside.slack.faults) == (1, 1, [])
-    assert send(found["hook"]).word == "sent"
-    assert outside.receiver.taken[0][0] == "notice-1"
-    assert send(found["mail"]).word == "sent"
-    assert "To: a@example.com, b@example.com" in outside.mail.mails[0]
+    actual = channels(receivers)
+    assert send(actual["slack"]) == SendResult("sent", ref=f"{CHANNEL}/1700000000.000000")
+    assert send(actual["slack"], ref=f"{CHANNEL}/1700000000.000000").status == "sent"
+    assert (len(receivers.slack.posted), len(receivers.slack.updated), receivers.slack.faults) == (1, 1, [])
+    assert send(actual["hook"]).status == "sent"
+    assert receivers.receiver.taken[0][0] == "notice-1"
+    assert send(actual["mail"]).status == "sent"
+    assert "To: a@example.com, b@example.com" in receivers.mail.mails[0]
 
 
 @pytest.mark.parametrize(
@@ -146,65 +146,68 @@ def test_each_channel_sends(outside: World) -> None:
         ("close", "unknown", "the answer was cut off"),
     ],
 )
-def test_what_slack_says_is_what_is_known(outside: World, fate: str, word: str, detail: str) -> None:
+def test_what_slack_says_is_what_is_known(receivers: World, fate: str, word: str, detail: str) -> None:
     """A clear no may be tried again; an error after which the message may stand there may not."""
-    outside.slack.fates = [fate]
-    answer = send(channels(outside)["slack"])
-    assert answer.word == word
+    receivers.slack.fates = [fate]
+    answer = send(channels(receivers)["slack"])
+    assert answer.status == word
     assert detail in (answer.detail or "")
 
 
 @pytest.mark.parametrize(
     ("status", "word"), [(202, "sent"), (301, "refused"), (404, "refused"), (503, "refused"), (500, "unknown")]
 )
-def test_a_webhooks_status_is_what_is_known(outside: World, status: int, word: str) -> None:
+def test_a_webhooks_status_is_what_is_known(receivers: World, status: int, word: str) -> None:
     """No redirect is followed; after a server's error its work may have been done."""
-    outside.receiver.statuses = [status]
-    assert send(channels(outside)["hook"]).word == word
+    receivers.receiver.statuses = [status]
+    assert send(channels(receivers)["hook"]).status == word
 
 
-def test_a_mail_server_may_refuse_until_it_has_the_text(outside: World) -> None:
+def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> None:
     """One refused address keeps nobody else from the mail; silence after the text is no answer."""
-    mail = channels(outside)["mail"]
-    outside.mail.refuses = {"RCPT TO:<A@": "550 no such person"}
+    mail = channels(receivers)["mail"]
+    receivers.mail.refuses = {"RCPT TO:<A@": "550 no such person"}
     assert send(mail).detail == "1 of 2 addresses refused; 250 taken"
-    outside.mail.refuses = {"RCPT": "550 no such person"}
-    assert send(mail).word == "refused"
-    outside.mail.refuses = {"DATA": "451 later"}
+    receivers.mail.refuses = {"RCPT": "550 no such person"}
+    assert send(mail).status == "refused"
+    receivers.mail.refuses = {"DATA": "451 later"}
     assert send(mail) == SendResult("refused", "451 later")
-    outside.mail.refuses, outside.mail.closes_after_data = {}, True
-    assert send(mail).word == "unknown"
+    receivers.mail.refuses, receivers.mail.closes_after_data = {}, True
+    assert send(mail).status == "unknown"
 
 
-def test_without_a_connection_nobody_was_told(outside: World) -> None:
+def test_without_a_connection_nobody_was_told(receivers: World) -> None:
     """So it may be tried again."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))  # bound and not listening: nothing answers there
         url = f"http://127.0.0.1:{taken.getsockname()[1]}"
-        document = outside.document(ops={"slack": CHANNEL, "tell": TELL})
+        document = receivers.document(ops={"slack": CHANNEL, "tell": TELL})
         document["slack"]["url"] = url
         document["mail"]["port"] = taken.getsockname()[1]
         document["channels"]["mail"] = {"mail": ["a@example.com"], "tell": TELL}
         for channel in build_channels(NotifyDocument.model_validate(document)).values():
             answer = send(channel)
-            assert answer.word == "refused"
+            assert answer.status == "refused"
             assert "no connection" in (answer.detail or "")
 
 
-def test_a_title_is_only_text_in_slack_and_mail(outside: World) -> None:
+def test_a_title_is_only_text_in_slack_and_mail(receivers: World) -> None:
     """A value mentions nobody, and cannot end its quotation through an encoded word. What is cut is repeated whole."""
     line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
-    titled, mail = msgspec.structs.replace(news(), job_title=line), channels(outside)["mail"]
+    titled, mail = msgspec.structs.replace(make_notification(), job_title=line), channels(receivers)["mail"]
     assert isinstance(mail, MailChannel)
     assert mail.build_mail(titled, "n")["Subject"].count("”") == 1
-    said = build_message(titled, in_place=False)
-    assert said["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
-    assert said["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
+    expected = build_message(titled, in_place=False)
+    assert expected["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
+    assert expected["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
 
 
 def test_the_message_about_a_held_output_has_its_title() -> None:
     """It comes with the request."""
-    room, sealed = NotificationBuilder(), seal_title(Title((TitlePart("List all"),)), NoKeyring(), "")
-    told = room.build(opened("r1", kind="output", title=sealed), CAUSE)
-    assert told is not None
-    assert asyncio.run(TitleResolver(room, KeyringTitleReader(NoKeyring())).add_title(told)).job_title == "List all"
+    builder, sealed = NotificationBuilder(), seal_title(Title((TitlePart("List all"),)), NoKeyring(), "")
+    notification = builder.build(opened("r1", kind="output", title=sealed), CAUSE)
+    assert notification is not None
+    assert (
+        asyncio.run(TitleResolver(builder, KeyringTitleReader(NoKeyring())).add_title(notification)).job_title
+        == "List all"
+    )

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from fixtures_kafka import TenantFactory
-from notify_process import Desk, notifying
+from notify_process import Desk, running_notify
 from notify_world import CHANNEL, World, world
 
 from sluicegate.schemas.events import Notice
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.campaign
 
 
 @pytest.fixture
-def outside(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[World]:
     with world(tmp_path) as found:
         yield found
 
@@ -43,10 +43,10 @@ def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
     return {(notice.channel, notice.request_id or ""): notice.word for notice in last.values()}
 
 
-def told_or_unknown(outside: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
+def told_or_unknown(receivers: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
     """Everybody was told at most once, and what the log says of it is true; how often each outcome came."""
-    posted = Counter([message["blocks"][-1]["elements"][0]["text"] for message in outside.slack.posted])
-    assert outside.slack.faults == []
+    posted = Counter([message["blocks"][-1]["elements"][0]["text"] for message in receivers.slack.posted])
+    assert receivers.slack.faults == []
     assert posted.keys() <= set(requests)
     assert set(posted.values()) <= {1}, posted
     found = outcomes(notices)
@@ -58,39 +58,39 @@ def told_or_unknown(outside: World, notices: list[Notice], requests: list[str]) 
     return Counter(found.values())
 
 
-def run_over_kills(settings: Settings, outside: World, folder: Path, kills: int, count: int) -> Counter[str]:
+def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: int, count: int) -> Counter[str]:
     """Open requests while notify is killed each time after a random number of Slack's calls, some in the middle."""
     rng = random.Random(11)
-    outside.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
+    receivers.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
     desk = Desk(settings)
     requests = [f"r{number}" for number in range(count)]
     for number in range(kills):
-        goal = outside.slack.asked + rng.randrange(1, max(2, count // (kills + 1)))
+        goal = receivers.slack.asked + rng.randrange(1, max(2, count // (kills + 1)))
         # Two times in three Slack is in the middle of a call, having taken the message or not; else notify is anywhere.
         if fate := ("late", "hang", "")[number % 3]:
-            outside.slack.fates = ["ok"] * (goal - outside.slack.asked - 1) + [fate]
-        with notifying(settings, folder, ready=number == 0) as process:
+            receivers.slack.fates = ["ok"] * (goal - receivers.slack.asked - 1) + [fate]
+        with running_notify(settings, folder, ready=number == 0) as process:
             if number == 0:  # its channel has begun
                 for request_id in requests:
                     desk.open(request_id)
-            outside.slack.wait(lambda slack, goal=goal: slack.asked >= goal)  # type: ignore[misc]  # bound for the lambda
+            receivers.slack.wait(lambda slack, goal=goal: slack.asked >= goal)  # type: ignore[misc]  # bound for the lambda
             process.kill()
-        outside.slack.fates = []
-    with notifying(settings, folder) as process:
+        receivers.slack.fates = []
+    with running_notify(settings, folder) as process:
         notices = desk.notices(
-            lambda found: len({each.request_id for each in found if each.word != "intended"}) == count
+            lambda found: len({item.request_id for item in found if item.word != "intended"}) == count
         )
         assert process.health()["ready"] is True
         assert process.terminate() == 0
-    return told_or_unknown(outside, notices, requests)
+    return told_or_unknown(receivers, notices, requests)
 
 
-def test_nobody_is_told_twice_over_kills(settings: Settings, outside: World, tmp_path: Path) -> None:
+def test_nobody_is_told_twice_over_kills(settings: Settings, receivers: World, tmp_path: Path) -> None:
     """Two `kill -9`, both in the middle of a send, of which one arrived: each is told once, or shown `unknown`."""
-    assert run_over_kills(settings, outside, tmp_path, 2, 40) == {"sent": 38, "unknown": 2}
+    assert run_over_kills(settings, receivers, tmp_path, 2, 40) == {"sent": 38, "unknown": 2}
 
 
-def test_nobody_is_told_twice_over_many_kills(settings: Settings, outside: World, tmp_path: Path) -> None:
+def test_nobody_is_told_twice_over_many_kills(settings: Settings, receivers: World, tmp_path: Path) -> None:
     """The same with six hundred requests and thirty kills."""
-    found = run_over_kills(settings, outside, tmp_path, 30, 600)
-    assert found["sent"] >= 600 - 30
+    actual = run_over_kills(settings, receivers, tmp_path, 30, 600)
+    assert actual["sent"] >= 600 - 30

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from fixtures_kafka import TenantFactory
-from notify_process import Desk, notifying
+from notify_process import Desk, running_notify
 from notify_world import CHANNEL, WEBHOOK_SECRET, World, world
 from waiting import until
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.kafka
 
 
 @pytest.fixture
-def outside(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[World]:
     with world(tmp_path) as found:
         yield found
 
@@ -33,61 +33,61 @@ def desk(settings: Settings) -> Desk:
 
 
 def test_a_request_is_told_and_its_message_shows_the_outcome(
-    settings: Settings, outside: World, desk: Desk, tmp_path: Path
+    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
 ) -> None:
     """Slack gets one message per request, which is changed when the request ends; others get what they asked for."""
-    webhook = {"url": outside.receiver.outside.url, "secret": outside.secret("hook", WEBHOOK_SECRET)}
-    outside.write(
+    webhook = {"url": receivers.receiver.outside.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
+    receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"], "queues": ["ops"]}]},
         hook={"webhook": webhook, "tell": [{"kinds": ["opened", "alarm", "resolved"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["escalated"], "tiers": ["high"]}]},
     )
     desk.open("before")  # nobody is told of what was before a channel began
-    with notifying(settings, tmp_path) as process:
+    with running_notify(settings, tmp_path) as process:
         desk.open("r1")
         desk.open("r2", queue="finance", tier="high")
         desk.alarm("nobody may take `r2`")
         desk.escalate("r2")
         desk.resolve("r1")
-        outside.slack.wait(lambda slack: len(slack.updated) == 1)
-        outside.receiver.wait(4)
-        found = desk.notices(lambda notices: len([notice for notice in notices if notice.word == "sent"]) >= 7)
+        receivers.slack.wait(lambda slack: len(slack.updated) == 1)
+        receivers.receiver.wait(4)
+        notices = desk.notices(lambda notices: len([notice for notice in notices if notice.word == "sent"]) >= 7)
         assert process.health()["ready"] is True
         assert process.terminate() == 0
-    assert outside.slack.faults == []
-    assert [message["blocks"][-1]["elements"][0]["text"] for message in outside.slack.posted] == ["r1"]
-    assert outside.slack.updated[0]["text"] == "Approved: job.mail.send"
-    told = [(said["type"], said["data"].get("request_id")) for _, said in outside.receiver.taken]
-    assert told == [("request.opened", "r1"), ("request.opened", "r2"), ("alarm", None), ("request.resolved", "r1")]
-    assert "Subject: Escalated to leads: job.mail.send" in outside.mail.mails[0]
-    words = [notice.word for notice in found if notice.channel == "ops"]
+    assert receivers.slack.faults == []
+    assert [message["blocks"][-1]["elements"][0]["text"] for message in receivers.slack.posted] == ["r1"]
+    assert receivers.slack.updated[0]["text"] == "Approved: job.mail.send"
+    messages = [(expected["type"], expected["data"].get("request_id")) for _, expected in receivers.receiver.taken]
+    assert messages == [("request.opened", "r1"), ("request.opened", "r2"), ("alarm", None), ("request.resolved", "r1")]
+    assert "Subject: Escalated to leads: job.mail.send" in receivers.mail.mails[0]
+    words = [notice.word for notice in notices if notice.channel == "ops"]
     assert words == ["intended", "sent", "intended", "sent"]
 
 
 def test_a_channel_that_does_not_get_through_is_an_alarm(
-    settings: Settings, outside: World, desk: Desk, tmp_path: Path
+    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
 ) -> None:
     """Each refusal is in the log, the health page names the channel, others are told; then all is well again."""
-    outside.write(
+    receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["alarm"]}]},
     )
-    outside.slack.fates = ["not_in_channel"] * 5
-    with notifying(settings, tmp_path) as process:
+    receivers.slack.fates = ["not_in_channel"] * 5
+    with running_notify(settings, tmp_path) as process:
         desk.open("given-up")
-        found = desk.notices(
+        notices = desk.notices(
             lambda notices: any(notice.subject == "warning" and notice.word == "sent" for notice in notices)
         )
         health = until(lambda: {} if (found := process.health())["ready"] else found)
         assert health["running"] is True
         assert health["trouble"] == "channel `ops` fails: not_in_channel"
-        assert "Subject: Channel ops fails" in outside.mail.mails[0]
+        assert "Subject: Channel ops fails" in receivers.mail.mails[0]
         desk.open("told")  # its first attempt is refused, the second gets through
-        found = desk.notices(
+        notices = desk.notices(
             lambda notices: any(notice.subject == "channel" and notice.word == "sent" for notice in notices)
         )
         until(lambda: process.health()["ready"])
-    words = [(notice.request_id, notice.word, notice.attempt) for notice in found if notice.subject == "opened"]
+    words = [(notice.request_id, notice.word, notice.attempt) for notice in notices if notice.subject == "opened"]
     given_up = [("given-up", word, attempt) for attempt in (1, 2, 3, 4) for word in ("intended", "refused")]
     assert words == [
         *given_up,
@@ -101,6 +101,6 @@ def test_a_channel_that_does_not_get_through_is_an_alarm(
 def test_a_file_that_cannot_be_used_ends_the_process_for_good(settings: Settings, tmp_path: Path) -> None:
     """To start again would not help: exit code 2, and its log says what is wrong."""
     (tmp_path / "notify.yaml").write_text("channels: {ops: {slack: C1}}")
-    with notifying(settings, tmp_path, ready=False) as process:
+    with running_notify(settings, tmp_path, ready=False) as process:
         assert process.wait() == 2
         assert "`tell` is missing" in process.log.read_text()

@@ -24,23 +24,23 @@ def test_a_request_is_decided_in_slack(
     broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`up` starts notify because there is a file; the desk takes the click as Rosa's verdict."""
-    with world(tmp_path) as outside:
-        file = outside.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
+    with world(tmp_path) as receivers:
+        file = receivers.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
         monkeypatch.setenv("SLUICEGATE_NOTIFY_FILE", str(file))
         with running_up(broker, kafka_dir, tmp_path, "slacked") as up:
             settings = up.settings().model_copy(update={"notify_file": file})
             with Agent(settings, "supporter") as agent, Reviewer(settings, "rosa") as rosa:
                 agent.submit("job.kb.article.update", {"text": "new"}, ask="is this right?")
-                outside.slack.wait(lambda slack: len(slack.posted) == 1)
-                buttons = outside.slack.posted[0]["blocks"][-2]["elements"]
-                assert buttons[0]["action_id"] == APPROVE, outside.slack.posted
+                receivers.slack.wait(lambda slack: len(slack.posted) == 1)
+                buttons = receivers.slack.posted[0]["blocks"][-2]["elements"]
+                assert buttons[0]["action_id"] == APPROVE, receivers.slack.posted
                 actions = create_slack_actions(settings, {"U1": "rosa"}.get, lambda _: rosa)
                 assert actions is not None
                 payload = {
                     "type": "block_actions",
                     "user": {"id": "U1"},
                     "actions": [buttons[0]],
-                    "response_url": f"{outside.slack.outside.url}/answer",
+                    "response_url": f"{receivers.slack.outside.url}/answer",
                 }
                 body = urllib.parse.urlencode({"payload": json.dumps(payload)}).encode()
                 now = str(int(time.time()))
@@ -49,7 +49,7 @@ def test_a_request_is_decided_in_slack(
                     "x-slack-signature": compute_signature(SIGNING_SECRET, now, body),
                 }
                 assert actions.handle(headers, body).status == 200
-                outside.slack.wait(lambda slack: len(slack.updated) == 1)
+                receivers.slack.wait(lambda slack: len(slack.updated) == 1)
                 actions.close()
-        assert outside.slack.updated[0]["text"] == "Approved: job.kb.article.update"
-        assert "rosa" in json.dumps(outside.slack.updated[0]["blocks"])
+        assert receivers.slack.updated[0]["text"] == "Approved: job.kb.article.update"
+        assert "rosa" in json.dumps(receivers.slack.updated[0]["blocks"])

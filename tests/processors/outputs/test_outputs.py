@@ -166,7 +166,7 @@ def test_signs_of_life_keep_the_lease(world: World) -> None:
     world.start(grant)
     for _ in range(5):
         world.advance(20)
-        world.plain(
+        world.write_unsigned(
             "job.starts",
             grant.agent_id,
             Progressed(**ids(grant), worker_id="w1", note=seal(b"half", bytes(SALT_BYTES))),
@@ -189,7 +189,7 @@ def test_jobs_of_an_agent_share_a_timer_and_each_keeps_its_own_lease(world: Worl
     asked = [event for event in world.events("timer.requests", TimerRequest) if event.owner == "outputs"]
     assert len(asked) == 1 + max(0, others + 1 - LEASES_MAX)
     grant = grant_of(world)
-    world.plain("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w1"))
+    world.write_unsigned("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w1"))
     world.advance(10)
     assert world.events("job.results", AttemptEnded) == []
     world.advance(2)
@@ -203,7 +203,7 @@ def test_a_start_that_was_appended_too_late_lapses(world: World) -> None:
     """`ended: lapsed` after a start: nothing ran, the gate grants the next attempt."""
     grant = grant_of(world)
     world.start(grant)
-    world.plain("job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w1", outcome="lapsed"))
+    world.write_unsigned("job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w1", outcome="lapsed"))
     world.run()
     assert world.last("job.results", AttemptEnded).outcome == "lapsed"
     assert [grant.attempt for grant in world.grants("j1")] == [1, 2]
@@ -213,7 +213,7 @@ def test_a_refused_grant_is_an_incident_and_leaves_the_attempt_open(world: World
     """A forged copy that a worker refuses does not stop the true one."""
     grant = grant_of(world)
     refused = GrantRefused(**ids(grant), worker_id="w1", granted_seq=1, code="grant_altered", message="hash differs")
-    world.plain("job.starts", grant.agent_id, refused)
+    world.write_unsigned("job.starts", grant.agent_id, refused)
     world.run()
     assert (refusal(world).code, refusal(world).subject, refusal(world).incident) == ("grant_altered", "grant", True)
     world.start(grant)
@@ -234,6 +234,6 @@ def test_a_failed_handler_is_a_result_too(world: World) -> None:
 def test_another_agents_key_is_misrouted(world: World) -> None:
     """The key of a worker's event is its agent."""
     grant = grant_of(world)
-    world.plain("job.starts", "other", Ended(**ids(grant), worker_id="w1", outcome="finished"))
+    world.write_unsigned("job.starts", "other", Ended(**ids(grant), worker_id="w1", outcome="finished"))
     world.run()
     assert refusal(world).code == "misrouted"

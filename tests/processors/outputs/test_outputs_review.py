@@ -30,8 +30,8 @@ PAGED = {"customer": {"name": "Ann", "ssn": SSN}, "internal_notes": "called twic
 LEAKED = {"note": "use ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8", "ok": True, "ssn": SSN}
 
 
-def actions(**more: Any) -> str:
-    return yaml.safe_dump({"actions": [{"topics": ["job.crm.*"], "risk_tags": ["read"], **more}]})
+def actions(**overrides: Any) -> str:
+    return yaml.safe_dump({"actions": [{"topics": ["job.crm.*"], "risk_tags": ["read"], **overrides}]})
 
 
 @pytest.fixture
@@ -51,13 +51,13 @@ def finish(world: World, value: Any, **changes: Any) -> None:
 
 
 def result(world: World) -> Result:
-    (found,) = world.events("job.results", Result)
-    return found
+    (result,) = world.events("job.results", Result)
+    return result
 
 
-def opened(found: Result) -> Any:
-    assert found.output is not None
-    return json.loads(unseal(found.output)[0])
+def opened(result: Result) -> Any:
+    assert result.output is not None
+    return json.loads(unseal(result.output)[0])
 
 
 def decide(world: World, choice: str | None, word: Any = "approve", **changes: Any) -> None:
@@ -70,32 +70,32 @@ def breach(world: World, constraint: str = "network_allowlist", **changes: Any) 
     )
     for name, value in changes.items():
         setattr(event, name, value)
-    world.plain("job.starts", "deployer", event)
+    world.write_unsigned("job.starts", "deployer", event)
     world.run()
 
 
 def test_an_output_without_a_finding_leaves_as_it_came(world: World) -> None:
     """ALLOW: the very bytes, and both hashes are of them."""
     finish(world, {"orders": [1, 2]})
-    found = result(world)
-    assert (found.output_safety_decision, found.redaction_details) == ("ALLOW", [])
-    assert (opened(found), found.result_hash) == ({"orders": [1, 2]}, found.output_hash)
+    actual = result(world)
+    assert (actual.output_safety_decision, actual.redaction_details) == ("ALLOW", [])
+    assert (opened(actual), actual.result_hash) == ({"orders": [1, 2]}, actual.output_hash)
 
 
 def test_what_is_for_nobody_outside_is_taken_out(world: World) -> None:
     """REDACT: the reviewed document, one detail a field, hashes of both versions, the snapshot and the rule."""
     finish(world, PAGED)
-    found = result(world)
-    assert opened(found) == {"customer": {"name": "Ann", "ssn": "[REDACTED]"}, "total": 12.5}
-    assert found.output_safety_decision == "REDACT"
-    details = {(detail.field, detail.reason, detail.action) for detail in found.redaction_details}
+    actual = result(world)
+    assert opened(actual) == {"customer": {"name": "Ann", "ssn": "[REDACTED]"}, "total": 12.5}
+    assert actual.output_safety_decision == "REDACT"
+    details = {(detail.field, detail.reason, detail.action) for detail in actual.redaction_details}
     assert details == {
         ("customer.ssn", "PII detected", "replaced with [REDACTED]"),
         ("internal_notes", "Internal-only data in customer-facing output", "field removed"),
     }
-    assert (found.original_fields_redacted, found.rule) == (2, "customer")
-    assert found.result_hash != found.output_hash
-    assert found.classes == ["ssn"]
+    assert (actual.original_fields_redacted, actual.rule) == (2, "customer")
+    assert actual.result_hash != actual.output_hash
+    assert actual.classes == ["ssn"]
 
 
 def test_the_audience_of_the_topic_chooses_the_rule() -> None:
@@ -133,17 +133,17 @@ def test_a_person_decides_what_becomes_of_it(world: World, choice: str, word: An
     """Released whole, released redacted, or destroyed: one result, with who chose and why."""
     finish(world, LEAKED)
     decide(world, choice, word)
-    found = result(world)
-    assert (found.output_safety_decision, found.choice, found.by, found.reason) == (
+    actual = result(world)
+    assert (actual.output_safety_decision, actual.choice, actual.by, actual.reason) == (
         decision,
         choice,
         "person/ken",
         "because",
     )
     if choice == "destroy":
-        assert (found.output, found.result_hash) == (None, "")
+        assert (actual.output, actual.result_hash) == (None, "")
     else:
-        assert ("ghp_" in json.dumps(opened(found))) == (choice == "release")
+        assert ("ghp_" in json.dumps(opened(actual))) == (choice == "release")
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert world.verified().clean
 
@@ -152,8 +152,8 @@ def test_nobody_decides_in_time_and_it_never_leaves(world: World) -> None:
     """Expired is not destroyed: no choice, nobody's name, and still nothing leaves."""
     finish(world, LEAKED)
     world.advance(3600)
-    found = result(world)
-    assert (found.output_safety_decision, found.output, found.choice, found.by) == ("QUARANTINE", None, None, None)
+    actual = result(world)
+    assert (actual.output_safety_decision, actual.output, actual.choice, actual.by) == ("QUARANTINE", None, None, None)
     assert world.verified().clean
 
 
@@ -211,9 +211,9 @@ def test_an_owner_does_not_release_an_output_of_their_agent(world: World) -> Non
 def test_a_failed_attempts_words_are_reviewed_as_well(world: World) -> None:
     """An exception's text can leak what its arguments held."""
     finish(world, {"error": {"type": "KeyError", "message": f"no customer with {SSN}"}}, succeeded=False)
-    found = result(world)
-    assert (found.succeeded, found.output_safety_decision) == (False, "REDACT")
-    assert SSN not in json.dumps(opened(found))
+    actual = result(world)
+    assert (actual.succeeded, actual.output_safety_decision) == (False, "REDACT")
+    assert SSN not in json.dumps(opened(actual))
 
 
 def test_what_is_no_json_is_held_and_can_only_be_released_whole_or_destroyed(world: World) -> None:
@@ -267,7 +267,7 @@ def test_an_attempt_that_overran_has_failed_and_is_not_run_again() -> None:
     world.submit("j1", "job.crm.list")
     world.start(grant_of(world))
     ended = Ended(**ids(grant_of(world)), worker_id="w1", outcome="overran", detail="ran longer than 5 s")
-    world.plain("job.starts", "deployer", ended)
+    world.write_unsigned("job.starts", "deployer", ended)
     world.run()
     assert world.last("job.results", AttemptEnded).outcome == "overran"
     closed = world.last("job.decisions", Closed)
@@ -282,7 +282,7 @@ def test_a_worker_that_cannot_keep_a_constraint_runs_nothing(code: str, grants: 
     world.submit("j1", "job.crm.list")
     grant = grant_of(world)
     refusal = GrantRefused(**ids(grant), worker_id="w1", granted_seq=grant.granted_seq, code=code, message="said")
-    world.plain("job.starts", "deployer", refusal)
+    world.write_unsigned("job.starts", "deployer", refusal)
     world.run()
     assert len(world.grants("j1")) == grants
     assert [event.outcome for event in world.events("job.decisions", Closed)] == ["failed"] * (grants == 1)
@@ -304,8 +304,8 @@ def test_who_looks_at_what_is_masked_is_on_record(world: World) -> None:
     """A view is an event of the desk; it changes nothing else."""
     finish(world, LEAKED)
     view(world)
-    found = world.last("approval.events", ViewAccepted)
-    assert (found.approver_id, found.request_id) == ("ken", world.request("j1").request_id)
+    view_accepted = world.last("approval.events", ViewAccepted)
+    assert (view_accepted.approver_id, view_accepted.request_id) == ("ken", world.request("j1").request_id)
     decide(world, "destroy", "deny")
     assert world.verified().clean
 

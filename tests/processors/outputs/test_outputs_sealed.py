@@ -48,9 +48,9 @@ def everything(world: World) -> bytes:
 def test_what_was_redacted_stands_nowhere(world: World) -> None:
     """Payload, raw output, result, state, headers: what is sealed is not readable, what leaves holds no finding."""
     ran(world, {"ssn": SSN, "ok": True})
-    found = world.last("job.results", Result)
-    assert found.output is not None
-    assert json.loads(world.keys.open(found.output)[0]) == {"ssn": "[REDACTED]", "ok": True}
+    result = world.last("job.results", Result)
+    assert result.output is not None
+    assert json.loads(world.keys.open(result.output)[0]) == {"ssn": "[REDACTED]", "ok": True}
     assert SSN.encode() not in everything(world)
     assert world.verified().clean
 
@@ -68,10 +68,10 @@ def test_a_held_output_is_readable_nowhere_while_and_after_it_is_held(world: Wor
     world.decide("j1", word, choice=choice)
     for secret in (TOKEN, SSN):
         assert secret.encode() not in everything(world)
-    found = world.last("job.results", Result)
-    if found.output is not None:
-        assert not parse_key_id(found.output.key_id).request
-        assert (TOKEN.encode() in world.keys.open(found.output)[0]) == (choice == "release")
+    result = world.last("job.results", Result)
+    if result.output is not None:
+        assert not parse_key_id(result.output.key_id).request
+        assert (TOKEN.encode() in world.keys.open(result.output)[0]) == (choice == "release")
     assert world.verified().clean
 
 

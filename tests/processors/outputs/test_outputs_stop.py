@@ -37,7 +37,7 @@ def answer(world: World, word: Any = "stopped", worker: str = "w1", **changes: A
     """A worker answers a stop of the job's attempt."""
     grant = grant_of(world)
     given: dict[str, Any] = {**ids(grant), "worker_id": worker, "command_id": "c1", "answer": word, **changes}
-    world.plain("job.starts", grant.agent_id, StopAnswered(**given))
+    world.write_unsigned("job.starts", grant.agent_id, StopAnswered(**given))
     world.run()
 
 
@@ -45,7 +45,7 @@ def revoke(world: World, **changes: Any) -> None:
     """A worker refuses the job's grant as revoked."""
     grant = grant_of(world)
     given: dict[str, Any] = {**ids(grant), "worker_id": "w1", "granted_seq": grant.granted_seq, "message": "revoked"}
-    world.plain("job.starts", grant.agent_id, GrantRefused(code="revoked", **{**given, **changes}))
+    world.write_unsigned("job.starts", grant.agent_id, GrantRefused(code="revoked", **{**given, **changes}))
     world.run()
 
 
@@ -98,7 +98,9 @@ def test_a_stopped_job_ends_as_failed_and_is_not_run_again(world: World) -> None
     grant = grant_of(world)
     world.start(grant)
     answer(world)
-    world.plain("job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w1", outcome="stopped", detail="Stopped"))
+    world.write_unsigned(
+        "job.starts", grant.agent_id, Ended(**ids(grant), worker_id="w1", outcome="stopped", detail="Stopped")
+    )
     world.finish(grant, b'{"error":{"type":"Stopped","message":"asked to stop"}}', succeeded=False)
     assert not world.last("job.results", Result).succeeded
     assert world.last("job.decisions", Closed).outcome == "failed"
@@ -191,8 +193,8 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
     readable = outputs_._readable
 
     def one_topic_first(*given: Any, **named: Any) -> Any:
-        found = list(readable(*given, **named))
-        return [each for each in found if each.record is not None and each.record.topic == first] or found
+        entries = list(readable(*given, **named))
+        return [entry for entry in entries if entry.record is not None and entry.record.topic == first] or entries
 
     monkeypatch.setattr(outputs_, "_readable", one_topic_first)
     world.engines = [gate_, outputs_, *others]

@@ -34,9 +34,9 @@ def reviewed(document: Any, policy: OutputPolicy = SHIPPED, audience: AudienceKi
 
 def leaves(document: Any, audience: AudienceKind = "customer") -> Any:
     """The document that leaves, or would by `release_redacted`."""
-    said = reviewed(document, audience=audience)
-    assert said.redacted is not None
-    return json.loads(said.redacted)
+    review = reviewed(document, audience=audience)
+    assert review.redacted is not None
+    return json.loads(review.redacted)
 
 
 @pytest.mark.parametrize(
@@ -167,12 +167,12 @@ def test_what_only_looks_like_it_stays(document: Any) -> None:
 def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceKind) -> None:
     """Details are kept for ever and in the clear: no key stands there in which anything was found, allowed or not."""
     document = {MAIL: {"inner": [{"ssn": SSN}]}, f"n {SSN}": {"x": KEY}, "10.1.2.3": {"iban": IBAN}}
-    said = reviewed(document, audience=audience)
-    assert said.details
-    told = json.dumps(
-        [[detail.field, detail.reason, detail.action] for detail in (*said.details, *said.redacted_details)]
+    expected = reviewed(document, audience=audience)
+    assert expected.details
+    output = json.dumps(
+        [[detail.field, detail.reason, detail.action] for detail in (*expected.details, *expected.redacted_details)]
     )
-    assert not any(value in told + said.reason for value in (MAIL, SSN, "10.1.2.3", KEY, IBAN))
+    assert not any(value in output + expected.reason for value in (MAIL, SSN, "10.1.2.3", KEY, IBAN))
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_what_was_found_in_a_run_takes_the_whole_run() -> None:
     assert leaves({"a": f"data {run} end"}) == {"a": "data [REDACTED] end"}
 
 
-def own(pattern: str) -> OutputPolicy:
+def policy_with_detector(pattern: str) -> OutputPolicy:
     """A policy with one detector of its own."""
     text = f"default: {{}}\ndetectors: [{{ id: a, class: x, pattern: '{pattern}' }}]\n"
     return compile_bundle(parse_bundle({OUTPUT_POLICY_FILE: text})).output_policy
@@ -214,17 +214,17 @@ def own(pattern: str) -> OutputPolicy:
 )
 def test_no_pattern_of_a_user_reads_a_document_over_and_over(pattern: str, document: Callable[[int], Any]) -> None:
     """Work grows with the document, not with its square."""
-    policy = own(pattern)
+    policy = policy_with_detector(pattern)
     assert grows_with_its_input(lambda size: reviewed(document(size), policy), 4_000)
 
 
 def test_a_pattern_that_reads_far_lets_nothing_out() -> None:
     """What stands behind a match that read far is met when the document is looked through again, or it is held."""
-    policy = own("(EMP-[0-9]+)[^,]*")
+    policy = policy_with_detector("(EMP-[0-9]+)[^,]*")
     for gap in (10, 5_000):
-        said = reviewed({"x": f"EMP-1 {'y' * gap} EMP-2 {'y' * gap} EMP-3"}, policy)
-        assert said.decision == "REDACT"
-        assert said.document is not None
-        assert b"EMP" not in said.document
-    said = reviewed({"x": f"EMP-1 {'y' * 5_000} " * 20}, policy)
-    assert (said.decision, said.redacted) == ("QUARANTINE", None)
+        expected = reviewed({"x": f"EMP-1 {'y' * gap} EMP-2 {'y' * gap} EMP-3"}, policy)
+        assert expected.decision == "REDACT"
+        assert expected.document is not None
+        assert b"EMP" not in expected.document
+    expected = reviewed({"x": f"EMP-1 {'y' * 5_000} " * 20}, policy)
+    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)

@@ -51,15 +51,15 @@ def epoch(number: int, began: int, ended: int = 0, master: bytes = MASTER) -> Ep
 @pytest.mark.parametrize(
     ("epochs", "now_ms", "expected"),
     [
-        ((), 0, DueCommand(begins=1)),
+        ((), 0, DueCommand(start_epoch=1)),
         ((epoch(1, 0),), 1_000, None),
         ((epoch(1, 0),), DAY * 1_000 - 1, None),
-        ((epoch(1, 0),), DAY * 1_000, DueCommand(begins=2)),
-        ((epoch(4, 0, master=b"x" * 32),), 1_000, DueCommand(begins=5)),
+        ((epoch(1, 0),), DAY * 1_000, DueCommand(start_epoch=2)),
+        ((epoch(4, 0, master=b"x" * 32),), 1_000, DueCommand(start_epoch=5)),
         ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS, None),
-        ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS + MARGIN_MS, DueCommand(tells=1)),
+        ((epoch(1, 0, 1_000), epoch(2, 1_000)), 1_000 + REVEAL_AFTER_MS + MARGIN_MS, DueCommand(reveal_epoch=1)),
         ((epoch(1, 0, 1_000, b"x" * 32), epoch(2, 1_000)), 500_000, None),
-        ((epoch(1, 0, 9), epoch(2, 9, 99), epoch(3, 99)), 500_000, DueCommand(tells=1)),
+        ((epoch(1, 0, 9), epoch(2, 9, 99), epoch(3, 99)), 500_000, DueCommand(reveal_epoch=1)),
     ],
 )
 def test_what_is_due_follows_from_the_log(epochs: tuple[Epoch, ...], now_ms: int, expected: DueCommand | None) -> None:
@@ -88,8 +88,8 @@ class Running:
     def tick(self) -> str | None:
         now_ms = self.world.log.clock_ms
         self.oversight.back_off_if_refused(self.world.state(), now_ms)
-        found = self.oversight.tick(now_ms)
-        return None if found is None else f"{found.kind} {found.epoch}"
+        command = self.oversight.tick(now_ms)
+        return None if command is None else f"{command.kind} {command.epoch}"
 
 
 def test_epochs_begin_end_and_are_told() -> None:
@@ -142,9 +142,9 @@ def test_the_next_scale_comes_from_what_the_last_epoch_has_seen() -> None:
     run(world, "m", "job.pay.bill", payload=b'{"amount":6000}')
     world.log.advance(DAY * 1_000)
     running.tick()
-    found = world.state().epoch
-    assert found is not None
-    scale = float(found.scale)
+    epoch = world.state().epoch
+    assert epoch is not None
+    scale = float(epoch.scale)
     assert (4 * 0.3 * scale + 2 * 0.05 * scale) / 6 == pytest.approx(0.1, abs=1e-6)
 
 
@@ -181,8 +181,8 @@ def test_oversight_gives_epochs_and_revokes_single_jobs_and_nothing_else(
     trusted = {**OPERATORS, OVERSIGHT.key_id: Ed25519Verifier(OVERSIGHT.public())}
     for terms_of in (load_snapshot_terms, None):
         state = ControlFold(CODEC, "default", trusted, terms_of)(ControlState(), record)
-        assert state.last is not None
-        assert state.last.code == code
+        assert state.last_result is not None
+        assert state.last_result.code == code
         assert [revocation.scope for revocation in state.revocations] == (
             ["job:a/j1"] if (kind, code) == ("revoke", None) else []
         )
@@ -195,9 +195,9 @@ def test_at_the_limit_no_secret_epoch_is_dropped_and_the_next_is_refused() -> No
     for number in range(1, UNREVEALED_MAX + 2):
         begin_epoch(world, number, master=b"x" * 32)
     state = world.state()
-    assert state.last is not None
-    assert (state.last.code, state.epochs[0].number, len(state.epochs)) == ("too_many_epochs", 1, UNREVEALED_MAX)
-    assert find_due_command(state, 0, DAY, MASTER) == DueCommand(begins=UNREVEALED_MAX + 1)
+    assert state.last_result is not None
+    assert (state.last_result.code, state.epochs[0].number, len(state.epochs)) == ("too_many_epochs", 1, UNREVEALED_MAX)
+    assert find_due_command(state, 0, DAY, MASTER) == DueCommand(start_epoch=UNREVEALED_MAX + 1)
     fields: dict[str, Any] = {"epoch": UNREVEALED_MAX + 1, "commitment": "0" * 64, "scale": "1"}
     command = Command(command_id="c", kind="epoch", scope="everything", by=OVERSIGHT.key_id, **fields)
     assert len(apply_epoch_command(state.epochs, command, OVERSIGHT.key_id, state.at_ms)) == UNREVEALED_MAX + 1
@@ -235,7 +235,7 @@ def test_the_mix_is_read_from_the_log(tenant: TenantFactory) -> None:
             publisher.publish(AUDITS, f"agent-{number}".encode(), CODEC.encode(event), headers)
     finally:
         publisher.close()
-    found = count_strata(oversight._read_audit_events(settings, CODEC, 0), 1)
-    assert found == {"read": 15, "prod": 5}
+    actual = count_strata(oversight._read_audit_events(settings, CODEC, 0), 1)
+    assert actual == {"read": 15, "prod": 5}
     spec = next(spec for spec in TOPICS if spec.name == AUDITS)
     assert "oversight" in spec.readers

@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 import pytest
-from desk_day import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, Day
+from desk_day import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, DeskJournal
 from fixtures_kafka import TenantFactory
 from test_oversight import OVERSIGHT
 from world import CODEC, OPERATORS, TENANT, World, policy_files
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.kafka
 TRUSTED = {**OPERATORS, OVERSIGHT.key_id: Ed25519Verifier(OVERSIGHT.public())}
 
 
-class Overseen:
+class OversightHarness:
     """Oversight over a desk that a test writes; its commands go to a control log that everybody folds."""
 
     def __init__(self) -> None:
@@ -37,17 +37,17 @@ class Overseen:
         self.world = World(policy_files(**files))
         self.world.fold = ControlFold(CODEC, TENANT, TRUSTED, load_snapshot_terms)
         self.world.log.clock_ms = BEGAN_MS
-        self.day = Day()
+        self.day = DeskJournal()
         self.said: list[Alarm | Handling] = []
         self.commands = 0
         self.begin()
 
     def begin(self) -> None:
         """Start oversight anew: it reads the journal, and knows how far the desk's inputs reach."""
-        self.oversight = DeskOversight(self.say, self.command, OVERSIGHT.key_id, len(self.said) - 1)
+        self.oversight = DeskOversight(self.send, self.command, OVERSIGHT.key_id, len(self.said) - 1)
         self.seen = 0
 
-    def say(self, event: Alarm | Handling, record_id: str) -> int:
+    def send(self, event: Alarm | Handling, record_id: str) -> int:
         self.said.append(event)
         return len(self.said) - 1
 
@@ -59,7 +59,7 @@ class Overseen:
         """The desk answers what was said last."""
         self.day.answer(self.said[-1], len(self.said) - 1, refused)
 
-    def look(self) -> list[str]:
+    def run_cycle(self) -> list[str]:
         """One look: what is said in it."""
         for event in self.day.events[self.seen :]:
             self.oversight.apply(event)
@@ -69,118 +69,118 @@ class Overseen:
         return [event.code if isinstance(event, Alarm) else event.word for event in self.said[before:]]
 
     def revoked(self) -> bool:
-        found = self.world.state().find_revocation(0, "deployer", "job.x", (), "job-r")
-        return found is not None and found.by == OVERSIGHT.key_id
+        revocation = self.world.state().find_revocation(0, "deployer", "job.x", (), "job-r")
+        return revocation is not None and revocation.by == OVERSIGHT.key_id
 
 
 @pytest.fixture
-def overseen() -> Overseen:
-    return Overseen()
+def harness() -> OversightHarness:
+    return OversightHarness()
 
 
-def late(day: Day) -> None:
+def late(journal: DeskJournal) -> None:
     for number in range(5):
-        day.end(f"late{number}", 1_000)
+        journal.end(f"late{number}", 1_000)
 
 
-def test_a_breach_is_told_once_and_by_nobody_a_second_time(overseen: Overseen) -> None:
+def test_a_breach_is_told_once_and_by_nobody_a_second_time(harness: OversightHarness) -> None:
     """Killed after it spoke and before the desk answered, it waits for that answer."""
-    late(overseen.day)
-    assert overseen.look() == ["median_wait"]
-    overseen.begin()
-    assert overseen.look() == []
-    overseen.answer()
-    assert overseen.look() == []
-    overseen.begin()
-    assert overseen.look() == []
+    late(harness.day)
+    assert harness.run_cycle() == ["median_wait"]
+    harness.begin()
+    assert harness.run_cycle() == []
+    harness.answer()
+    assert harness.run_cycle() == []
+    harness.begin()
+    assert harness.run_cycle() == []
 
 
-def test_a_desk_that_does_not_answer_is_told_again_after_a_while(overseen: Overseen) -> None:
+def test_a_desk_that_does_not_answer_is_told_again_after_a_while(harness: OversightHarness) -> None:
     """Its journal may be gone, or its last input too old to be read back: that silences nobody for good."""
-    late(overseen.day)
-    overseen.look()
-    overseen.begin()
-    assert overseen.look() == []
-    overseen.day.later(ANSWER_MS_MAX / 1000)
-    assert overseen.look() == ["median_wait"]
+    late(harness.day)
+    harness.run_cycle()
+    harness.begin()
+    assert harness.run_cycle() == []
+    harness.day.advance(ANSWER_MS_MAX / 1000)
+    assert harness.run_cycle() == ["median_wait"]
 
 
-def test_work_moves_with_the_next_answer(overseen: Overseen) -> None:
+def test_work_moves_with_the_next_answer(harness: OversightHarness) -> None:
     """Signed in the name of the desk, with why; nothing more is proposed before the desk has spoken."""
-    overseen.day.open("pay", "finance")
-    overseen.day.duty("rest", "fay")
-    assert overseen.look() == ["move"]
-    (move,) = overseen.said
+    harness.day.open("pay", "finance")
+    harness.day.duty("rest", "fay")
+    assert harness.run_cycle() == ["move"]
+    (move,) = harness.said
     assert isinstance(move, Handling)
     assert (move.request_id, move.to, move.note) == ("pay", "leads", "all reviewers of queue `finance` are busy")
-    overseen.day.open("more", "finance")
-    assert overseen.look() == []
-    overseen.answer()
-    assert overseen.look() == ["move"]
+    harness.day.open("more", "finance")
+    assert harness.run_cycle() == []
+    harness.answer()
+    assert harness.run_cycle() == ["move"]
 
 
-def disagree(day: Day, **more: Any) -> None:
-    day.end("r", **{"by": "fin", "kind": "second_review", "outcome": "denied", **more})
+def disagree(journal: DeskJournal, **overrides: Any) -> None:
+    journal.end("r", **{"by": "fin", "kind": "second_review", "outcome": "denied", **overrides})
 
 
-def test_a_disagreement_revokes_the_job_once_and_is_told_once(overseen: Overseen) -> None:
+def test_a_disagreement_revokes_the_job_once_and_is_told_once(harness: OversightHarness) -> None:
     """Whenever oversight is killed: the command's id derives from the request, so one of them counts."""
-    disagree(overseen.day)
-    assert overseen.look() == ["disagreement"]
-    assert overseen.revoked()
-    overseen.answer()
+    disagree(harness.day)
+    assert harness.run_cycle() == ["disagreement"]
+    assert harness.revoked()
+    harness.answer()
     for _ in range(3):
-        overseen.begin()
-        assert overseen.look() == []
-        overseen.day.later(3_600)
-    assert overseen.commands == len(overseen.world.state().revocations) == 1
+        harness.begin()
+        assert harness.run_cycle() == []
+        harness.day.advance(3_600)
+    assert harness.commands == len(harness.world.state().revocations) == 1
 
 
-def test_two_who_revoke_at_once_revoke_once(overseen: Overseen) -> None:
+def test_two_who_revoke_at_once_revoke_once(harness: OversightHarness) -> None:
     """The second command is refused as a copy of the first."""
-    disagree(overseen.day)
-    overseen.look()
-    command = CODEC.decode(overseen.world.log.records(COMMANDS)[-1].value)
+    disagree(harness.day)
+    harness.run_cycle()
+    command = CODEC.decode(harness.world.log.records(COMMANDS)[-1].value)
     assert isinstance(command, Command)
-    overseen.command(command)
-    state = overseen.world.state()
-    assert state.last is not None
-    assert (state.last.code, len(state.revocations)) == ("repeated", 1)
+    harness.command(command)
+    state = harness.world.state()
+    assert state.last_result is not None
+    assert (state.last_result.code, len(state.revocations)) == ("repeated", 1)
 
 
 @pytest.mark.parametrize("more", [{"outcome": "approved"}, {"outcome": "expired", "by": None}, {"kind": "intent"}])
-def test_only_a_second_persons_denial_revokes(overseen: Overseen, more: dict[str, Any]) -> None:
+def test_only_a_second_persons_denial_revokes(harness: OversightHarness, more: dict[str, Any]) -> None:
     """Neither their approval nor their silence, nor a first denial, which has granted nothing."""
-    disagree(overseen.day, **more)
-    assert (overseen.look(), overseen.commands) == ([], 0)
+    disagree(harness.day, **more)
+    assert (harness.run_cycle(), harness.commands) == ([], 0)
 
 
-def test_an_old_disagreement_revokes_nothing(overseen: Overseen) -> None:
+def test_an_old_disagreement_revokes_nothing(harness: OversightHarness) -> None:
     """After a day nothing of the job can begin any more, while its id may come again."""
-    disagree(overseen.day)
-    overseen.day.later(DAY_MS / 1000)
-    overseen.look()
-    assert overseen.commands == 0
+    disagree(harness.day)
+    harness.day.advance(DAY_MS / 1000)
+    harness.run_cycle()
+    assert harness.commands == 0
 
 
-def test_a_revocation_that_does_not_count_is_tried_again_after_a_minute(overseen: Overseen) -> None:
+def test_a_revocation_that_does_not_count_is_tried_again_after_a_minute(harness: OversightHarness) -> None:
     """Where nobody trusts oversight's key yet, say: no flood, and no end either."""
-    overseen.world.fold = ControlFold(CODEC, TENANT, OPERATORS, load_snapshot_terms)
-    disagree(overseen.day)
+    harness.world.fold = ControlFold(CODEC, TENANT, OPERATORS, load_snapshot_terms)
+    disagree(harness.day)
     for sec in (0, 1, RETRY_MS / 1000):
-        overseen.day.later(sec)
-        overseen.look()
-    assert (overseen.commands, overseen.revoked()) == (2, False)
+        harness.day.advance(sec)
+        harness.run_cycle()
+    assert (harness.commands, harness.revoked()) == (2, False)
 
 
 def test_the_journal_is_read_back_and_answered_to(tenant: TenantFactory) -> None:
     """With oversight's own login: what the desk said in the last days, where its inputs end, and a word to it."""
     settings = tenant(agents=("deployer",))
-    day = Day()
-    late(day)
+    desk_journal = DeskJournal()
+    late(desk_journal)
     desk, oversight = Publisher(settings, "desk"), Publisher(settings, "oversight")
     try:
-        for number, event in enumerate(day.events):
+        for number, event in enumerate(desk_journal.events):
             headers = build_event_headers(event, "test", f"record-{number}")
             desk.publish(EVENTS, DEFAULT_DESK.encode(), CODEC.encode(event), headers)
         alarm = Alarm(alarm_id="a", desk=DEFAULT_DESK, code="median_wait", message="late")
@@ -189,20 +189,20 @@ def test_the_journal_is_read_back_and_answered_to(tenant: TenantFactory) -> None
         try:
             assert journal.inputs_end == place.offset + 1 == 1
             assert not journal.caught_up
-            found: list[Event] = []
+            events: list[Event] = []
             while not journal.caught_up:
-                found += journal.read(1)
-            assert found == day.events
-            late(day)
-            for event in day.events[5:]:
+                events += journal.read(1)
+            assert events == desk_journal.events
+            late(desk_journal)
+            for event in desk_journal.events[5:]:
                 desk.publish(
                     EVENTS, DEFAULT_DESK.encode(), CODEC.encode(event), build_event_headers(event, "test", "x")
                 )
-            while len(found) < len(day.events):
-                found += journal.read(1)
+            while len(events) < len(desk_journal.events):
+                events += journal.read(1)
         finally:
             journal.close()
     finally:
         desk.close()
         oversight.close()
-    assert found == day.events
+    assert events == desk_journal.events

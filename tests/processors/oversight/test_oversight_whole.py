@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from desk_world import CONTRACT, OVERSIGHT, Desk, changed
+from desk_world import CONTRACT, OVERSIGHT, Desk, contract_with
 from world import CODEC, TENANT
 
 from sluicegate.processors.base.control import Control
@@ -11,7 +11,7 @@ from sluicegate.schemas.events import Alarm, Alarmed, Command, Handled, Handling
 from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 
 
-class Overseen:
+class OversightHarness:
     """Oversight over a desk; `begin` starts it anew."""
 
     def __init__(self, desk: Desk) -> None:
@@ -20,16 +20,16 @@ class Overseen:
 
     def begin(self) -> None:
         inputs = self.desk.log.records(VERDICTS)
-        self.oversight = DeskOversight(self.say, self.command, OVERSIGHT.key_id, inputs[-1].offset if inputs else -1)
+        self.oversight = DeskOversight(self.send, self.command, OVERSIGHT.key_id, inputs[-1].offset if inputs else -1)
         self.read = 0
 
-    def say(self, event: Alarm | Handling, record_id: str) -> int:
+    def send(self, event: Alarm | Handling, record_id: str) -> int:
         return self.desk.signed(OVERSIGHT, VERDICTS, "desk", event).offset
 
     def command(self, command: Command) -> int:
         return self.desk.signed(OVERSIGHT, COMMANDS, command.scope, command).offset
 
-    def look(self) -> int:
+    def run_cycle(self) -> int:
         """One look, and the desk's answer; how many records were written."""
         desk = self.desk
         before = len(desk.log.records(VERDICTS)) + len(desk.log.records(COMMANDS))
@@ -46,13 +46,13 @@ class Overseen:
 def test_the_desk_moves_what_oversight_proposes() -> None:
     """Everybody of a queue rests: what waits there goes to people who have room, each request once."""
     desk = Desk()
-    overseen = Overseen(desk)
+    harness = OversightHarness(desk)
     for name in ("r1", "r2"):
         desk.ask(name)
-    assert overseen.look() == 0
+    assert harness.run_cycle() == 0
     for name in ("ann", "bob", "cleo"):
         assert desk.duty("rest", name, until_ms=desk.log.clock_ms + 600_000) is None
-    assert overseen.look() == 2
+    assert harness.run_cycle() == 2
     moved = [event for event in desk.events(EVENTS, Handled) if event.word == "move"]
     assert [(event.request_id, event.to) for event in moved] == [
         ("r1", "finance-approvers"),
@@ -60,21 +60,21 @@ def test_the_desk_moves_what_oversight_proposes() -> None:
     ]
     assert {event.by for event in moved} == {OVERSIGHT.key_id}
     assert desk.events(EVENTS, Refused) == []
-    overseen.begin()
-    assert [overseen.look() for _ in range(3)] == [0, 0, 0]
-    assert desk.judge("r1", "approve", "dan") is None
+    harness.begin()
+    assert [harness.run_cycle() for _ in range(3)] == [0, 0, 0]
+    assert desk.send_verdict("r1", "approve", "dan") is None
 
 
 def test_late_decisions_are_an_alarm_in_the_journal() -> None:
     """The waits are those that the desk itself has measured."""
-    desk = Desk(changed(CONTRACT, escalate_after_sec=None, sampled_second_review_rate=0))
-    overseen = Overseen(desk)
+    desk = Desk(contract_with(CONTRACT, escalate_after_sec=None, sampled_second_review_rate=0))
+    harness = OversightHarness(desk)
     for number in range(5):
         desk.ask(f"r{number}")
     desk.advance(1_200)
     for number in range(5):
-        assert desk.judge(f"r{number}", "approve", "ann") is None
-    assert overseen.look() == 1
+        assert desk.send_verdict(f"r{number}", "approve", "ann") is None
+    assert harness.run_cycle() == 1
     (alarm,) = desk.events(EVENTS, Alarmed)
     assert (alarm.code, alarm.queue, alarm.measured_sec, alarm.target_sec) == (
         "median_wait",
@@ -82,24 +82,24 @@ def test_late_decisions_are_an_alarm_in_the_journal() -> None:
         1_200,
         900,
     )
-    overseen.begin()
-    assert overseen.look() == 0
+    harness.begin()
+    assert harness.run_cycle() == 0
 
 
 def test_a_second_persons_denial_revokes_the_job() -> None:
     """Drawn by the desk, denied by somebody who did not know of the first; the job's grant is void for everybody."""
-    desk = Desk(changed(CONTRACT, sampled_second_review_rate=1))
-    overseen = Overseen(desk)
+    desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1))
+    harness = OversightHarness(desk)
     desk.ask("r1")
-    assert desk.judge("r1", "approve", "ann") is None
+    assert desk.send_verdict("r1", "approve", "ann") is None
     second = desk.last(EVENTS, RequestOpened)
     assert second.kind == "second_review"
     granted_under = desk.state().offset
-    assert desk.judge(second.request_id, "deny", "bob") is None
-    assert overseen.look() == 2
+    assert desk.send_verdict(second.request_id, "deny", "bob") is None
+    assert harness.run_cycle() == 2
     revocation = desk.state().find_revocation(granted_under, "deployer", "job.crm.update", (), "job-r1")
     assert revocation is not None
     assert revocation.by == OVERSIGHT.key_id
     assert [alarm.code for alarm in desk.events(EVENTS, Alarmed)] == ["disagreement"]
-    overseen.begin()
-    assert [overseen.look() for _ in range(2)] == [0, 0]
+    harness.begin()
+    assert [harness.run_cycle() for _ in range(2)] == [0, 0]

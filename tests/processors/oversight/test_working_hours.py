@@ -15,8 +15,8 @@ def at(text: str) -> int:
     return int(datetime.datetime.fromisoformat(f"{text}+00:00").timestamp() * 1000)
 
 
-def hours(begin: str, end: str, **more: Any) -> Hours:
-    return Hours.model_validate({"from": begin, "until": end, **more})
+def hours(begin: str, end: str, **overrides: Any) -> Hours:
+    return Hours.model_validate({"from": begin, "until": end, **overrides})
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from functools import cache
 import msgspec
 import pytest
 import second_audit as second
-from audit_world import audit_world, lived
+from audit_world import audit_world, build_audited_world
 from test_audits import find, run
 from world import CODEC
 
@@ -21,15 +21,15 @@ EVER = (0, 2**60)
 
 
 @cache
-def whole() -> tuple[Record, ...]:
-    return tuple(lived(150).records())
+def full_log() -> tuple[Record, ...]:
+    return tuple(build_audited_world(150).records())
 
 
 def reported(records: Sequence[Record] | None = None, agent: str | None = None) -> ConfidenceReport:
-    return build_confidence_report(list(whole()) if records is None else records, CODEC, EVER, agent)
+    return build_confidence_report(list(full_log()) if records is None else records, CODEC, EVER, agent)
 
 
-def told(job: second.Job) -> tuple[bool | None, Fraction]:
+def get_label(job: second.Job) -> tuple[bool | None, Fraction]:
     """Whether it was an error, None where nobody knows, and what an error counts."""
     event, finding = job
     if event.outcome == "failed":
@@ -46,15 +46,15 @@ def exact(number: float | None) -> Fraction:
 
 def expected(jobs: Sequence[second.Job]) -> dict[str, object]:
     """A calibration, straight from the events."""
-    stated = [(exact(job[0].confidence), *told(job)) for job in jobs if job[0].confidence is not None]
-    labelled = [each for each in stated if each[1] is not None]
+    stated = [(exact(job[0].confidence), *get_label(job)) for job in jobs if job[0].confidence is not None]
+    labelled = [item for item in stated if item[1] is not None]
     bins = []
     for low, high in ((0.0, 0.5), (0.5, 0.7), (0.7, 0.9), (0.9, 1.0)):
-        mine = [each for each in stated if exact(low) <= each[0] and (each[0] < exact(high) or high == 1.0)]
-        known = [each for each in mine if each[1] is not None]
-        errors = sum(bool(each[1]) for each in known)
+        mine = [item for item in stated if exact(low) <= item[0] and (item[0] < exact(high) or high == 1.0)]
+        known = [item for item in mine if item[1] is not None]
+        errors = sum(bool(item[1]) for item in known)
         bounds = second.binomial_bounds(errors, len(known)) if known else (0.0, 1.0)
-        mean = sum((each[0] for each in known), Fraction(0)) / len(known) if known else Fraction(0)
+        mean = sum((item[0] for item in known), Fraction(0)) / len(known) if known else Fraction(0)
         bins.append(
             {
                 "from_confidence": low,
@@ -69,11 +69,11 @@ def expected(jobs: Sequence[second.Job]) -> dict[str, object]:
                 "gap": pytest.approx(float(mean) - 1 + errors / len(known), abs=2e-6) if known else None,
             }
         )
-    squares = [(each[0] - (0 if each[1] else 1)) ** 2 for each in labelled]
+    squares = [(item[0] - (0 if item[1] else 1)) ** 2 for item in labelled]
     return {
         "jobs": len(stated),
         "labelled": len(labelled),
-        "errors": sum(bool(each[1]) for each in labelled),
+        "errors": sum(bool(item[1]) for item in labelled),
         "too_few": len(labelled) < 20,
         "brier": float(round(sum(squares, Fraction(0)) / len(squares), 6)) if squares else None,
         "bins": bins,
@@ -82,53 +82,53 @@ def expected(jobs: Sequence[second.Job]) -> dict[str, object]:
 
 
 def _threshold(stated: Sequence[tuple[Fraction, bool | None, Fraction]], below: float) -> dict[str, object]:
-    held = [each for each in stated if each[0] < exact(below)]
-    missed = [each for each in stated if each[0] >= exact(below) and each[1]]
-    every = sum((each[2] for each in stated if each[1]), Fraction(0))
+    held = [item for item in stated if item[0] < exact(below)]
+    missed = [item for item in stated if item[0] >= exact(below) and item[1]]
+    every = sum((item[2] for item in stated if item[1]), Fraction(0))
     return {
         "below": below,
         "held": len(held),
         "held_share": round(len(held) / len(stated), 6),
         "missed": len(missed),
-        "missed_share": float(round(sum((each[2] for each in missed), Fraction(0)) / every, 6)) if every else None,
+        "missed_share": float(round(sum((item[2] for item in missed), Fraction(0)) / every, 6)) if every else None,
     }
 
 
-def plain(found: Calibration) -> dict[str, object]:
-    said: dict[str, object] = msgspec.to_builtins(found)
-    del said["agent_id"], said["topic"]
-    return said
+def plain(calibration: Calibration) -> dict[str, object]:
+    fields: dict[str, object] = msgspec.to_builtins(calibration)
+    del fields["agent_id"], fields["topic"]
+    return fields
 
 
 def test_the_world_has_all_kinds_of_labels() -> None:
     """Else what follows would hold nothing."""
-    stated = [each for each in second.jobs_of(whole(), *EVER) if each[0].confidence is not None]
-    kinds = {(told(each)[0], each[0].outcome, each[1] is None, bool(each[0].approved_by)) for each in stated}
+    stated = [job for job in second.jobs_of(full_log(), *EVER) if job[0].confidence is not None]
+    kinds = {(get_label(item)[0], item[0].outcome, item[1] is None, bool(item[0].approved_by)) for item in stated}
     assert {kind[0] for kind in kinds} == {True, False, None}
     assert (False, "succeeded", True, True) in kinds  # approved, and nobody looked
-    assert any(told(each)[1] > 1 and told(each)[0] for each in stated)  # an error that stands for several
+    assert any(get_label(item)[1] > 1 and get_label(item)[0] for item in stated)  # an error that stands for several
 
 
 def test_all_jobs_are_those_of_a_second_computation() -> None:
     """Bins, exact bounds, means, gaps, Brier score, thresholds with weights."""
-    jobs = second.jobs_of(whole(), *EVER)
+    jobs = second.jobs_of(full_log(), *EVER)
     assert plain(reported().whole) == expected(jobs)
     assert reported().silent == sum(job[0].confidence is None for job in jobs) > 0
 
 
 def test_each_agent_and_topic_is_that_of_a_second_computation() -> None:
     """None is left out."""
-    jobs = [each for each in second.jobs_of(whole(), *EVER) if each[0].confidence is not None]
+    jobs = [job for job in second.jobs_of(full_log(), *EVER) if job[0].confidence is not None]
     names = sorted({(job[0].agent_id, job[0].topic) for job in jobs})
     assert [(group.agent_id, group.topic) for group in reported().groups] == names
     assert len(names) > 10
-    for found, name in zip(reported().groups, names, strict=True):
-        assert plain(found) == expected([job for job in jobs if (job[0].agent_id, job[0].topic) == name])
+    for calibration, name in zip(reported().groups, names, strict=True):
+        assert plain(calibration) == expected([job for job in jobs if (job[0].agent_id, job[0].topic) == name])
 
 
 def test_a_report_of_one_agent_has_its_jobs_only() -> None:
     """In every count."""
-    jobs = [each for each in second.jobs_of(whole(), *EVER) if each[0].agent_id == "reader"]
+    jobs = [job for job in second.jobs_of(full_log(), *EVER) if job[0].agent_id == "reader"]
     assert plain(reported(agent="reader").whole) == expected(jobs)
 
 
@@ -139,10 +139,10 @@ def test_a_job_that_failed_is_an_error_of_weight_one_whatever_a_sample_says() ->
         drawn = run(world, f"j{number}", "job.x", confidence=0.9, succeeded=number > 2)
         if drawn.drawn:
             find(world, drawn.job_id, "wrong" if number == 39 else "correct", "mia")
-    found = reported(world.records()).whole
-    assert found.errors >= 3
+    calibration = reported(world.records()).whole
+    assert calibration.errors >= 3
     jobs = second.jobs_of(world.records(), *EVER)
-    assert plain(found) == expected(jobs)
+    assert plain(calibration) == expected(jobs)
 
 
 def test_what_is_not_labelled_counts_in_the_share_held_only() -> None:
@@ -150,10 +150,10 @@ def test_what_is_not_labelled_counts_in_the_share_held_only() -> None:
     world = audit_world()
     for number in range(10):
         run(world, f"j{number}", "job.x", confidence=0.4)
-    found = reported(world.records()).whole
-    assert (found.jobs, found.labelled, found.brier, found.too_few) == (10, 0, None, True)
-    assert (found.thresholds[0].held_share, found.thresholds[0].missed_share) == (1.0, None)
-    assert {each.error_rate for each in found.bins} == {None}
+    calibration = reported(world.records()).whole
+    assert (calibration.jobs, calibration.labelled, calibration.brier, calibration.too_few) == (10, 0, None, True)
+    assert (calibration.thresholds[0].held_share, calibration.thresholds[0].missed_share) == (1.0, None)
+    assert {item.error_rate for item in calibration.bins} == {None}
 
 
 def test_the_edges_of_the_bins_belong_above() -> None:
@@ -161,10 +161,10 @@ def test_the_edges_of_the_bins_belong_above() -> None:
     world = audit_world()
     for number, confidence in enumerate((0.0, 0.5, 0.7, 0.9, 1.0)):
         run(world, f"j{number}", "job.deploy", confidence=confidence)
-    found = reported(world.records()).whole
-    assert [each.jobs for each in found.bins] == [1, 1, 1, 2]
-    assert [threshold.held for threshold in found.thresholds] == [1, 2, 2, 3, 3, 4]
-    assert math.isclose(found.thresholds[0].held_share, 0.2)
+    calibration = reported(world.records()).whole
+    assert [item.jobs for item in calibration.bins] == [1, 1, 1, 2]
+    assert [threshold.held for threshold in calibration.thresholds] == [1, 2, 2, 3, 3, 4]
+    assert math.isclose(calibration.thresholds[0].held_share, 0.2)
 
 
 def test_twenty_labels_are_enough_to_tell() -> None:

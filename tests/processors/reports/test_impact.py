@@ -14,7 +14,13 @@ from world import CODEC, OPERATOR, PEOPLE, TENANT, World, policy_files
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.reports.impact import ImpactReport
-from sluicegate.processors.reports.replay import ERASED, GONE, REQUIRED_TOPICS, SEALED, compute_log_impact
+from sluicegate.processors.reports.replay import (
+    ERASED,
+    INTENT_DELETED_REASON,
+    REQUIRED_TOPICS,
+    SEALED,
+    compute_log_impact,
+)
 from sluicegate.schemas.events import Ask, Command, Decision, Incident, Intent
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
@@ -221,8 +227,16 @@ def test_each_decision_that_widens_is_listed() -> None:
     refund(world, "j2")
     report = impact(world, PASS)
     assert [
-        (each.job_id, each.agent_id, each.topic, each.before, each.after, each.rules_before, each.rules_after)
-        for each in report.widened
+        (
+            widened_decision.job_id,
+            widened_decision.agent_id,
+            widened_decision.topic,
+            widened_decision.before,
+            widened_decision.after,
+            widened_decision.rules_before,
+            widened_decision.rules_after,
+        )
+        for widened_decision in report.widened
     ] == [
         ("j1", "deployer", "job.support.refund", "DENY", "ALLOW", ("layer/never",), ("layer/pass",)),
         ("j2", "deployer", "job.support.refund", "REQUIRE_APPROVAL", "ALLOW", ("layer/ask",), ("layer/pass",)),
@@ -288,7 +302,7 @@ def test_agents_that_the_bundle_does_not_enrol_are_refused_and_payloads_that_do_
     without["agents"] = [agent for agent in without["agents"] if agent["id"] != "reader"]
     schema = {"actions": [{"topics": ["*"], "payload_schema": {"type": "object", "required": ["why"]}}]}
     report = impact(world, PASS, agents=yaml.safe_dump(without), actions=yaml.safe_dump(schema))
-    assert [(each.agent_id, each.why.partition(":")[0], each.intents) for each in report.refused] == [
+    assert [(refusals.agent_id, refusals.why.partition(":")[0], refusals.intents) for refusals in report.refused] == [
         ("reader", "the policy does not list the agent", 1),
     ]
     assert (report.widened_count, report.tightened) == (0, {"actions/payload-schema": 1})
@@ -374,7 +388,7 @@ def test_what_cannot_be_known_is_skipped_and_said() -> None:
     first, second = [record for record in records if record.topic == "job.intents"][:2]
     kept = [sealed(record) if record is second else record for record in records if record is not first]
     report = compute_log_impact(kept, CODEC, policy(ASK))
-    assert (report.intents, report.skipped) == (1, {GONE: 1, SEALED: 1})
+    assert (report.intents, report.skipped) == (1, {INTENT_DELETED_REASON: 1, SEALED: 1})
 
 
 def test_requests_an_hour_are_given_by_mean_and_busiest_hour() -> None:

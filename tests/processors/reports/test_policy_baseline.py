@@ -49,8 +49,8 @@ def odd() -> dict[str, Any]:
 
 
 def score(decision: Decision) -> tuple[float | None, str]:
-    (found,) = [fact for fact in decision.facts if fact.name == "anomaly_score"]
-    return found.value, found.source
+    (fact,) = [fact for fact in decision.facts if fact.name == "anomaly_score"]
+    return fact.value, fact.source
 
 
 def learn(count: int) -> World:
@@ -132,8 +132,8 @@ def test_jobs_whose_decision_holds_no_features_are_counted() -> None:
     (grant,) = world.grants("j1")
     world.start(grant)
     world.finish(grant)
-    found = learn_baseline(world.records(), CODEC)
-    assert (found.featureless, found.topics, found.too_few) == (1, {}, {})
+    learned_baseline = learn_baseline(world.records(), CODEC)
+    assert (learned_baseline.featureless, learned_baseline.topics, learned_baseline.too_few) == (1, {}, {})
 
 
 def test_impact_knows_the_anomaly_score_that_the_gate_would_have_had(world: World) -> None:

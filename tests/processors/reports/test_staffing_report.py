@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_day import BEGAN_MS, MIN, QUEUES, Day, person, terms
+from desk_day import BEGAN_MS, MIN, QUEUES, DeskJournal, person, terms
 from world import CODEC
 
 from sluicegate.processors.oversight.service_levels import HOUR_MS
@@ -30,10 +30,10 @@ def measured(events: list[Event], since_ms: int = 0) -> Workload:
     return measure_workload([record(event, number) for number, event in enumerate(events)], CODEC, since_ms)
 
 
-def decision(number: int, word: Any, rule: str = "prod", **more: Any) -> Decision:
+def decision(number: int, word: Any, rule: str = "prod", **overrides: Any) -> Decision:
     fields = {"agent_version": "", "topic": "", "job_hash": "", "reason": "", "policy_snapshot": "", "pool": ""}
     ref = RuleRef(layer="safety", id=rule, content_hash="", decision=word)
-    given: dict[str, Any] = {**fields, "policy_digest": "", "tenant": "", "mode": "enforce", **more}
+    given: dict[str, Any] = {**fields, "policy_digest": "", "tenant": "", "mode": "enforce", **overrides}
     return Decision(
         cause=Cause(topic="job.intents", partition=0, offset=number),
         at_ms=BEGAN_MS,
@@ -54,57 +54,57 @@ def decision(number: int, word: Any, rule: str = "prod", **more: Any) -> Decisio
 
 def test_a_decision_takes_from_the_last_one_on_not_from_a_claim_long_ago() -> None:
     """Ten requests claimed at once and decided one after the other, each in two minutes; a lunch break is none."""
-    day = Day()
+    journal = DeskJournal()
     for number in range(10):
-        day.open(f"r{number}", "ops" if number < 9 else "finance")
-        day.handle(f"r{number}", "claim", "person/ole")
+        journal.open(f"r{number}", "ops" if number < 9 else "finance")
+        journal.handle(f"r{number}", "claim", "person/ole")
     for number in range(10):
-        day.later(2 * MIN if number != 5 else 60 * MIN)
-        day.hear(f"r{number}", "ole")
-    work = measured(day.events)
+        journal.advance(2 * MIN if number != 5 else 60 * MIN)
+        journal.accept_verdict(f"r{number}", "ole")
+    work = measured(journal.events)
     assert work.handling_sec == work.queues["ops"].handling_sec == 120
     assert (work.queues["ops"].decisions, work.queues["finance"].handling_sec) == (8, None)  # one is too few to say
 
 
 def test_the_time_on_the_screen_is_better_known_than_that_of_a_claim() -> None:
     """All looks of the person who decided, also one that ended after the decision."""
-    day = Day()
+    journal = DeskJournal()
     for number in range(5):
-        day.open(f"r{number}")
-        day.handle(f"r{number}", "claim", "person/ole")
-        day.handle(f"r{number}", "look", "person/ole", shown_ms=10_000)
-        day.handle(f"r{number}", "look", "person/oda", shown_ms=99_000)
-        day.later(4 * MIN)
-        day.hear(f"r{number}", "ole")
-        day.handle(f"r{number}", "look", "person/ole", shown_ms=20_000)
-    assert measured(day.events).handling_sec == 30
+        journal.open(f"r{number}")
+        journal.handle(f"r{number}", "claim", "person/ole")
+        journal.handle(f"r{number}", "look", "person/ole", shown_ms=10_000)
+        journal.handle(f"r{number}", "look", "person/oda", shown_ms=99_000)
+        journal.advance(4 * MIN)
+        journal.accept_verdict(f"r{number}", "ole")
+        journal.handle(f"r{number}", "look", "person/ole", shown_ms=20_000)
+    assert measured(journal.events).handling_sec == 30
 
 
 def test_requests_an_hour_are_those_of_the_hours_that_have_any() -> None:
     """Nights do not make days look quiet; what came before the time that is asked for is left out."""
-    day = Day()
-    day.open("old")
-    day.later(24 * 3_600)
+    journal = DeskJournal()
+    journal.open("old")
+    journal.advance(24 * 3_600)
     for number in range(6):
-        day.open(f"r{number}")
-        day.later(2_400 if number == 2 else 60)
-    flow = measured(day.events, BEGAN_MS + 1).queues["ops"]
+        journal.open(f"r{number}")
+        journal.advance(2_400 if number == 2 else 60)
+    flow = measured(journal.events, BEGAN_MS + 1).queues["ops"]
     assert (flow.requests, flow.hours, flow.per_hour) == (6, 1, 6)
 
 
 def test_rules_that_people_always_approve_are_known() -> None:
     """Of twenty decisions at least; a rule that lets silence pass is nobody's approval; a job counts once."""
-    day = Day()
+    journal = DeskJournal()
     events: list[Event] = [decision(number, "ALLOW", "reads") for number in range(50)]
     for number in range(50, 100):
         rule = "prod" if number < 70 else "money"
         events.append(decision(number, "REQUIRE_APPROVAL", rule, request_id=f"r{number}"))
         events.append(decision(number, "ALLOW"))  # judged again after the approval
         if number < 90:
-            day.end(f"r{number}", outcome="denied" if number == 80 else "approved")
+            journal.end(f"r{number}", outcome="denied" if number == 80 else "approved")
         else:
-            day.end(f"r{number}", by="policy:safety/money")
-    work = measured([*events, *day.events])
+            journal.end(f"r{number}", by="policy:safety/money")
+    work = measured([*events, *journal.events])
     assert (work.jobs, work.held, work.held_share, work.held_place) == (100, 50, 0.5, "above")
     assert [(rule.rule, rule.held, rule.decided, rule.approved, rule.always_approved) for rule in work.rules] == [
         ("safety/money", 30, 20, 19, False),
@@ -115,29 +115,31 @@ def test_rules_that_people_always_approve_are_known() -> None:
 # --- whether people can keep the targets
 
 
-def report(people: Any, queues: Any, given: Assumptions, work: Workload | None = None, **contract: Any) -> StaffReport:
-    return build_staff_report(terms(people, queues, **contract), given, work, BEGAN_MS)
+def report(
+    people: Any, queues: Any, assumptions: Assumptions, work: Workload | None = None, **contract: Any
+) -> StaffReport:
+    return build_staff_report(terms(people, queues, **contract), assumptions, work, BEGAN_MS)
 
 
-def queue_of(found: StaffReport, name: str = "q") -> QueueStaff:
-    return next(queue for queue in found.queues if queue.queue == name)
+def queue_of(staff_report: StaffReport, name: str = "q") -> QueueStaff:
+    return next(queue for queue in staff_report.queues if queue.queue == name)
 
 
-def team(size: int, **more: Any) -> list[dict[str, Any]]:
-    return [person(f"p{number}", **more) for number in range(size)]
+def team(size: int, **overrides: Any) -> list[dict[str, Any]]:
+    return [person(f"p{number}", **overrides) for number in range(size)]
 
 
 @pytest.mark.parametrize(("size", "expected"), [(3, False), (4, True)])
 def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
     """Forty an hour at four minutes each: three are too few, and it is said what would do."""
     everybody = {"q": {"members": [f"p{number}" for number in range(size)]}}
-    found = queue_of(report(team(size), everybody, Assumptions(40, 240)))
-    assert (found.holds, found.at_work, found.busy_elsewhere) == (expected, size, 0)
+    queue_staff = queue_of(report(team(size), everybody, Assumptions(40, 240)))
+    assert (queue_staff.holds, queue_staff.at_work, queue_staff.busy_elsewhere) == (expected, size, 0)
     if expected:
-        assert (found.people_needed, found.handling_sec_max) == (None, None)
+        assert (queue_staff.people_needed, queue_staff.handling_sec_max) == (None, None)
     else:
-        assert (found.people_needed, found.handling_sec_max, found.per_hour_max) == (4, 237, 39.5)
-        assert (found.median_wait_sec, found.p95_wait_sec) == (336, 1_994)
+        assert (queue_staff.people_needed, queue_staff.handling_sec_max, queue_staff.per_hour_max) == (4, 237, 39.5)
+        assert (queue_staff.median_wait_sec, queue_staff.p95_wait_sec) == (336, 1_994)
 
 
 def test_people_of_two_queues_have_the_work_of_both() -> None:
@@ -156,8 +158,12 @@ def test_a_queue_above_others_only_gets_what_goes_up() -> None:
     """Unless the contract sends it work; in a log, what did not come is nothing, and takes nobody's time."""
     people = [person(name) for name in ("ole", "oda", "fin", "fay")]
     for routed, per_hour in ((frozenset[str](), 0), (frozenset({"leads"}), 5)):
-        found = report(people, QUEUES, Assumptions(5, 60, routed))
-        assert {queue.queue: queue.per_hour for queue in found.queues} == {"finance": 5, "ops": 5, "leads": per_hour}
+        staff_report = report(people, QUEUES, Assumptions(5, 60, routed))
+        assert {queue.queue: queue.per_hour for queue in staff_report.queues} == {
+            "finance": 5,
+            "ops": 5,
+            "leads": per_hour,
+        }
     quiet = report(people, QUEUES, Assumptions(), Workload(0, 0, 0, "below", 60, {"ops": QueueFlow(6, 1)}, []))
     assert (queue_of(quiet, "leads").per_hour, queue_of(quiet, "ops").busy_elsewhere) == (0, 0)
 
@@ -165,18 +171,18 @@ def test_a_queue_above_others_only_gets_what_goes_up() -> None:
 def test_the_articles_contract_asks_for_45_seconds_a_decision() -> None:
     """Forty held at once within half an hour: at four minutes each a person can hold seven."""
     alone = {"q": {"members": ["p0"]}}
-    found = report(team(1), alone, Assumptions())
-    assert found.limit == ClaimLimitCheck(40, 1_800, 45, 240, "assumed", False, 7)
-    assert not found.holds
+    staff_report = report(team(1), alone, Assumptions())
+    assert staff_report.limit == ClaimLimitCheck(40, 1_800, 45, 240, "assumed", False, 7)
+    assert not staff_report.holds
     assert report(team(1), alone, Assumptions(), max_open_requests_per_reviewer=7).holds
     assert report(team(1), alone, Assumptions(handling_sec=45)).holds
 
 
 def test_without_requests_an_hour_it_says_how_many_would_do() -> None:
     """Nothing is said of waits, and nothing fails for want of a measurement."""
-    found = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Assumptions()))
-    assert (found.per_hour, found.holds, found.p95_wait_sec) == (None, None, None)
-    assert 40 < found.per_hour_max < 60
+    queue_staff = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Assumptions()))
+    assert (queue_staff.per_hour, queue_staff.holds, queue_staff.p95_wait_sec) == (None, None, None)
+    assert 40 < queue_staff.per_hour_max < 60
 
 
 def test_hours_that_nobody_serves_are_named() -> None:
@@ -190,16 +196,21 @@ def test_hours_that_nobody_serves_are_named() -> None:
     came = tuple(at_ms // (HOUR_MS // 2) for at_ms in (noon, noon + HOUR_MS))
     work = Workload(0, 0, 0, "below", 10, {"q": QueueFlow(2, 2, came=came)}, [])
     whole = report(people, queues, Assumptions(), work)
-    found = queue_of(whole)
-    assert found.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]
-    assert found.unserved[-1] == "sat 00:00 to mon 00:00"
-    assert found.unserved_hours == 5 + 48
-    assert (found.came_unserved, found.holds, found.empty_too_often, whole.holds) == (1, True, True, False)
+    queue_staff = queue_of(whole)
+    assert queue_staff.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]
+    assert queue_staff.unserved[-1] == "sat 00:00 to mon 00:00"
+    assert queue_staff.unserved_hours == 5 + 48
+    assert (queue_staff.came_unserved, queue_staff.holds, queue_staff.empty_too_often, whole.holds) == (
+        1,
+        True,
+        True,
+        False,
+    )
 
 
 def test_unknown_zones_and_queues_without_a_way_up_are_named() -> None:
     """The top of a ladder has none and needs none."""
     people = [person("ole", hours={"zone": "Europe/Oslu", "from": "09:00", "until": "17:00"}), person("fin")]
-    found = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Assumptions())
-    assert found.unknown_zones == {"ole": "Europe/Oslu"}
-    assert [queue.queue for queue in found.queues if queue.no_way_up] == ["alone", "finance"]
+    staff_report = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Assumptions())
+    assert staff_report.unknown_zones == {"ole": "Europe/Oslu"}
+    assert [queue.queue for queue in staff_report.queues if queue.no_way_up] == ["alone", "finance"]

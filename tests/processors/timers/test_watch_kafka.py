@@ -63,7 +63,7 @@ except SluicegateError as error:
 """
 
 
-class WatchProcess:
+class TimerProcess:
     """One watch in a process of its own, as `sluicegate run timers` starts it."""
 
     def __init__(self, settings: Settings, errors: Path) -> None:
@@ -143,12 +143,12 @@ class Desk:
 
     def read_until(self, count: int) -> list[Message]:
         """At least so many firings; fails after a minute."""
-        found: list[Message] = []
+        until: list[Message] = []
         deadline = time.monotonic() + WAIT_SEC_MAX
-        while len(found) < count:
-            assert time.monotonic() < deadline, f"{len(found)} of {count} firings came"
-            found += self.read()
-        return found
+        while len(until) < count:
+            assert time.monotonic() < deadline, f"{len(until)} of {count} firings came"
+            until += self.read()
+        return until
 
     def await_commits(self, lag_max: int, wait_sec: float = WAIT_SEC_MAX) -> None:
         """Until the service has committed all but so many records of `timer.requests`; fails after ``wait_sec``."""
@@ -194,8 +194,8 @@ def desk(settings: Settings) -> Desk:
 
 
 @contextlib.contextmanager
-def watching(settings: Settings, folder: Path) -> Iterator[WatchProcess]:
-    process = WatchProcess(settings, folder / "errors")
+def running_timers(settings: Settings, folder: Path) -> Iterator[TimerProcess]:
+    process = TimerProcess(settings, folder / "errors")
     try:
         yield process
     finally:
@@ -256,32 +256,32 @@ def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: P
     """500 timers, two productive `kill -9`: each fires at or after its time, and repeats are the same bytes."""
     wanted = ask_for(desk, 500, now_ms() + 3_000, 5_000)
     assert len(wanted) > 400
-    found: list[Message] = []
+    actual: list[Message] = []
     for goal in (len(wanted) // 3, 2 * len(wanted) // 3):
-        with watching(settings, tmp_path) as process:
-            found += desk.read_until(goal - len(found))
+        with running_timers(settings, tmp_path) as process:
+            actual += desk.read_until(goal - len(actual))
             process.kill()
-    with watching(settings, tmp_path) as process:
-        found += desk.read_until(len(wanted) - len(found))
-        while len({event_of(message).timer_id for message in found}) < len(wanted):
-            found += desk.read_until(1)
+    with running_timers(settings, tmp_path) as process:
+        actual += desk.read_until(len(wanted) - len(actual))
+        while len({event_of(message).timer_id for message in actual}) < len(wanted):
+            actual += desk.read_until(1)
         assert process.health()["refused_total"] == 0
         desk.await_commits(settings.partitions)  # the holes that transactions leave do not hold them up
         assert process.health()["open_timers"] == 0
         assert process.terminate() == 0
-    repeats = check_firings(found + desk.read(), wanted)
+    repeats = check_firings(actual + desk.read(), wanted)
     assert repeats <= 2 * len(wanted)
 
 
 def test_a_firing_comes_once_and_not_early(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """Nothing is killed: no repeat at all."""
-    with watching(settings, tmp_path) as process:
+    with running_timers(settings, tmp_path) as process:
         desk.ask([(b"key", "first", now_ms())])
         desk.read_until(1)  # its partitions are assigned
         wanted = ask_for(desk, 200, now_ms() + 500, 2_000)
-        found = desk.read_until(len(wanted))
+        until = desk.read_until(len(wanted))
         assert process.terminate() == 0
-    assert check_firings(found + desk.read(), wanted) == 0
+    assert check_firings(until + desk.read(), wanted) == 0
 
 
 def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: Path) -> None:
@@ -290,22 +290,22 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
     desk.ask([(key, "a", now_ms())])
     desk.ask([(key, "aborted", now_ms())] * 3, abort=True)
     desk.ask([(key, "b", now_ms())])
-    with watching(settings, tmp_path):
-        found = desk.read_until(2)
+    with running_timers(settings, tmp_path):
+        until = desk.read_until(2)
         desk.await_commits(1)
-    assert sorted(event_of(message).timer_id for message in found) == ["a", "b"]
-    assert {message.partition() for message in found} == {partition}
+    assert sorted(event_of(message).timer_id for message in until) == ["a", "b"]
+    assert {message.partition() for message in until} == {partition}
 
 
 def test_a_recovery_passes_over_no_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """A timer service that died before its first commit reads every request again; Faust alone throws some away."""
     timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(90)]
     desk.ask(timers)
-    with watching(settings, tmp_path) as process:
+    with running_timers(settings, tmp_path) as process:
         desk.read_until(len(timers))
         assert process.terminate() == 0
     desk.forget_commits()
-    with watching(settings, tmp_path) as process:
+    with running_timers(settings, tmp_path) as process:
         desk.await_commits(settings.partitions)
         assert process.health()["requests_total"] >= len(timers)
         assert desk.read() == []
@@ -315,7 +315,7 @@ def test_commits_keep_up_with_small_transactions(settings: Settings, desk: Desk,
     """A hundred transactions of one record leave a hundred holes; Faust alone commits over one a second."""
     for number in range(100):
         desk.ask([(b"key", f"timer-{number}", now_ms())])
-    with watching(settings, tmp_path):
+    with running_timers(settings, tmp_path):
         desk.read_until(100)
         desk.await_commits(1, wait_sec=30)
 
@@ -324,10 +324,10 @@ def test_a_firing_stands_under_the_very_key_of_its_request(settings: Settings, d
     """Byte for byte, also when the key is no text, and on the partition where its owner's state is."""
     keys = [b"agent-1", "Größe".encode(), b"\xff\x00raw", b"a" * 200]
     desk.ask([(key, f"timer-{number}", now_ms()) for number, key in enumerate(keys)])
-    with watching(settings, tmp_path):
-        found = desk.read_until(len(keys))
-    assert {message.key() for message in found} == set(keys)
-    for message in found:
+    with running_timers(settings, tmp_path):
+        until = desk.read_until(len(keys))
+    assert {message.key() for message in until} == set(keys)
+    for message in until:
         assert message.partition() == choose_partition(message.key() or b"", settings.partitions)
         headers = dict(message.headers() or ())
         assert headers["ce_type"] == b"sluicegate.TimerFired.v1"
@@ -351,7 +351,7 @@ def test_a_watch_that_may_not_store_ends_and_says_why(settings: Settings, desk: 
     assert len(deleted.result()) == 1
     until(lambda: not admin.describe_acls(right).result())
     desk.ask([(b"key", "timer", now_ms())])
-    with watching(settings, tmp_path) as process:
+    with running_timers(settings, tmp_path) as process:
         assert process.wait() == 1
         assert "TopicAuthorizationFailedError" in process.errors.read_text()
     assert desk.lag() > 0
@@ -363,26 +363,26 @@ def test_a_refused_login_ends_the_process(settings: Settings, tmp_path: Path) ->
     logins = tmp_path / "logins.json"
     logins.write_text(json.dumps({resolve_login(settings, "timers"): "not the password"}))
     logins.chmod(0o600)
-    with watching(settings.model_copy(update={"logins_file": logins}), tmp_path) as process:
+    with running_timers(settings.model_copy(update={"logins_file": logins}), tmp_path) as process:
         assert process.wait() == 1
-        said = process.errors.read_text()
-    assert "LoginRefused" in said
-    assert "not the password" not in said
+        expected = process.errors.read_text()
+    assert "LoginRefused" in expected
+    assert "not the password" not in expected
 
 
 @pytest.mark.campaign
 def test_ten_thousand_open_timers_delay_none(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """With ten thousand open, half of the firings come as quickly as when forty are."""
-    with watching(settings, tmp_path) as process:
+    with running_timers(settings, tmp_path) as process:
         few = ask_for(desk, 10, now_ms() + 1_000, 1_000)
         alone = desk.read_until(len(few))
         wanted = ask_for(desk, 11_000, now_ms() + 35_000, 20_000)
         until(lambda: process.health()["open_timers"] == len(wanted), lambda: "they fire before all are asked for")
-        found = desk.read_until(len(wanted))
+        actual = desk.read_until(len(wanted))
         assert process.terminate() == 0
     assert len(wanted) > 9_000
-    assert check_firings(alone, few) == check_firings(found, wanted) == 0
-    assert statistics.median(map(late_ms, found)) <= 3 * statistics.median(map(late_ms, alone))
+    assert check_firings(alone, few) == check_firings(actual, wanted) == 0
+    assert statistics.median(map(late_ms, actual)) <= 3 * statistics.median(map(late_ms, alone))
 
 
 def test_the_timer_of_a_paused_job_fires_after_a_resume(tenant: TenantFactory, tmp_path: Path) -> None:
@@ -397,10 +397,10 @@ def test_the_timer_of_a_paused_job_fires_after_a_resume(tenant: TenantFactory, t
 
     command("resume")
     command("pause")
-    with watching(settings, tmp_path) as watch:
+    with running_timers(settings, tmp_path) as service:
         desk.ask([(b"k", "paused", now_ms() - HOUR_MS)], after=1)
         desk.ask([(b"k", "plain", now_ms())])
         assert [event_of(message).timer_id for message in desk.read_until(1)] == ["plain"]
         command("resume")
         assert [event_of(message).timer_id for message in desk.read_until(1)] == ["paused"]
-        assert watch.terminate() == 0
+        assert service.terminate() == 0

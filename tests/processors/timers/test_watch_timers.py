@@ -196,7 +196,7 @@ class World:
             store(self.entries, [write])
         return not self.dies()
 
-    def turn(self) -> None:
+    def run_cycle(self) -> None:
         taken = self.log[self.position : self.position + self.rng.randint(0, 4)]
         writes = [write for timer in taken for write in self.book.fold(timer)]
         if not self.stored(writes):
@@ -222,10 +222,10 @@ def test_no_timer_is_lost_and_only_a_crash_repeats_one(seed: int) -> None:
         if step < 120:
             at_ms = world.now_ms + world.rng.randint(-20, 300)
             world.log.append(request(len(world.log), at_ms, timer_id=str(world.rng.randint(0, 20))))
-        world.turn()
+        world.run_cycle()
     world.now_ms += 1_000
     while world.position < len(world.log) or len(world.book):
-        world.turn()
+        world.run_cycle()
     last = {timer.timer_id: timer for timer in world.log}
     assert {timer.timer_id for timer in world.fired} == set(last)
     for timer_id, timer in last.items():

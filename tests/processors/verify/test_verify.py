@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 import pytest
-from effort import some, tries
+from effort import sample_cases, scale_tries
 from memory_faults import Faults, FaultyEngine, FaultyLog, run_until_idle
 from world import CODEC, World
 
@@ -119,9 +119,9 @@ def samples(world: World) -> Iterator[tuple[Record, str]]:
 
 
 def with_one(world: World, changed: Record) -> VerifyReport:
-    place = (changed.topic, changed.partition, changed.offset)
+    position = (changed.topic, changed.partition, changed.offset)
     return world.verified(
-        [changed if (item.topic, item.partition, item.offset) == place else item for item in world.records()]
+        [changed if (item.topic, item.partition, item.offset) == position else item for item in world.records()]
     )
 
 
@@ -138,7 +138,7 @@ def test_the_untouched_log_is_clean(world: World) -> None:
 def test_every_altered_field_is_found(world: World) -> None:
     """One field of one record, for every field of every class on every topic that steps write."""
     checked = 0
-    for record, field in some(samples(world)):
+    for record, field in sample_cases(samples(world)):
         changed = altered(record, field)
         if changed is None:
             continue
@@ -149,7 +149,7 @@ def test_every_altered_field_is_found(world: World) -> None:
         assert not report.clean, f"`{field}` of `{name}` was altered and nothing was found"
         if record.topic in JOURNALED and field not in ("seq", "cause"):
             assert (record.topic, record.partition, record.offset) in where, f"`{field}` of `{name}`: named {where}"
-    assert checked > tries(150)
+    assert checked > scale_tries(150)
 
 
 @pytest.mark.parametrize(
@@ -212,7 +212,7 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
     assert [(fault.kind, fault.topic, fault.offset) for fault in faults] == [("snapshot", "policy.snapshots", 1000)]
     digest = real.key.decode()
     for code, kinds in (("unsigned", []), ("stale", ["acknowledgement", "snapshot"])):
-        said = Acknowledged(
+        expected = Acknowledged(
             instance="0", control_offset=1000, command_id=digest, accepted=False, code=code, topic="policy.snapshots"
         )
         spoken = Record(
@@ -220,7 +220,7 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
             choose_partition(b"gate/0", 3),
             1000,
             b"gate/0",
-            CODEC.encode(said),
+            CODEC.encode(expected),
             (),
             forged.timestamp_ms,
         )
@@ -287,7 +287,7 @@ def test_records_deleted_from_the_front_are_found(world: World) -> None:
 
 def test_every_class_of_the_steps_is_in_the_sample(world: World) -> None:
     """The log that the tests above alter holds each event class that a step writes, but for those named."""
-    found = {type(CODEC.decode(record.value)).__name__ for topic in ALTERED for record in world.log.records(topic)}
+    names = {type(CODEC.decode(record.value)).__name__ for topic in ALTERED for record in world.log.records(topic)}
     by_steps = {"Decision", "Granted", "Repeated", "Refused", "Held", "Closed", "Noted", "Grant", "AttemptOpened"}
     by_steps |= {
         "AttemptEnded",
@@ -298,10 +298,10 @@ def test_every_class_of_the_steps_is_in_the_sample(world: World) -> None:
         "Resolved",
         "Resolution",
     }
-    assert by_steps <= found <= set(EVENT_TYPES)
+    assert by_steps <= names <= set(EVENT_TYPES)
 
 
-@pytest.mark.parametrize("seed", range(tries(30)))
+@pytest.mark.parametrize("seed", range(scale_tries(30)))
 def test_faults_of_every_kind_leave_a_log_that_verifies(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Crashes between any two effects, duplicates, delays, reordering, rebalances, stale control and clock jumps."""
     monkeypatch.setattr(tenant, "MemoryLog", FaultyLog)

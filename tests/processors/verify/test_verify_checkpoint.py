@@ -21,7 +21,7 @@ Ends = dict[tuple[str, int], int]
 JOURNALS = tuple(processor.journal_topic for processor in PROCESSORS)
 
 
-def story(world: World) -> Iterator[None]:
+def play_scenario(world: World) -> Iterator[None]:
     """A day in steps; at each of them somebody may look."""
     for number in range(4):
         read, deploy = f"read-{number}", f"deploy-{number}"
@@ -43,18 +43,18 @@ def story(world: World) -> Iterator[None]:
 
 
 def ends_of(records: list[Record]) -> Ends:
-    found: Ends = {}
+    ends: Ends = {}
     for record in records:
-        place = (record.topic, record.partition)
-        found[place] = max(found.get(place, 0), record.offset + 1)
-    return found
+        position = (record.topic, record.partition)
+        ends[position] = max(ends.get(position, 0), record.offset + 1)
+    return ends
 
 
 @pytest.fixture(scope="module")
-def lived() -> tuple[list[Record], list[Ends]]:
+def recorded_log() -> tuple[list[Record], list[Ends]]:
     """The whole log, and where it ended after each step."""
     world = World()
-    moments = [ends_of(world.records()) for _ in story(world)]
+    moments = [ends_of(world.records()) for _ in play_scenario(world)]
     return world.records(), moments
 
 
@@ -67,10 +67,10 @@ def cut(moments: list[Ends], at: int) -> Ends:
     """How far a reader gets that asks for what steps wrote first, then for the journals, then for the inputs."""
     first, second, third = (moments[min(at + later, len(moments) - 1)] for later in range(3))
     return {
-        place: (second if place[0] in JOURNALS else first if place[0].startswith(WRITTEN_BY_STEPS) else third).get(
-            place, 0
-        )
-        for place in moments[-1]
+        position: (
+            second if position[0] in JOURNALS else first if position[0].startswith(WRITTEN_BY_STEPS) else third
+        ).get(position, 0)
+        for position in moments[-1]
     }
 
 
@@ -91,31 +91,36 @@ def gone_on(
 
 
 @pytest.mark.parametrize("stride", [1, 3, 7])
-def test_in_parts_it_says_what_it_says_of_the_whole(lived: tuple[list[Record], list[Ends]], stride: int) -> None:
+def test_in_parts_it_says_what_it_says_of_the_whole(recorded_log: tuple[list[Record], list[Ends]], stride: int) -> None:
     """However the log is cut while it grows: each part is clean, each event recomputed once, the state the same."""
-    records, moments = lived
+    records, moments = recorded_log
     since: Checkpoint | None = None
     recomputed: dict[str, int] = {}
     carried: set[str] = set()
     for at in [*range(0, len(moments), stride), len(moments) - 1]:
         report, since = gone_on(records, cut(moments, at), since)
         assert report.clean, (at, report.faults)
-        carried |= {name for name in ("unread", "unseen", "timers") if getattr(since, name)}
+        carried |= {name for name in ("events_ahead", "pending_records", "timers") if getattr(since, name)}
         for name, count in report.recomputed.items():
             recomputed[name] = recomputed.get(name, 0) + count
     whole, checkpoint = gone_on(records, moments[-1], None)
     assert since is not None
     assert recomputed == whole.recomputed
-    assert stride > 1 or carried == {"unread", "unseen", "timers"}
+    assert stride > 1 or carried == {"events_ahead", "pending_records", "timers"}
     assert {name: processor.keys for name, processor in since.processors.items()} == {
         name: processor.keys for name, processor in checkpoint.processors.items()
     }
-    assert (since.records, since.chains, since.unread, since.unseen) == (len(records), checkpoint.chains, [], [])
+    assert (since.records, since.chains, since.events_ahead, since.pending_records) == (
+        len(records),
+        checkpoint.chains,
+        [],
+        [],
+    )
 
 
-def test_what_is_altered_behind_a_checkpoint_is_found(lived: tuple[list[Record], list[Ends]]) -> None:
+def test_what_is_altered_behind_a_checkpoint_is_found(recorded_log: tuple[list[Record], list[Ends]]) -> None:
     """A new decision, another answer to an old input, a grant that nobody wrote or that is gone: as in a whole run."""
-    records, moments = lived
+    records, moments = recorded_log
     _, since = gone_on(records, cut(moments, 10), None)
     new = [record for record in records if record.offset >= since.ends.get(get_position(record)[:2], 0)]
     kept = msgspec.msgpack.encode(since)
@@ -137,9 +142,9 @@ def test_what_is_altered_behind_a_checkpoint_is_found(lived: tuple[list[Record],
     assert "missing_input" in faults([*records, msgspec.structs.replace(again, offset=end)])
 
 
-def test_what_kafka_let_go_of_since_is_not_missed(lived: tuple[list[Record], list[Ends]]) -> None:
+def test_what_kafka_let_go_of_since_is_not_missed(recorded_log: tuple[list[Record], list[Ends]]) -> None:
     """Retention may take what was verified; a grant that is missing of what is new is found all the same."""
-    records, moments = lived
+    records, moments = recorded_log
     _, since = gone_on(records, moments[9], None)
     aged = [at for at in since.ends if at[0] in ("job.grants.default", "job.outputs", "timer.requests")]
     starts = {at: since.ends[at] for at in aged}
@@ -163,21 +168,25 @@ def test_an_input_waits_over_checkpoints() -> None:
         assert (report.faults, report.pending) == ([], waits)
 
 
-def test_what_must_still_come_is_a_fault_when_it_does_not(lived: tuple[list[Record], list[Ends]]) -> None:
+def test_what_must_still_come_is_a_fault_when_it_does_not(recorded_log: tuple[list[Record], list[Ends]]) -> None:
     """A record that stood behind what was read may be missing once, not twice."""
-    records, moments = lived
-    since = next(found for at in range(len(moments)) if (found := gone_on(records, cut(moments, at), None)[1]).unseen)
-    (topic, key, value), _ = since.unseen[0]
+    records, moments = recorded_log
+    since = next(
+        checkpoint
+        for at in range(len(moments))
+        if (checkpoint := gone_on(records, cut(moments, at), None)[1]).pending_records
+    )
+    (topic, key, value), _ = since.pending_records[0]
     left = [record for record in records if (record.topic, record.key, record.value) != (topic, key, value)]
     assert [fault.kind for fault in gone_on(left, moments[-1], since)[0].faults][:1] == ["missing"]
 
 
-def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(lived: tuple[list[Record], list[Ends]]) -> None:
+def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(recorded_log: tuple[list[Record], list[Ends]]) -> None:
     """The running hash of a partition tells, even of what no recomputing can: when a record was appended."""
-    records, moments = lived
+    records, moments = recorded_log
     _, before = gone_on(records, moments[9], None)
     old = next(record for record in records if record.topic == "approval.verdicts")
-    for changed, found in (
+    for changed, actual in (
         (records, []),
         (
             [
@@ -190,7 +199,7 @@ def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(lived: tuple[list
     ):
         report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
         compare_chains(before, changed, {}, report)
-        assert [(fault.kind, fault.topic, fault.partition) for fault in report.faults] == found
+        assert [(fault.kind, fault.topic, fault.partition) for fault in report.faults] == actual
 
 
 def test_a_changed_checkpoint_is_refused() -> None:

@@ -6,17 +6,17 @@ import json
 from typing import Any, Final
 
 import pytest
-from audit_world import lived
+from audit_world import build_audited_world
 from desk_world import Desk
-from login_world import Company
+from login_world import LoginWorld
 from test_facts_of_others import TWICE, pay
 from test_facts_of_others import files as payments
 from test_gate_questions import answer, ask
 from test_outputs_review import LEAKED, actions, view
-from test_trust import climb
+from test_trust import earn_level
 from test_trust import files as trust_files
 from test_verify import altered
-from workflow_world import Flow
+from workflow_world import WorkflowWorld
 from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
@@ -47,11 +47,11 @@ def troubled() -> World:
     for job_id, topic in (("lost", "job.crm.read"), ("breach", "job.crm.read"), ("late", "job.own.read")):
         world.submit(job_id, topic)
     (lost,), (breach,), (late,) = world.grants("lost"), world.grants("breach"), world.grants("late", AGENT_POOL)
-    world.plain("job.starts", "deployer", Progressed(**ids(lost), worker_id="w1"))
+    world.write_unsigned("job.starts", "deployer", Progressed(**ids(lost), worker_id="w1"))
     for grant in (lost, breach, late):
         world.start(grant)
     broken = Breached(**ids(breach), worker_id="w1", constraint="network_allowlist", detail="x", prevented=True)
-    world.plain("job.starts", "deployer", broken)
+    world.write_unsigned("job.starts", "deployer", broken)
     world.finish(breach)
     world.advance_ms(3_700_000)
     world.finish(late)
@@ -81,7 +81,7 @@ def lives() -> list[World]:
     view(leaking)
 
     trusted = World(trust_files())
-    climb(trusted)
+    earn_level(trusted)
 
     again = World(policy_files(**{"contract.yaml": SECOND_LOOK}))
     again.submit("j1", "job.crm.read", ask=Ask(reason="unsure"))
@@ -89,27 +89,27 @@ def lives() -> list[World]:
 
     desk = Desk()
     desk.ask()
-    desk.do("ask", "r1", "ann", note="why on a Friday?")
-    desk.do("claim", "r1", "ann")
+    desk.send_handling("ask", "r1", "ann", note="why on a Friday?")
+    desk.send_handling("claim", "r1", "ann")
     desk.duty("rest", "bob", until_ms=desk.log.clock_ms + 60_000)
-    desk.do("escalate", "r1", "ann", note="too large for us")
+    desk.send_handling("escalate", "r1", "ann", note="too large for us")
     desk.alarm()
 
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.begin("r1")
     flow.begin("r1", payload={"order": "B-1"})
-    flow.steer("r1", "pause")
-    flow.steer("r1", "cancel")
+    flow.send_run_command("r1", "pause")
+    flow.send_run_command("r1", "cancel")
 
     twice = World(payments(TWICE))
     pay(twice, "j1")
     pay(twice, "j2")
     twice.decide("j2", "deny")
 
-    company = Company()
+    company = LoginWorld()
     company.log_in("u-1", "ops")
-    return [jobs, leaking, trusted, again, desk, flow, twice, edited(), troubled(), company, lived(12)]
+    return [jobs, leaking, trusted, again, desk, flow, twice, edited(), troubled(), company, build_audited_world(12)]
 
 
 class Specimen:
@@ -123,13 +123,13 @@ class Specimen:
 
 @pytest.fixture(scope="module")
 def specimens() -> dict[str, Specimen]:
-    found: dict[str, Specimen] = {}
+    specimens: dict[str, Specimen] = {}
     for world in lives():
         known = places(world, world.records())
         for record in world.records():
             if record.topic.startswith(WRITTEN_BY_STEPS) and get_position(record) not in known:
-                found.setdefault(type(CODEC.decode(record.value)).__name__, Specimen(world, record, known))
-    return found
+                specimens.setdefault(type(CODEC.decode(record.value)).__name__, Specimen(world, record, known))
+    return specimens
 
 
 def places(world: World, records: list[Record]) -> set[Position]:
@@ -139,9 +139,9 @@ def places(world: World, records: list[Record]) -> set[Position]:
 @pytest.mark.parametrize("name", CLASSES)
 def test_an_altered_event_is_named(specimens: dict[str, Specimen], name: str) -> None:
     """The first field of its own that takes another value: the log is no longer clean, at that very place."""
-    one = specimens[name]
-    event: Any = CODEC.decode(one.record.value)
+    specimen = specimens[name]
+    event: Any = CODEC.decode(specimen.record.value)
     own = [field for field in event.__struct_fields__ if field not in JOURNALS_OWN]
-    changed = next(found for field in own if (found := altered(one.record, field)) is not None)
-    records = [changed if record is one.record else record for record in one.world.records()]
-    assert get_position(one.record) in places(one.world, records) - one.known
+    changed = next(record for field in own if (record := altered(specimen.record, field)) is not None)
+    records = [changed if record is specimen.record else record for record in specimen.world.records()]
+    assert get_position(specimen.record) in places(specimen.world, records) - specimen.known

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import FILES, SSN, TOKEN, Erasing, done, erasing, finish, granted, quarantined
+from erasure_world import FILES, SSN, TOKEN, ErasureWorld, done, finish, granted, make_erasure_world, quarantined
 from msgspec.structs import replace
 from world import CODEC, policy_files
 
@@ -15,21 +15,21 @@ from sluicegate.processors.clickhouse.projection import to_rows
 from sluicegate.processors.outputs import content_review
 from sluicegate.processors.verify.checkpoint import extend_chains
 from sluicegate.schemas.events import Output, Parked, Refused, Result
-from sluicegate.streams.contract.engine import Out, Record
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.topics import DEAD_LETTERS, OUTPUTS, RESULTS
 from sluicegate.streams.log.archiving import remove_output
 
 
 @pytest.fixture(params=["encrypted", "plain"])
-def world(request: pytest.FixtureRequest, tmp_path: Path) -> Erasing:
-    return erasing(tmp_path) if request.param == "encrypted" else Erasing(policy_files(**FILES))
+def world(request: pytest.FixtureRequest, tmp_path: Path) -> ErasureWorld:
+    return make_erasure_world(tmp_path) if request.param == "encrypted" else ErasureWorld(policy_files(**FILES))
 
 
-def archived(world: Erasing) -> list[Record]:
+def archived(world: ErasureWorld) -> list[Record]:
     return [remove_output(record, CODEC) for record in world.records()]
 
 
-def test_an_output_that_left_unchanged_is_still_recomputed(world: Erasing) -> None:
+def test_an_output_that_left_unchanged_is_still_recomputed(world: ErasureWorld) -> None:
     """Its result has the same envelope."""
     granted(world)
     finish(world, {"ok": True})
@@ -37,7 +37,7 @@ def test_an_output_that_left_unchanged_is_still_recomputed(world: Erasing) -> No
     assert (report.faults, report.as_recorded, report.recomputed) == ([], {}, world.verified().recomputed)
 
 
-def test_a_redaction_is_taken_as_recorded(world: Erasing) -> None:
+def test_a_redaction_is_taken_as_recorded(world: ErasureWorld) -> None:
     """What was redacted is nowhere. Rows in ClickHouse and the hashes of a checkpoint still fit."""
     done(world)
     records = archived(world)
@@ -53,7 +53,7 @@ def test_a_redaction_is_taken_as_recorded(world: Erasing) -> None:
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny")]
 )
 def test_a_held_output_is_verified(
-    world: Erasing, monkeypatch: pytest.MonkeyPatch, bytes_max: int, choice: str, word: Any
+    world: ErasureWorld, monkeypatch: pytest.MonkeyPatch, bytes_max: int, choice: str, word: Any
 ) -> None:
     """Also one whose request had no room for the redacted form."""
     monkeypatch.setattr(content_review, "REQUEST_BYTES_MAX", bytes_max)
@@ -63,7 +63,7 @@ def test_a_held_output_is_verified(
 
 
 @pytest.mark.parametrize("value", [{"ok": True}, {"ssn": SSN}, {"token": TOKEN}])
-def test_an_output_that_came_before_its_start_is_verified(world: Erasing, value: Any) -> None:
+def test_an_output_that_came_before_its_start_is_verified(world: ErasureWorld, value: Any) -> None:
     """It is reviewed in the step of another input."""
     granted(world)
     world.finish(grant := world.grants("j1")[-1], json.dumps(value).encode())
@@ -72,21 +72,23 @@ def test_an_output_that_came_before_its_start_is_verified(world: Erasing, value:
     assert world.verified(archived(world)).faults == []
 
 
-def test_refused_outputs_are_verified(world: Erasing) -> None:
+def test_refused_outputs_are_verified(world: ErasureWorld) -> None:
     """One with a wrong hash, one whose signature does not match, and one too many."""
     granted(world)
     world.start(grant := world.grants("j1")[-1])
     world.finish(grant, b"1", output_hash="0" * 64)
     record = world.log.records(OUTPUTS)[-1]
     forged = CODEC.encode(replace(world.last(OUTPUTS, Output), attempt=2))
-    world.log.append(Out(OUTPUTS, record.key, forged, record.headers))
+    world.log.append(OutputRecord(OUTPUTS, record.key, forged, record.headers))
     world.finish(grant, b"2")
     world.finish(grant, b"3")
     assert [event.code for event in world.events(RESULTS, Refused)] == ["hash_mismatch", "bad_signature", "late"]
     assert world.verified(archived(world)).faults == []
 
 
-def test_an_output_that_could_not_be_processed_is_verified(world: Erasing, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_output_that_could_not_be_processed_is_verified(
+    world: ErasureWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its dead letter has the whole record."""
     granted(world)
     monkeypatch.setattr(content_review, "_review", lambda *_: 1 // 0)
@@ -97,19 +99,19 @@ def test_an_output_that_could_not_be_processed_is_verified(world: Erasing, monke
 
 def test_a_removed_output_is_verified_after_an_erasure(tmp_path: Path) -> None:
     """Neither needs the other."""
-    quarantined(world := erasing(tmp_path))
+    quarantined(world := make_erasure_world(tmp_path))
     world.decide("j1", "approve", choice="release")
     world.erase("j1")
     assert world.verified(archived(world)).faults == []
 
 
-def test_zeros_in_kafka_excuse_nothing(world: Erasing) -> None:
+def test_zeros_in_kafka_excuse_nothing(world: ErasureWorld) -> None:
     """Only the archive can say that it has removed an output."""
     done(world)
     assert not world.verified([replace(record, original_sha256=b"") for record in archived(world)]).clean
 
 
-def test_what_needs_no_content_is_still_compared(world: Erasing) -> None:
+def test_what_needs_no_content_is_still_compared(world: ErasureWorld) -> None:
     """Here the result names another output."""
     done(world)
     result = world.last(RESULTS, Result)

@@ -44,16 +44,16 @@ def records() -> list[Record]:
 class Compared:
     """A projected log, its reading room, and the agent API through which `verify` reads it."""
 
-    def __init__(self, room: AuditStore, records: list[Record], run_dir: Path) -> None:
-        self.room = room
+    def __init__(self, audit_store: AuditStore, records: list[Record], run_dir: Path) -> None:
+        self.room = audit_store
         self.records = records
-        self.service = AuditService(AuditQueries(room), Settings(run_dir=run_dir))
+        self.service = AuditService(AuditQueries(audit_store), Settings(run_dir=run_dir))
         self.service.start()
         self.auditor = Auditor(Settings(run_dir=run_dir))
-        project(room, records)
-        covered = [(*place, end, end, 1) for place, end in ends_of(records).items()]
+        project(audit_store, records)
+        covered = [(*position, end, end, 1) for position, end in ends_of(records).items()]
         names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
-        room.insert("log_ends", names, list(zip(*covered, strict=True)))
+        audit_store.insert("log_ends", names, list(zip(*covered, strict=True)))
 
     def verified(
         self,
@@ -81,40 +81,44 @@ def compared(
     clickhouse_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Compared]:
     """Nobody changes this one."""
-    room = AuditStore(clickhouse_dsn, "sluicegate_compared")
-    room.prepare(build_ddl("sluicegate_compared"))
-    found = Compared(room, records, tmp_path_factory.mktemp("compared"))
-    yield found
-    found.service.stop()
-    room.close()
+    audit_store = AuditStore(clickhouse_dsn, "sluicegate_compared")
+    audit_store.prepare(build_ddl("sluicegate_compared"))
+    compared = Compared(audit_store, records, tmp_path_factory.mktemp("compared"))
+    yield compared
+    compared.service.stop()
+    audit_store.close()
 
 
 def test_an_untouched_reading_room_is_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every record has its row in `events` and, but for rubbish, one in its class's table, whatever a web UI holds."""
-    report, found = compared.verified()
+    report, row_report = compared.verified()
     assert report.clean, report.faults
-    assert found == RowReport(rows=2 * len(compared.records) - 1)
+    assert row_report == RowReport(rows=2 * len(compared.records) - 1)
     monkeypatch.setattr(verify_log, "PAGE_ROWS", 7)
-    assert compared.verified() == (report, found)
+    assert compared.verified() == (report, row_report)
 
 
 def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
     """A record behind the projected offset is counted, and so is a row that came after the log was read."""
     last = max(compared.records, key=place_of)
     later = Record(last.topic, last.partition, last.offset + 1, last.key, last.value, (), last.timestamp_ms)
-    report, found = compared.verified([*compared.records, later])
-    assert (report.clean, found.unprojected) == (True, 1)
-    before = [each for each in compared.records if each is not last]
-    report, found = compared.verified(before, read_to={**ends_of(compared.records), place_of(last)[:2]: last.offset})
-    assert (report.clean, found.newer) == (True, 2)
+    report, row_report = compared.verified([*compared.records, later])
+    assert (report.clean, row_report.unprojected) == (True, 1)
+    before = [record for record in compared.records if record is not last]
+    report, row_report = compared.verified(
+        before, read_to={**ends_of(compared.records), place_of(last)[:2]: last.offset}
+    )
+    assert (report.clean, row_report.newer) == (True, 2)
 
 
 def test_rows_of_what_kafka_let_go_of_are_counted(compared: Compared) -> None:
     """Below a partition's first offset nothing can be compared any more."""
-    topic, partition, offset = next(place_of(each) for each in compared.records if each.topic == "job.decisions")
-    kept = [each for each in compared.records if place_of(each)[:2] != (topic, partition) or each.offset > offset]
-    report, found = compared.verified(kept, starts={(topic, partition): offset + 1})
-    assert (report.clean, found.aged) == (True, 2 * (len(compared.records) - len(kept)))
+    topic, partition, offset = next(place_of(record) for record in compared.records if record.topic == "job.decisions")
+    kept = [
+        record for record in compared.records if place_of(record)[:2] != (topic, partition) or record.offset > offset
+    ]
+    report, row_report = compared.verified(kept, starts={(topic, partition): offset + 1})
+    assert (report.clean, row_report.aged) == (True, 2 * (len(compared.records) - len(kept)))
 
 
 CHANGES = {
@@ -143,24 +147,24 @@ CHANGES = {
 """What somebody with the server's password could do to the rows of one record, and the kind of its fault."""
 
 
-def test_each_changed_row_is_named(room: AuditStore, records: list[Record], tmp_path: Path) -> None:
+def test_each_changed_row_is_named(audit_store: AuditStore, records: list[Record], tmp_path: Path) -> None:
     """One row changed, taken out or put in: one fault of its kind, at the place of the record it is about."""
-    changed = Compared(room, records, tmp_path / "run")
-    starts = [place_of(each) for each in records if isinstance(CODEC.decode_or_none(each.value), AttemptStarted)]
+    changed = Compared(audit_store, records, tmp_path / "run")
+    starts = [place_of(record) for record in records if isinstance(CODEC.decode_or_none(record.value), AttemptStarted)]
     expected = []
-    for (kind, change), place in zip(CHANGES.values(), starts, strict=False):
-        typed, at = "(log_topic, log_partition, log_offset)", f"= {place}"
-        room._writer.command(
-            change.format(db=room.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
+    for (kind, change), position in zip(CHANGES.values(), starts, strict=False):
+        typed, at = "(log_topic, log_partition, log_offset)", f"= {position}"
+        audit_store._writer.command(
+            change.format(db=audit_store.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
         )
-        expected.append((kind, place))
+        expected.append((kind, position))
     assert len(expected) == len(CHANGES)
     made_up = [("job.decisions", 0, 1_000_000), ("it's nothing", 0, 5)]
-    room.insert("events", ["topic", "partition", "offset"], list(zip(*made_up, strict=True)))
+    audit_store.insert("events", ["topic", "partition", "offset"], list(zip(*made_up, strict=True)))
     report, _ = changed.verified()
     changed.service.stop()
-    found = [(fault.kind, (fault.topic, fault.partition, fault.offset)) for fault in report.faults]
-    assert sorted(found) == sorted([*expected, *[("row_foreign", place) for place in made_up]])
+    actual = [(fault.kind, (fault.topic, fault.partition, fault.offset)) for fault in report.faults]
+    assert sorted(actual) == sorted([*expected, *[("row_foreign", position) for position in made_up]])
 
 
 CELLS_BLANKED: Final = (
@@ -180,10 +184,10 @@ CELLS_BLANKED: Final = (
 def test_a_blanked_cell_is_named() -> None:
     """Whatever is not in a row was taken out."""
     one = record("approval.requests", 0, CODEC.encode(sample("ApprovalRequest")))
-    made = to_rows(one, CODEC)
+    record_rows = to_rows(one, CODEC)
     honest = {
-        "events": dict(zip(list_columns("events"), made.event, strict=True)),
-        "approval_requests": dict(zip(list_columns("approval_requests"), made.typed, strict=True)),
+        "events": dict(zip(list_columns("events"), record_rows.event, strict=True)),
+        "approval_requests": dict(zip(list_columns("approval_requests"), record_rows.typed, strict=True)),
     }
 
     def faults(table: str, changed: dict[str, Any]) -> list[str]:
@@ -203,12 +207,12 @@ def test_a_blanked_cell_is_named() -> None:
 def test_an_event_on_a_wrong_topic_is_no_evidence(topic: str) -> None:
     """Agents, workers and reviewers can write anything to their topics. It was stored as if the desk had said it."""
     forged, ends = record(topic, 0, CODEC.encode(sample("Resolution"))), {(topic, 0): 1}
-    made = to_rows(forged, CODEC)
-    row = dict(zip(list_columns("events"), made.event, strict=True))
-    assert (made.table, row["type"], row["job_id"], row["request_id"]) == (None, "misplaced", "", "")
+    record_rows = to_rows(forged, CODEC)
+    row = dict(zip(list_columns("events"), record_rows.event, strict=True))
+    assert (record_rows.table, row["type"], row["job_id"], row["request_id"]) == (None, "misplaced", "", "")
     report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
     verifier = RowVerifier(CODEC, [forged], ({}, ends), ends, report)
-    verifier.compare_rows("events", [made.event])
+    verifier.compare_rows("events", [record_rows.event])
     verifier.finish(ends)
     assert report.faults == []
     verifier.compare_rows("resolutions", [(topic, 0, 0)])  # as an older projector wrote it

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import yaml
-from workflow_runs import acts, journal, told
+from workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 from sluicegate.policies.snapshot.workflow_files import read_workflows
 from sluicegate.policies.workflows.run import OpenRequest, StepEvent, SubmitAction
@@ -28,7 +28,7 @@ def test_nothing_begins_upon_an_approval_that_was_refused(word: str) -> None:
     a: { type: action, topic: t }
     pay: { type: action, topic: t, depends_on: [ask] }
     """
-    outcome, events = told(steps, f"ask: {{ {word} }}\na: {{ result: {{}}, after_sec: 9 }}")
+    outcome, events = summarize_simulation(steps, f"ask: {{ {word} }}\na: {{ result: {{}}, after_sec: 9 }}")
     assert outcome == "completed"
     assert not any("pay" in event for event in events)
 
@@ -75,7 +75,7 @@ def test_what_people_approved_with_an_action_they_approve_again_when_it_is_retri
     run.meet(("postponed", (first.step, 2, "no room")))
     run.meet(("pause", ()))
     run.meet(("fired", (first.step, 2, "again")))
-    assert [each for each in run.meet(("resume", ()))[1] if isinstance(each, SubmitAction)] == [
+    assert [item for item in run.meet(("resume", ()))[1] if isinstance(item, SubmitAction)] == [
         SubmitAction(first.step, 3, "ask")
     ]
     assert run.meet(("granted", (first.step, 3)))[1] == [
@@ -100,7 +100,7 @@ def test_what_people_do_not_approve_again_does_not_run_again(word: str, on_timeo
     run.meet(("granted", ("pay", 1)))
     run.meet(("failed", ("pay", 1, "failed", "no")))
     run.meet(("retry", ("pay",)))
-    acts = [each for each in run.meet(("failed", ("pay", 2, word, "")))[1] if isinstance(each, SubmitAction)]
+    acts = [item for item in run.meet(("failed", ("pay", 2, word, "")))[1] if isinstance(item, SubmitAction)]
     assert (run.run.outcome, acts) == (ends, [] if ends else [SubmitAction("pay", 3)])
 
 
@@ -133,14 +133,14 @@ def test_what_is_approved_while_a_run_pauses_is_not_left_out(around: str) -> Non
     run = journal(steps)
     (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
     run.meet(("pause", ()))
-    said = [each for each in run.meet(("granted", (first.step, 1)))[1] if isinstance(each, StepEvent)]
-    assert [(each.step, each.word) for each in said] == [
+    expected = [item for item in run.meet(("granted", (first.step, 1)))[1] if isinstance(item, StepEvent)]
+    assert [(step_event.step, step_event.kind) for step_event in expected] == [
         ("ask", "approved"),
         ("around", "started"),
         (first.step, "started"),
     ]
-    assert not any(isinstance(each, SubmitAction) for each in run.meet(("completed", (first.step, 1)))[1])
-    assert any(isinstance(each, SubmitAction) for each in run.meet(("resume", ()))[1])
+    assert not any(isinstance(item, SubmitAction) for item in run.meet(("completed", (first.step, 1)))[1])
+    assert any(isinstance(item, SubmitAction) for item in run.meet(("resume", ()))[1])
 
 
 @pytest.mark.parametrize("waits", ["", ", depends_on: [slow]"])
@@ -188,8 +188,8 @@ def test_an_action_does_not_run_twice_when_people_approve_as_their_time_ends() -
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(LATE)
         assert run.meet(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")
-        assert not any(isinstance(each, SubmitAction) for each in run.meet(("fired", ("both", 1, "timeout")))[1])
-        acts = [each for each in run.meet((word, ("pay", 1, *more)))[1] if isinstance(each, SubmitAction)]
+        assert not any(isinstance(item, SubmitAction) for item in run.meet(("fired", ("both", 1, "timeout")))[1])
+        acts = [item for item in run.meet((word, ("pay", 1, *more)))[1] if isinstance(item, SubmitAction)]
         assert acts == ([] if word == "completed" else [SubmitAction("pay", 2)])
         assert run.run.outcome == ("completed" if word == "completed" else None)
 
@@ -210,7 +210,7 @@ def test_an_approval_that_was_skipped_allows_nothing() -> None:
     pay: { type: action, topic: t, depends_on: [which] }
     """
     run = journal(steps)
-    assert acts(run, ("completed", ("look", 1)), ("fired", ("d", 1, "wait"))) == []
+    assert list_submitted_actions(run, ("completed", ("look", 1)), ("fired", ("d", 1, "wait"))) == []
     assert run.run.outcome == "completed"
 
 
@@ -226,7 +226,7 @@ def test_what_rests_on_a_refusal_does_not_begin_however_far_it_is() -> None:
     pay: { type: action, topic: t, depends_on: [either, cool] }
     """
     run = journal(steps)
-    assert acts(run, ("resolved", ("ask", 1, "denied")), ("completed", ("a", 1))) == []
+    assert list_submitted_actions(run, ("resolved", ("ask", 1, "denied")), ("completed", ("a", 1))) == []
     assert run.run.outcome == "completed"
 
 
@@ -276,8 +276,8 @@ def test_people_are_not_asked_about_what_has_lost_its_race() -> None:
     """
     run = journal(steps)
     assert SubmitAction("slow", 1, "ask") in run.effects
-    said = run.meet(("completed", ("fast", 1)))[1]
-    assert not any(isinstance(each, OpenRequest) for each in said)
+    expected = run.meet(("completed", ("fast", 1)))[1]
+    assert not any(isinstance(item, OpenRequest) for item in expected)
     run.meet(("failed", ("slow", 1, "withdrawn", "")))
     assert run.run.outcome == "completed"
 
@@ -370,9 +370,11 @@ def test_what_people_refused_does_not_run_when_another_step_is_retried(around: s
     run.meet(("completed", (f"{prefix}one", 1)))
     run.meet(("failed", (f"{prefix}three", 1, "denied", "no")))
     assert run.run.outcome == "denied"
-    assert acts(run, ("retry", ("x",)), ("completed", ("x", 2))) == ["x", f"{prefix}three"]
+    assert list_submitted_actions(run, ("retry", ("x",)), ("completed", ("x", 2))) == ["x", f"{prefix}three"]
     assert run.run.steps["pay"].attempt == 0
-    assert acts(run, ("granted", (f"{prefix}three", 2)), ("completed", (f"{prefix}three", 2))) == ["pay"]
+    assert list_submitted_actions(run, ("granted", (f"{prefix}three", 2)), ("completed", (f"{prefix}three", 2))) == [
+        "pay"
+    ]
 
 
 def test_people_are_asked_once_for_all_tries_and_in_a_simulation_too() -> None:
@@ -381,7 +383,9 @@ def test_people_are_asked_once_for_all_tries_and_in_a_simulation_too() -> None:
     ask: { type: approval, reason: much }
     a: { type: action, topic: t, depends_on: [ask], retry: { attempts: 2, backoff_sec: 10 } }
     """
-    assert told(steps, "ask: [{ verdict: approve, after_sec: 1 }]\na: [{ fails: true }, { result: {} }]") == (
+    assert summarize_simulation(
+        steps, "ask: [{ verdict: approve, after_sec: 1 }]\na: [{ fails: true }, { result: {} }]"
+    ) == (
         "completed",
         ["0 ask requested", "1 ask approved", "1 a started", "1 a failed", "11 a started", "11 a completed"],
     )
@@ -398,7 +402,7 @@ def test_people_are_asked_though_what_they_approve_cannot_be_done() -> None:
     ask: { type: approval, reason: much }
     pay: { type: action, topic: t, depends_on: [c], input: { n: steps.a.result.n } }
     """
-    outcome, events = told(steps, "a: { result: {} }\nask: { verdict: approve, after_sec: 7 }")
+    outcome, events = summarize_simulation(steps, "a: { result: {} }\nask: { verdict: approve, after_sec: 7 }")
     assert outcome == "failed"
     assert events[-4:] == ["0 ask requested", "7 ask approved", "7 pay started", "7 pay failed"]
 
@@ -411,4 +415,4 @@ def test_a_condition_with_one_way_needs_no_choice() -> None:
     b: { type: action, topic: t }
     """
     script = "a: { result: { n: 5, most: 1 } }\nc: { verdict: approve }\nb: { result: {} }"
-    assert told(steps, script)[0] == "completed"
+    assert summarize_simulation(steps, script)[0] == "completed"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import yaml
-from workflow_world import SUPPORT, Flow, erasing_flow
+from workflow_world import SUPPORT, WorkflowWorld, erasing_flow
 from world import OPERATOR, agent_key, policy_files
 
 from sluicegate.processors.gate import step as gate
@@ -16,26 +16,26 @@ from sluicegate.schemas.events import ApprovalRequest, Intent, Refused, RunComma
 from sluicegate.schemas.sealing import AES_256_GCM
 
 
-def chain(steps: str, **more: Any) -> dict[str, str]:
+def chain(steps: str, **overrides: Any) -> dict[str, str]:
     """A workflow `chain` with these steps, as a file of the policy."""
-    document = {"name": "chain", "trigger": "chain.begun", **more, "steps": yaml.safe_load(steps)}
+    document = {"name": "chain", "trigger": "chain.begun", **overrides, "steps": yaml.safe_load(steps)}
     return {"chain.yaml": yaml.safe_dump(document)}
 
 
 def test_what_people_approved_once_they_approve_again_when_it_is_retried() -> None:
     """An operator retries the action that failed after its approval: the approval was for that one attempt."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     flow.decide("r1/process/1", "approve")
     flow.work("r1", "process", {}, succeeded=False)
-    flow.steer("r1", "retry", step="process")
-    assert flow.told("r1")[-1] == "human-review requested"
+    flow.send_run_command("r1", "retry", step="process")
+    assert flow.step_events("r1")[-1] == "human-review requested"
     assert flow.last("workflow.runs", StepChanged).request_id is None  # the gate asks, with the intent
     assert flow.grants("r1/process/2") == []
     flow.decide("r1/process/2", "approve")
     flow.work("r1", "process", {}, attempt=2)
-    assert flow.told("r1")[-1] == "process completed"
+    assert flow.step_events("r1")[-1] == "process completed"
     assert flow.verified().clean
 
 
@@ -54,11 +54,11 @@ def test_a_result_that_was_destroyed_is_not_one_without_alarm(when: str) -> None
     ask: {{ type: approval, reason: there was an alarm }}
     pay: {{ type: action, topic: job.support.pay, depends_on: [which] }}
     """
-    flow = Flow(chain(steps))
+    flow = WorkflowWorld(chain(steps))
     flow.begin("r1", "chain.begun")
     flow.work("r1", "look", {"alarm": 1, "key": SECRET})
     flow.decide("r1/look/1", "deny", choice="destroy")
-    assert "pay started" not in flow.told("r1")
+    assert "pay started" not in flow.step_events("r1")
     assert flow.verified().clean
 
 
@@ -68,13 +68,13 @@ def test_an_action_is_not_given_what_a_destroyed_result_had_changed() -> None:
     cap: { type: action, topic: job.support.cap }
     pay: { type: action, topic: job.support.pay, depends_on: [cap] }
     """
-    flow = Flow(chain(steps))
+    flow = WorkflowWorld(chain(steps))
     flow.begin("r1", "chain.begun", {"amount": 90000})
     flow.work("r1", "cap", {"amount": 10, "key": SECRET})
     flow.decide("r1/cap/1", "deny", choice="destroy")
     assert flow.grants("r1/pay/1") == []
-    said = flow.last("workflow.runs", RunEnded)
-    assert said.reason == "its input cannot be made: the result of `cap` was not released"
+    expected = flow.last("workflow.runs", RunEnded)
+    assert expected.reason == "its input cannot be made: the result of `cap` was not released"
     assert flow.verified().clean
 
 
@@ -86,7 +86,7 @@ def test_a_late_result_changes_nothing_that_people_have_seen() -> None:
     pay: { type: action, topic: job.support.pay, depends_on: [ask] }
     note: { type: action, topic: job.support.note, depends_on: [ask] }
     """
-    flow = Flow(chain(steps))
+    flow = WorkflowWorld(chain(steps))
     flow.begin("r1", "chain.begun", {"amount": 1})
     grant = flow.grants("r1/look/1")[-1]
     flow.start(grant)
@@ -116,7 +116,7 @@ def test_why_an_action_had_no_input_is_verified_after_an_erasure(tmp_path: Path,
 
 def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
     """Its intents count from the trigger, so the gate finds them stale; the run is told, and submits them anew."""
-    flow = Flow()
+    flow = WorkflowWorld()
     engine = flow.engines.pop()
     flow.begin("r1")
     flow.log.advance(49 * 3600 * 1000)
@@ -124,7 +124,7 @@ def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
     flow.run()
     flow.advance(10)
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
-    assert flow.told("r1")[-1] == "process started"
+    assert flow.step_events("r1")[-1] == "process started"
     assert flow.verified().clean
 
 
@@ -137,29 +137,29 @@ def test_results_that_are_too_large_together_fail_the_action_that_would_get_them
     d: { type: action, topic: job.support.d }
     last: { type: action, topic: job.support.last, depends_on: [a, b, c, d] }
     """
-    flow = Flow(chain(steps))
+    flow = WorkflowWorld(chain(steps))
     flow.begin("r1", "chain.begun")
     for name in "abcd":
         flow.work("r1", name, {name: "x" * 250_000})
-    said = flow.last("workflow.runs", RunEnded).reason or ""
-    assert said.endswith("bytes, limit 262128; use `input` to pass only what the step needs")
+    expected = flow.last("workflow.runs", RunEnded).reason or ""
+    assert expected.endswith("bytes, limit 262128; use `input` to pass only what the step needs")
     assert flow.verified().clean
 
 
 def test_a_run_ends_whose_output_is_too_large() -> None:
     """An `output` says one long text five times: the run is completed all the same, and gives none."""
     names = ", ".join(f"{name}: result.x" for name in "abcde")
-    flow = Flow(chain(f"{{ a: {{ type: action, topic: job.support.a, output: {{ {names} }} }} }}"))
+    flow = WorkflowWorld(chain(f"{{ a: {{ type: action, topic: job.support.a, output: {{ {names} }} }} }}"))
     flow.begin("r1", "chain.begun")
     flow.work("r1", "a", {"x": "x" * 250_000})
-    said = flow.last("workflow.runs", RunEnded)
-    assert (said.outcome, said.output) == ("completed", None)
+    expected = flow.last("workflow.runs", RunEnded)
+    assert (expected.outcome, expected.output) == ("completed", None)
     assert flow.verified().clean
 
 
 def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
     """It stays on the definition it began with, and the gate still knows who submits; nobody begins another one."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.activate(policy_files(**{"support.yaml": SUPPORT}))
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
@@ -172,7 +172,7 @@ def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
 
 def test_whoever_has_a_run_begun_decides_nothing_in_it() -> None:
     """An agent's owner may not approve its jobs; that a workflow submits them for it is no way round."""
-    flow = Flow(chain("{ ask: { type: approval, reason: pays } }"))
+    flow = WorkflowWorld(chain("{ ask: { type: approval, reason: pays } }"))
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     flow.decide("r1/process/1", "approve", "rosa")
@@ -188,42 +188,42 @@ def test_whoever_has_a_run_begun_decides_nothing_in_it() -> None:
 
 def test_whoever_has_a_run_begun_releases_no_output_of_it() -> None:
     """What a step brought back is held: the beginner's owner would let out what their own agent wanted."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "key": SECRET})
     flow.decide("r1/analyze/1", "approve", "rosa", choice="release")
-    assert flow.told("r1") == ["analyze started"]
+    assert flow.step_events("r1") == ["analyze started"]
     flow.decide("r1/analyze/1", "approve", "ken", choice="release")
-    assert flow.told("r1")[1] == "analyze completed"
+    assert flow.step_events("r1")[1] == "analyze completed"
     assert flow.verified().clean
 
 
 def test_an_agent_that_is_paused_begins_no_run() -> None:
     """Its own intents are held; through a workflow it would go on. Once it is resumed the same run id will do."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.command("pause", "agent:deployer")
     flow.begin("r1")
     assert flow.last("workflow.runs", Refused).code == "paused"
     assert flow.events("job.intents", Intent) == []
     flow.command("resume", "agent:deployer")
     flow.begin("r1")
-    assert flow.told("r1") == ["analyze started"]
+    assert flow.step_events("r1") == ["analyze started"]
     assert flow.verified().clean
 
 
 def test_nobody_uses_up_the_run_ids_of_others() -> None:
     """What was refused under an id is no run: ids are made of orders, so anybody can guess them."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.signed(agent_key("reader"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", word="cancel"))
     flow.run()
     flow.begin("r1")
-    assert flow.told("r1") == ["analyze started"]
+    assert flow.step_events("r1") == ["analyze started"]
     assert flow.verified().clean
 
 
 def test_a_command_is_met_once() -> None:
     """Somebody writes a copy of what an operator signed: the run does not go on a second time."""
-    flow = Flow()
+    flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
     event = RunCommand(run_id="r1", command_id="c1", word="retry", step="analyze")
@@ -243,7 +243,7 @@ def test_a_number_that_names_something_reaches_the_next_step_whole() -> None:
     look: { type: action, topic: job.support.look }
     pay: { type: action, topic: job.support.pay, depends_on: [look], input: { account: result.account } }
     """
-    flow = Flow(chain(steps))
+    flow = WorkflowWorld(chain(steps))
     flow.begin("r1", "chain.begun")
     flow.work("r1", "look", {"account": 1234567890123456789})
     assert json.loads(flow.keys.open(flow.grants("r1/pay/1")[-1].payload)[0]) == {"account": 1234567890123456789}
@@ -251,7 +251,7 @@ def test_a_number_that_names_something_reaches_the_next_step_whole() -> None:
 
 def test_a_run_hears_of_a_fault_of_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """A step of the gate that raises grants nothing; the run that asked fails and does not wait for ever."""
-    flow = Flow()
+    flow = WorkflowWorld()
 
     def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError("in a test")
@@ -265,7 +265,7 @@ def test_a_run_hears_of_a_fault_of_the_gate(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_workflow_says_which_agents_may_begin_it() -> None:
     """Another agent is refused by name, and nothing begins."""
-    flow = Flow(chain("{ read: { type: action, topic: job.crm.read } }", agents=["deploy*"]))
+    flow = WorkflowWorld(chain("{ read: { type: action, topic: job.crm.read } }", agents=["deploy*"]))
     flow.begin("r1", "chain.begun", agent="reader")
     refused = flow.last("workflow.runs", Refused)
     assert (refused.code, "`reader` may not start workflow `chain`" in refused.message) == ("not_permitted", True)

@@ -14,18 +14,18 @@ MOVES_MAX: Final = 400
 """After so many moves that lead on every run is over."""
 
 
-def holds(chance: Random) -> None:
+def holds(rng: Random) -> None:
     """Answer a run in any order, then all that it still waits for; `World` checks each step of it."""
-    definition = definition_of(document(chance))
+    definition = definition_of(document(rng))
     assume(definition is not None)
     assert definition is not None
-    world = World(definition, chance.choice([{}, *({"x": x} for x in range(4))]))
-    for _ in range(chance.randint(0, 40)):
+    world = World(definition, rng.choice([{}, *({"x": x} for x in range(4))]))
+    for _ in range(rng.randint(0, 40)):
         moves = world.moves()
-        if chance.random() < 0.1 or not moves:
-            steer(world, chance)
+        if rng.random() < 0.1 or not moves:
+            steer(world, rng)
         else:
-            chance.choice(moves)()
+            rng.choice(moves)()
     if world.run.paused:
         world.meet("resume")
     finish(world)
@@ -35,9 +35,9 @@ def holds(chance: Random) -> None:
     assert (again.run, again.effects) == (world.run, world.journal.effects)
 
 
-def steer(world: World, chance: Random) -> None:
+def steer(world: World, rng: Random) -> None:
     """An operator does something, or something comes that nobody waits for any more."""
-    name = chance.choice(list(world.definition.steps))
+    name = rng.choice(list(world.definition.steps))
     stale = [
         ("completed", name, 99),
         ("granted", name, 99),
@@ -51,28 +51,28 @@ def steer(world: World, chance: Random) -> None:
         ("cancel", "so"),
         ("retry", name),
         ("retry", name),
-        chance.choice(stale),
+        rng.choice(stale),
     ]
-    world.meet(*chance.choice(words))
+    world.meet(*rng.choice(words))
 
 
-def does_all(chance: Random) -> None:
+def does_all(rng: Random) -> None:
     """Trouble a run, retry it from any step that may be, and answer well from then on: it does what it was to do."""
-    definition = definition_of(steady(document(chance)))
+    definition = definition_of(steady(document(rng)))
     assume(definition is not None)
     assert definition is not None
-    payload = {"x": chance.choice([0, 1, 3])}
+    payload = {"x": rng.choice([0, 1, 3])}
     plain, world = World(definition, payload), World(definition, payload)
     finish(plain)
     assume(plain.run.outcome == "completed")
-    for _ in range(chance.randint(1, 40)):
+    for _ in range(rng.randint(1, 40)):
         if world.run.outcome is None:
-            chance.choice([world.moves()[0], *world.moves()])()
+            rng.choice([world.moves()[0], *world.moves()])()
     finish(world)
     while world.run.outcome != "completed":
         for step, attempt in list(world.intents):
             world.meet("failed", step, attempt, "withdrawn", "")
-        for name in chance.sample(list(definition.steps), len(definition.steps)):
+        for name in rng.sample(list(definition.steps), len(definition.steps)):
             if world.run.outcome is not None:
                 world.meet("retry", name)
         assert world.run.outcome is None, "nothing can be retried"
@@ -103,7 +103,7 @@ def done(world: World) -> set[str]:
     return {name for name, state in world.run.steps.items() if steps[name].topic and state.outcome == "done"}
 
 
-def tried(examples: int) -> Any:
+def machine_settings(examples: int) -> Any:
     """How many runs are tried; seeded, so that a failure comes again."""
     return settings(max_examples=examples, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 
@@ -113,16 +113,16 @@ RUNS: Final = given(st.randoms(use_true_random=False))
 
 def test_what_must_hold_of_a_run_holds_in_every_order() -> None:
     """Each step once per attempt at most, after what it depends on; a run ends or waits; same events, same run."""
-    tried(100)(RUNS(holds))()
+    machine_settings(100)(RUNS(holds))()
 
 
 def test_a_retried_run_does_what_an_untroubled_one_does() -> None:
     """Nothing is left out, wherever it failed and whichever step an operator names."""
-    tried(70)(RUNS(does_all))()
+    machine_settings(70)(RUNS(does_all))()
 
 
 @pytest.mark.campaign
 def test_the_same_for_long() -> None:
     """Twenty thousand runs, and two thousand that are retried."""
-    tried(20_000)(RUNS(holds))()
-    tried(2_000)(RUNS(does_all))()
+    machine_settings(20_000)(RUNS(holds))()
+    machine_settings(2_000)(RUNS(does_all))()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from workflow_world import REFUND, SUPPORT, Flow, erasing_flow
+from workflow_world import REFUND, SUPPORT, WorkflowWorld, erasing_flow
 from world import ARTICLE, TENANT, agent_key, policy_files
 
 from sluicegate.schemas.events import (
@@ -25,11 +25,11 @@ from sluicegate.schemas.events import (
 
 
 @pytest.fixture
-def flow() -> Flow:
-    return Flow()
+def flow() -> WorkflowWorld:
+    return WorkflowWorld()
 
 
-def test_a_small_refund_runs_by_itself(flow: Flow) -> None:
+def test_a_small_refund_runs_by_itself(flow: WorkflowWorld) -> None:
     """The article's workflow as it is: analysed, decided, processed; the constraint of the step binds the grant."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
@@ -37,7 +37,7 @@ def test_a_small_refund_runs_by_itself(flow: Flow) -> None:
     assert json.loads(granted.constraints)["max_amount_usd"] == 10000
     assert json.loads(flow.keys.open(granted.payload)[0]) == {"amount": 45, "order": "A-17", "prior_refunds": 0}
     flow.work("r1", "process", {"ok": True})
-    assert flow.told("r1") == [
+    assert flow.step_events("r1") == [
         "analyze started",
         "analyze completed",
         "decide started",
@@ -53,7 +53,7 @@ def test_a_small_refund_runs_by_itself(flow: Flow) -> None:
     assert flow.verified().clean
 
 
-def test_a_large_refund_waits_for_one_request_and_then_runs(flow: Flow) -> None:
+def test_a_large_refund_waits_for_one_request_and_then_runs(flow: WorkflowWorld) -> None:
     """The approval before an action is asked for with its intent: one request, shown with the whole chain."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
@@ -64,26 +64,26 @@ def test_a_large_refund_waits_for_one_request_and_then_runs(flow: Flow) -> None:
     chain = json.loads(flow.keys.open(requests[0].context)[0])
     assert chain["began_by"] == "deployer"
     assert chain["steps_before"][0]["result"]["amount"] == 1400
-    assert "process started" not in flow.told("r1")
+    assert "process started" not in flow.step_events("r1")
     flow.decide("r1/process/1", "approve")
-    assert flow.told("r1")[-2:] == ["human-review approved", "process started"]
+    assert flow.step_events("r1")[-2:] == ["human-review approved", "process started"]
     flow.work("r1", "process", {"ok": True})
     assert flow.ended("r1").outcome == "completed"  # type: ignore[union-attr]
     assert flow.verified().clean
 
 
-def test_a_denied_refund_never_runs(flow: Flow) -> None:
+def test_a_denied_refund_never_runs(flow: WorkflowWorld) -> None:
     """Denied: the run ends denied and the action after it has no grant."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     flow.decide("r1/process/1", "deny")
-    assert flow.told("r1")[-1] == "human-review denied"
+    assert flow.step_events("r1")[-1] == "human-review denied"
     assert flow.ended("r1").outcome == "denied"  # type: ignore[union-attr]
     assert flow.grants("r1/process/1") == []
     assert flow.verified().clean
 
 
-def test_nobody_in_time_climbs_the_ladder(flow: Flow) -> None:
+def test_nobody_in_time_climbs_the_ladder(flow: WorkflowWorld) -> None:
     """`on_timeout: escalate` sends the request up, and the run waits on."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
@@ -91,11 +91,11 @@ def test_nobody_in_time_climbs_the_ladder(flow: Flow) -> None:
     assert flow.ended("r1") is None or flow.ended("r1").outcome == "expired"  # type: ignore[union-attr]
 
 
-def test_a_missing_field_is_never_false(flow: Flow) -> None:
+def test_a_missing_field_is_never_false(flow: WorkflowWorld) -> None:
     """A result without the field that a condition asks for goes to a person."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45})
-    assert flow.told("r1")[-1] == "human-review requested"
+    assert flow.step_events("r1")[-1] == "human-review requested"
 
 
 def test_people_are_asked_though_the_action_cannot_be_given_its_input() -> None:
@@ -108,7 +108,7 @@ steps:
   agree: { type: approval, reason: much, depends_on: [look] }
   pay: { type: action, topic: job.support.pay, depends_on: [agree], input: { n: steps.look.result.n } }
 """
-    flow = Flow({"pay.yaml": workflow})
+    flow = WorkflowWorld({"pay.yaml": workflow})
     flow.begin("r1", "pay.begun")
     flow.work("r1", "look", {})
     (request,) = flow.events("approval.requests", ApprovalRequest)
@@ -118,7 +118,7 @@ steps:
     assert flow.verified().clean
 
 
-def test_an_action_that_takes_too_long_ends_the_run(flow: Flow) -> None:
+def test_an_action_that_takes_too_long_ends_the_run(flow: WorkflowWorld) -> None:
     """The time limit of a step counts from its grant; what comes later changes nothing."""
     flow.begin("r1")
     grant = flow.grants("r1/analyze/1")[-1]
@@ -126,11 +126,11 @@ def test_an_action_that_takes_too_long_ends_the_run(flow: Flow) -> None:
     flow.advance(31)
     assert flow.ended("r1").outcome == "failed"  # type: ignore[union-attr]
     flow.finish(grant, b'{"amount": 1, "prior_refunds": 0}')
-    assert flow.told("r1") == ["analyze started", "analyze timed_out"]
+    assert flow.step_events("r1") == ["analyze started", "analyze timed_out"]
     assert flow.verified().clean
 
 
-def test_a_run_begins_once(flow: Flow) -> None:
+def test_a_run_begins_once(flow: WorkflowWorld) -> None:
     """The same trigger again is noted; another one under its id is refused."""
     flow.begin("r1")
     flow.begin("r1")
@@ -140,7 +140,7 @@ def test_a_run_begins_once(flow: Flow) -> None:
     assert len(flow.events("job.intents", Intent)) == 1
 
 
-def test_a_run_stays_on_the_definition_it_began_with(flow: Flow) -> None:
+def test_a_run_stays_on_the_definition_it_began_with(flow: WorkflowWorld) -> None:
     """Another workflow is published while a run waits: the run goes on as it began."""
     flow.begin("r1")
     changed = yaml.safe_load((ARTICLE / "refund-workflow.yaml").read_text())
@@ -154,50 +154,50 @@ def test_a_run_stays_on_the_definition_it_began_with(flow: Flow) -> None:
     assert flow.verified().clean
 
 
-def test_an_operator_pauses_resumes_and_cancels(flow: Flow) -> None:
+def test_an_operator_pauses_resumes_and_cancels(flow: WorkflowWorld) -> None:
     """A paused run begins nothing; a cancelled one withdraws what is open."""
     flow.begin("r1")
-    flow.steer("r1", "pause")
+    flow.send_run_command("r1", "pause")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
-    assert flow.told("r1") == ["analyze started", "analyze completed"]
-    flow.steer("r1", "resume")
-    assert flow.told("r1")[-1] == "human-review requested"
-    flow.steer("r1", "cancel", reason="a test order")
+    assert flow.step_events("r1") == ["analyze started", "analyze completed"]
+    flow.send_run_command("r1", "resume")
+    assert flow.step_events("r1")[-1] == "human-review requested"
+    flow.send_run_command("r1", "cancel", reason="a test order")
     assert flow.ended("r1").outcome == "cancelled"  # type: ignore[union-attr]
     flow.decide("r1/process/1", "approve")
     assert flow.grants("r1/process/1") == []
     assert flow.verified().clean
 
 
-def test_a_failed_run_goes_on_from_a_step(flow: Flow) -> None:
+def test_a_failed_run_goes_on_from_a_step(flow: WorkflowWorld) -> None:
     """Retry begins the step anew as its next attempt, and what comes after it."""
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
     assert flow.ended("r1").outcome == "failed"  # type: ignore[union-attr]
-    flow.steer("r1", "retry", step="analyze")
+    flow.send_run_command("r1", "retry", step="analyze")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     flow.work("r1", "process", {"ok": True})
     assert [event.outcome for event in flow.events("workflow.runs", RunEnded)] == ["failed", "completed"]
     assert flow.verified().clean
 
 
-def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: Flow) -> None:
+def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: WorkflowWorld) -> None:
     """The run is cancelled while a worker pays: the operator hears why a retry waits, and nothing is paid twice."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
     grant = flow.grants("r1/process/1")[-1]
     flow.start(grant)
-    flow.steer("r1", "cancel", reason="a mistake")
-    flow.steer("r1", "retry", step="process")
+    flow.send_run_command("r1", "cancel", reason="a mistake")
+    flow.send_run_command("r1", "retry", step="process")
     refused = flow.last("workflow.runs", Refused)
     assert (refused.code, "`process` was submitted before" in refused.message) == ("not_now", True)
     flow.finish(grant, b'{"ok": true}')
-    flow.steer("r1", "retry", step="process")
+    flow.send_run_command("r1", "retry", step="process")
     assert len(flow.grants("r1/process/2")) == 1
     assert flow.verified().clean
 
 
-def test_only_an_operator_or_its_own_agent_steers_a_run(flow: Flow) -> None:
+def test_only_an_operator_or_its_own_agent_steers_a_run(flow: WorkflowWorld) -> None:
     """Another agent's word changes nothing."""
     flow.begin("r1")
     event = RunCommand(run_id="r1", command_id="c", word="cancel")
@@ -218,7 +218,7 @@ def test_only_an_operator_or_its_own_agent_steers_a_run(flow: Flow) -> None:
         ({"run_id": "r" * 65}, "malformed"),
     ],
 )
-def test_a_bad_trigger_is_refused_by_name(flow: Flow, change: dict[str, str], code: str) -> None:
+def test_a_bad_trigger_is_refused_by_name(flow: WorkflowWorld, change: dict[str, str], code: str) -> None:
     """Nothing begins, and the refusal says why."""
     key, fields = agent_key("deployer"), {"run_id": "r1", "trigger": REFUND, "agent_id": "deployer", "tenant": TENANT}
     event: Event = Trigger(payload=flow.keys.seal(b"{}", bytes(16), ""), **{**fields, **change})
@@ -228,7 +228,7 @@ def test_a_bad_trigger_is_refused_by_name(flow: Flow, change: dict[str, str], co
     assert flow.events("job.intents", Intent) == []
 
 
-def test_every_action_of_a_run_is_judged_like_any_other(flow: Flow) -> None:
+def test_every_action_of_a_run_is_judged_like_any_other(flow: WorkflowWorld) -> None:
     """An intent of a workflow has its decision, under the agent that the workflow is."""
     flow.begin("r1")
     decision = flow.last("job.decisions", Decision)

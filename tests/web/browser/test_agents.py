@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import web_world
-from agents_world import month
-from browsing import Enter, address, faults_of
+from agents_world import simulate_month
+from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import Locator, Page, expect
 
 from bench.page.history import DAY_MS, History
@@ -24,31 +24,31 @@ PAINTED = """async () => {
 """Waits until the line has the colour of its legend. `wait_for_function` may need `eval`, which the CSP forbids."""
 
 
-def quarantines(world: web_world.Page, page: Page) -> Locator:
+def quarantines(world: web_world.WebUi, page: Page) -> Locator:
     """The chart of a week with one quarantine three days ago, and one a day later."""
     now_ms, history = world.world.clock(), History()
     world.world.clock = lambda: now_ms  # so that midnight does not move the days
     for name, days in (("earlier", 3), ("later", 2)):
-        world.desk.see(*history.job(name, fate="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
+        world.desk.apply(*history.job(name, fate="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
     page.goto(f"{address(page)}/board")
     assert page.evaluate(PAINTED)
     return page.get_by_role("region", name="Quarantines")
 
 
-def test_an_owner_finds_in_two_clicks_why_the_agent_was_stopped(world: web_world.Page, shown: Enter) -> None:
+def test_an_owner_finds_in_two_clicks_why_the_agent_was_stopped(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """Who, why, and what led to it."""
-    month(world, 30)
-    page = shown("rosa")
+    simulate_month(world, 30)
+    page = log_in_offline("rosa")
     page.get_by_role("link", name="Agents", exact=True).click()
     page.get_by_role("link", name="apprentice", exact=True).click()
-    told = ["Rosa Lindqvist: Until its prompt leaves out names", "Demoted from level 1 to 0", "named a customer"]
-    expect(page.locator(".timeline > li")).to_contain_text(told)
+    lines = ["Rosa Lindqvist: Until its prompt leaves out names", "Demoted from level 1 to 0", "named a customer"]
+    expect(page.locator(".timeline > li")).to_contain_text(lines)
     assert page.evaluate("typeof uPlot") == "undefined"
 
 
-def test_an_agent_is_paused_and_resumed_for_real(enter: Enter) -> None:
+def test_an_agent_is_paused_and_resumed_for_real(log_in: LogIn) -> None:
     """The gate confirms both, and the history has them from the log."""
-    page = enter("rosa")
+    page = log_in("rosa")
     page.goto(f"{address(page)}/agents/cleaner")
     for button, reason, state in (("Pause", "Checking its list", "Paused"), ("Resume", "It is fine", "May work")):
         page.get_by_label("Reason").fill(reason)
@@ -58,9 +58,11 @@ def test_an_agent_is_paused_and_resumed_for_real(enter: Enter) -> None:
         expect(page.locator(".timeline")).to_contain_text(f"Rosa Lindqvist (operator/rosa): {reason}")
 
 
-def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(world: web_world.Page, shown: Enter) -> None:
+def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(
+    world: web_world.WebUi, log_in_offline: LogIn
+) -> None:
     """Arrow keys choose the day, and its figure is read out. Dark mode is drawn at once."""
-    page = shown("mei", timezone_id="UTC")
+    page = log_in_offline("mei", timezone_id="UTC")
     plot = quarantines(world, page).get_by_role("slider")
     page.emulate_media(color_scheme="dark")
     assert page.evaluate(PAINTED)
@@ -75,9 +77,9 @@ def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(world: web_wor
     expect(page.locator("main .item")).to_have_count(1)
 
 
-def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.Page, shown: Enter) -> None:
+def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """A tap chooses the day and a second one its jobs; a click on the point goes there at once."""
-    page = shown("mei", timezone_id="UTC", has_touch=True, viewport={"width": 390, "height": 800})
+    page = log_in_offline("mei", timezone_id="UTC", has_touch=True, viewport={"width": 390, "height": 800})
     chart = quarantines(world, page)
     area = chart.locator(".u-over")
     area.tap()
@@ -89,9 +91,9 @@ def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.Page, shown: Enter) 
     expect(page.locator("main .item")).to_contain_text(["earlier"])
 
 
-def test_agents_and_board_meet_wcag(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+def test_agents_and_board_meet_wcag(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """Light, dark and on a phone; in German, whose words are longer."""
-    month(world)
-    rosa, mei = shown("rosa", locale="de-DE"), shown("mei", locale="de-DE")
+    simulate_month(world)
+    rosa, mei = log_in_offline("rosa", locale="de-DE"), log_in_offline("mei", locale="de-DE")
     pages = [(rosa, "/agents"), (rosa, "/agents/apprentice"), (mei, "/board"), (mei, "/board/jobs?which=quarantined")]
-    assert faults_of(pages, tmp_path) == []
+    assert find_accessibility_faults(pages, tmp_path) == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import web_world
-from browsing import Enter, address, faults_of
+from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
 
 from bench.page.history import generate_history
@@ -24,15 +24,17 @@ FOCUS = """() => {
 """What is wrong with the focus (WCAG 2.4.7 and 2.4.11). The browser marks the parts of a date by itself."""
 
 
-def test_the_shared_pages_meet_wcag(shown: Enter, tmp_path: Path) -> None:
+def test_the_shared_pages_meet_wcag(log_in_offline: LogIn, tmp_path: Path) -> None:
     """Light, dark and on a phone; in German, whose words are longer."""
-    page = shown("rosa", locale="de-DE")
-    assert faults_of([(page, path) for path in ("/parts", "/settings", "/control", "/me")], tmp_path) == []
+    page = log_in_offline("rosa", locale="de-DE")
+    assert (
+        find_accessibility_faults([(page, path) for path in ("/parts", "/settings", "/control", "/me")], tmp_path) == []
+    )
 
 
-def test_language_colours_and_times_are_the_readers(shown: Enter, world: web_world.Page) -> None:
+def test_language_colours_and_times_are_the_readers(log_in_offline: LogIn, world: web_world.WebUi) -> None:
     """Those of the device, until the reader chooses."""
-    page = shown("ken", locale="de-DE", timezone_id="Asia/Kathmandu")
+    page = log_in_offline("ken", locale="de-DE", timezone_id="Asia/Kathmandu")
     world.world.clock = lambda: 60_000
     page.goto(f"{address(page)}/parts")
     expect(page.locator("time").first).to_have_text("1. Jan., 05:31")
@@ -44,11 +46,11 @@ def test_language_colours_and_times_are_the_readers(shown: Enter, world: web_wor
     expect(page.locator("body")).to_have_css("background-color", "rgb(17, 24, 26)")
 
 
-def test_keyboard_and_screen_reader_reach_everything(shown: Enter, world: web_world.Page) -> None:
+def test_keyboard_and_screen_reader_reach_everything(log_in_offline: LogIn, world: web_world.WebUi) -> None:
     """On each page the tree has one main heading and names for all controls; Tab shows where it is, and gets out."""
-    world.desk.see(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
+    world.desk.apply(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
     world.desk.ask("r1")
-    page = shown("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
+    page = log_in_offline("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
     debugger, faults = page.context.new_cdp_session(page), []
     for path in ("/", "/requests/r1", "/jobs", "/agents", "/agents/deployer", "/policy", "/board", "/me", "/settings"):
         answer = page.goto(address(page) + path)
@@ -60,17 +62,17 @@ def test_keyboard_and_screen_reader_reach_everything(shown: Enter, world: web_wo
         faults += [(path, f"no name: {node['role']['value']}") for node in controls if not node["name"]["value"]]
         for _ in range(STOPS_MAX):
             page.keyboard.press("Tab")
-            if (found := page.evaluate(FOCUS)) == "out":
+            if (actual := page.evaluate(FOCUS)) == "out":
                 break
-            faults += [(path, found)] if found else []
+            faults += [(path, actual)] if actual else []
         else:
             faults.append((path, "Tab never leaves the page"))
     assert faults == []
 
 
-def test_one_key_searches_from_any_page(shown: Enter) -> None:
+def test_one_key_searches_from_any_page(log_in_offline: LogIn) -> None:
     """A page without a search of its own leads to that of the jobs."""
-    page = shown("ken")
+    page = log_in_offline("ken")
     page.goto(f"{address(page)}/settings")
     page.keyboard.press("/")
     expect(page.get_by_label("Title or id")).to_be_focused()

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import web_world
-from browsing import Enter, address, faults_of
+from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
 from waiting import until
 
@@ -17,23 +17,23 @@ from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
 
 
-def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.Page, shown: Enter) -> None:
+def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """With three clicks after the login; the address keeps the search."""
     for fate, amount in (("timeout", 7_200), ("approved", 8_000), ("denied", 9_000), ("allowed", 40)):
         world.index.apply(History().job(fate, fate=fate, amount_usd=amount))
-    page = shown("ada")
+    page = log_in_offline("ada")
     page.get_by_role("link", name="Jobs", exact=True).click()
     page.get_by_role("link", name="Payments that nobody approved").click()
     page.wait_for_url("**/jobs?approved=*")
     page.get_by_label("Above (USD)").fill("5,000")
-    expect(page.locator("#job-said")).to_have_text("1 job")
+    expect(page.locator("#job-announcer")).to_have_text("1 job")
     page.reload()
     expect(page.locator("#jobs .item")).to_contain_text("7,200 USD")
 
 
-def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.Page, shown: Enter) -> None:
+def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """And a list that cannot be updated says so."""
-    page = shown("ken")
+    page = log_in_offline("ken")
     page.goto(f"{address(page)}/jobs")
     page.mouse.move(0, 0)
     world.index.apply(History().job("first"))
@@ -48,22 +48,22 @@ def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.Page, 
     expect(page.locator("#job-stale")).to_be_visible()
 
 
-def test_everybody_can_use_the_jobs_pages(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+def test_everybody_can_use_the_jobs_pages(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """In German, whose words are longer."""
     world.index.apply(
         [*generate_history(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")]
     )
-    page = shown("ada", locale="de-DE")
+    page = log_in_offline("ada", locale="de-DE")
     paths = ("/jobs?sort=amount", "/jobs/paid?events=yes", "/jobs/paid?as=print")
-    assert faults_of([(page, path) for path in paths], tmp_path) == []
+    assert find_accessibility_faults([(page, path) for path in paths], tmp_path) == []
 
 
-def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, deployer: Agent, enter: Enter) -> None:
+def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, deployer: Agent, log_in: LogIn) -> None:
     """Its evidence agrees with ClickHouse, and its title is never readable on disk."""
     job = deployer.submit("job.deploy.web", {"service": "Zanzibar", "version": "2"}, job_id="jobs-1")
     job.decision()
     job.cancel()
-    page = enter("mei")
+    page = log_in("mei")
     search = f"{address(page)}/api/jobs?words=zanzibar&outcome=withdrawn"
     until(lambda: page.request.get(search).json()["jobs"])
     until(lambda: page.request.get(f"{address(page)}/jobs/jobs-1?as=json").json()["comparison"] == "same")

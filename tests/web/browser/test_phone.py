@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import web_world
-from browsing import CHROMIUM, WAIT_MS, Enter, logged_in
+from browsing import CHROMIUM, WAIT_MS, LogIn, logged_in
 from playwright.sync_api import Browser, expect
 from waiting import until
 
@@ -15,13 +15,13 @@ ENDPOINT = "https://fcm.googleapis.com/fcm/send/device"
 NOTIFICATIONS = "async () => (await (await navigator.serviceWorker.ready).getNotifications()).map(each => each.body)"
 
 
-def test_one_thumb_reaches_every_page_and_pauses_everything(shown: Enter, world: web_world.Page) -> None:
+def test_one_thumb_reaches_every_page_and_pauses_everything(log_in_offline: LogIn, world: web_world.WebUi) -> None:
     """Each link is whole, large enough, and in the lower half of the screen."""
-    page = shown("rosa", **PHONE)
+    page = log_in_offline("rosa", **PHONE)
     pages = page.get_by_role("navigation", name="Pages")
     pages.get_by_role("button", name="More").tap()
     links = pages.get_by_role("link").all()
-    assert len(links) == len({each.get_attribute("href") for each in pages.locator("a").all()})
+    assert len(links) == len({locator.get_attribute("href") for locator in pages.locator("a").all()})
     for box in (link.bounding_box() for link in links):
         assert box is not None
         assert min(box["width"], box["height"]) >= 44
@@ -34,10 +34,10 @@ def test_one_thumb_reaches_every_page_and_pauses_everything(shown: Enter, world:
     page.get_by_role("button", name="Show what this affects").tap()
     page.get_by_role("button", name="Pause").tap()
     expect(page.locator("#notice")).to_contain_text("Paused")
-    assert world.switches.thrown == [("rosa", "pause", "everything", "at night")]
+    assert world.switches.sent_commands == [("rosa", "pause", "everything", "at night")]
 
 
-def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.Page, tmp_path: Path) -> None:
+def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.WebUi, tmp_path: Path) -> None:
     """No push service can be reached here. So the subscription is given, and the debugger delivers the push."""
     # With a profile, because Chromium installs nothing in a private window.
     launch = chromium.browser_type.launch_persistent_context
@@ -49,11 +49,11 @@ def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.
         logged_in(page).goto(f"{origin}/settings")
         page.get_by_label("Tell me when").tap()
         expect(page.locator("#push")).to_contain_text("On.", timeout=WAIT_MS)
-        assert [each.endpoint for each in world.world.devices.list_all()] == [ENDPOINT]
+        assert [device.endpoint for device in world.world.devices.list_all()] == [ENDPOINT]
 
         debugger, workers = phone.new_cdp_session(page), list[Any]()
         assert debugger.send("Page.getInstallabilityErrors")["installabilityErrors"] == []
-        debugger.on("ServiceWorker.workerRegistrationUpdated", lambda told: workers.extend(told["registrations"]))
+        debugger.on("ServiceWorker.workerRegistrationUpdated", lambda reply: workers.extend(reply["registrations"]))
         debugger.send("ServiceWorker.enable")
         until(lambda: page.title() and origin in str(workers))
         ours = next(worker for worker in workers if worker["scopeURL"].startswith(origin))

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import web_world
-from browsing import Enter, address, faults_of
+from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import Page, expect
-from policy_world import Tenancy
+from policy_world import PublishingTenant
 
 from bench.page.history import generate_history as history
 from sluicegate.admin.active_policy import load_control_state
@@ -37,22 +37,22 @@ def upload(page: Page, name: str, text: str) -> None:
     press(page, "Upload and check")
 
 
-def test_from_a_rule_to_a_proposal(world: web_world.Page, shown: Enter, tmp_path: Path) -> None:
+def test_from_a_rule_to_a_proposal(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """An error leads to its line, the report arrives beside the rule, and axe finds nothing on the way."""
-    tenant = Tenancy(world)
+    tenant = PublishingTenant(world)
     world.index.apply(list(history(jobs=300, waiting=0, agents=5, now_ms=now_ms())))
     for at, total in enumerate((20, 120, 180, 900)):
         payload = json.dumps({"order": {"id": f"o-{at}", "total_usd": total}}).encode()
         tenant.submit(f"refund-{at}", "job.support.refund", payload, "supporter", confidence=0.9)
     tenant.decide("refund-1", "deny", "mei")
-    rosa = shown("rosa")
-    faults = faults_of([(rosa, "/policy")], tmp_path)
+    rosa = log_in_offline("rosa")
+    faults = find_accessibility_faults([(rosa, "/policy")], tmp_path)
     rosa.get_by_role("link", name="Edit support-routine.yaml").click()
     editor = rosa.locator("[name=text]")
     text = editor.input_value().replace("99.99", "199.99").replace("below: 100", "below: 200")
     editor.fill(text.replace("199.99", "much"))
     press(rosa, "Save and check")
-    faults += faults_of([(rosa, "/policy/file?name=support-routine.yaml")], tmp_path)
+    faults += find_accessibility_faults([(rosa, "/policy/file?name=support-routine.yaml")], tmp_path)
     rosa.locator("#faults a").first.click()
     expect(editor).to_be_focused()
     assert editor.evaluate("field => field.value.slice(0, field.selectionStart)").endswith("amount_usd_above: much")
@@ -60,38 +60,40 @@ def test_from_a_rule_to_a_proposal(world: web_world.Page, shown: Enter, tmp_path
     press(rosa, "Save and check")
     upload(rosa, "bundle.yaml", "sign_off: { roles: [lead] }\ndefault_constraints: { max_runtime_sec: 300 }")
     expect(rosa.locator(".policy-impact")).to_contain_text("Of 4 jobs, it would have judged 2 less strictly")
-    expect(rosa.locator(".rule-will").first).to_contain_text("The amount in USD is above 199.99.")
-    faults += faults_of([(rosa, "/policy/draft")], tmp_path)
+    expect(rosa.locator(".rule-after").first).to_contain_text("The amount in USD is above 199.99.")
+    faults += find_accessibility_faults([(rosa, "/policy/draft")], tmp_path)
     rosa.get_by_label("Why do you change it?").fill("Refunds below 200 USD are nearly always approved")
     press(rosa, "Propose for sign-off")
-    assert faults + faults_of([(shown("mei", locale="de"), "/policy/proposal")], tmp_path) == []
+    assert (
+        faults + find_accessibility_faults([(log_in_offline("mei", locale="de"), "/policy/proposal")], tmp_path) == []
+    )
 
 
-def test_a_link_finds_a_rule_on_a_later_page(world: web_world.Page, shown: Enter) -> None:
+def test_a_link_finds_a_rule_on_a_later_page(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """Other pages link to `/policy#LAYER/ID`."""
     rules = [{"id": f"r{at}", "match": {"topics": [f"job.t{at}"]}, "decision": "deny"} for at in range(80)]
     world.policy = ActivePolicy(json.dumps({**world.policy.bundle.documents, "many.yaml": {"rules": rules}}))
-    ken = shown("ken")
+    ken = log_in_offline("ken")
     ken.goto(address(ken) + "/policy#many/r79")
     expect(ken.locator('[id="many/r79"]')).to_be_in_viewport()
 
 
-def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, enter: Enter, tmp_path: Path) -> None:
+def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, log_in: LogIn, tmp_path: Path) -> None:
     """Rosa asks for sign-offs in the web UI, and takes that back on the command line; Mei signs both. It verifies."""
 
-    def run(*words: str) -> None:
-        command = [str(Path(sys.executable).with_name("sluicegate")), *words]
+    def run(*args: str) -> None:
+        command = [str(Path(sys.executable).with_name("sluicegate")), *args]
         place = {**os.environ, **settings_to_env(play)}
         done = subprocess.run(command, env=place, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
         assert done.returncode == 0, done.stdout + done.stderr
 
     def sign_off(reason: str) -> None:
         mei.goto(address(mei) + "/policy/proposal")
-        expect(mei.locator(".why")).to_have_text(reason)
+        expect(mei.locator(".reason")).to_have_text(reason)
         press(mei, "Sign off")
         expect(mei.locator("#notice")).to_contain_text("is active")
 
-    before, rosa, mei = load_control_state(play), enter("rosa"), enter("mei")
+    before, rosa, mei = load_control_state(play), log_in("rosa"), log_in("mei")
     rosa.goto(address(rosa) + "/policy/file?name=bundle.yaml")
     original = rosa.locator("[name=text]").input_value()
     upload(rosa, "bundle.yaml", original + "sign_off: { people: 1 }\n")

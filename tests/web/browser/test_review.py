@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from browsing import WAIT_MS, Enter, address, ask, faults_of, outcome
+from browsing import WAIT_MS, LogIn, address, ask, find_accessibility_faults, outcome
 from playwright.sync_api import Page, expect
 
 from sluicegate.clients.agent import Agent
@@ -17,24 +17,24 @@ from sluicegate.web.services.presence import find_missing_services
 SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
 
 
-def test_everybody_can_use_the_queue_and_a_request(enter: Enter, tmp_path: Path) -> None:
+def test_everybody_can_use_the_queue_and_a_request(log_in: LogIn, tmp_path: Path) -> None:
     """What reviewers see most; the campaign looks at every screen."""
-    page = enter("mei")
-    assert faults_of([(page, "/"), (page, a_request(page))], tmp_path) == []
+    page = log_in("mei")
+    assert find_accessibility_faults([(page, "/"), (page, a_request(page))], tmp_path) == []
 
 
 @pytest.mark.campaign
-def test_everybody_can_use_every_screen(enter: Enter, tmp_path: Path) -> None:
+def test_everybody_can_use_every_screen(log_in: LogIn, tmp_path: Path) -> None:
     """Also what an operator sees."""
-    page, operator = enter("mei"), enter("rosa")
+    page, operator = log_in("mei"), log_in("rosa")
     first = a_request(page)
-    shown = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
-    assert faults_of(shown, tmp_path) == []
+    log_in_offline = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
+    assert find_accessibility_faults(log_in_offline, tmp_path) == []
 
 
-def send_now(page: Page, said: str) -> None:
+def send_now(page: Page, output: str) -> None:
     page.get_by_role("button", name="Send now").click()
-    expect(page.locator("#outbox")).to_contain_text(said)
+    expect(page.locator("#outbox")).to_contain_text(output)
 
 
 def a_request(page: Page) -> str:
@@ -43,10 +43,10 @@ def a_request(page: Page) -> str:
     return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
 
 
-def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, enter: Enter) -> None:
+def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, log_in: LogIn) -> None:
     """Log in, go to it, take it, tighten its limit, approve: the worker gets the tighter limit."""
     request_id = ask(deployer, "by-keys", "job.deploy.by-keys")
-    page = enter("ken")
+    page = log_in("ken")
     page.goto(f"{address(page)}/?words=by-keys")
     expect(page.locator(f"#open-{request_id}")).to_be_visible()  # it comes by itself
     page.keyboard.press("j")
@@ -65,10 +65,10 @@ def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(de
 
 
 @pytest.mark.campaign
-def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, enter: Enter) -> None:
+def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, log_in: LogIn) -> None:
     """Whoever looks on sees it end by itself; who presses too late, without any script, reads who was first."""
     request_id = ask(deployer, "race")
-    ken, late, onlooker = enter("ken"), enter("mei", java_script_enabled=False), enter("mei")
+    ken, late, onlooker = log_in("ken"), log_in("mei", java_script_enabled=False), log_in("mei")
     for page in (ken, late, onlooker):
         page.goto(f"{address(page)}/requests/{request_id}")
     ken.get_by_role("button", name="Approve").click()
@@ -79,10 +79,10 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, enter: Ent
     expect(late.locator("#outbox")).to_contain_text("Ken Adeyemi decided first")
 
 
-def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: Enter) -> None:
+def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, log_in: LogIn) -> None:
     """The web UI says that it is cut off, keeps what was typed, and goes on when the line is back."""
     request_id = ask(deployer, "tunnel")
-    page = enter("ken")
+    page = log_in("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
     page.locator("#reason").fill("not today")
     page.context.set_offline(True)
@@ -96,10 +96,10 @@ def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, enter: E
     assert outcome(deployer, "tunnel").reason == "not today"
 
 
-def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, enter: Enter) -> None:
+def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, log_in: LogIn) -> None:
     """The pause is signed by who is logged in, every gate obeys, and the web UI says what is paused until it is not."""
     ask(deployer, "held-here")
-    page = enter("rosa")
+    page = log_in("rosa")
     page.goto(f"{address(page)}/control")
     page.get_by_label("Pause").check()
     page.get_by_role("textbox", name="Scope").fill("job:deployer/held-here")
@@ -115,10 +115,10 @@ def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, ente
 
 
 @pytest.mark.campaign
-def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer: Agent, enter: Enter) -> None:
+def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer: Agent, log_in: LogIn) -> None:
     """It keeps no truth: the same address, nobody logged out, what was typed still there, and the answer counts."""
     request_id = ask(deployer, "killed")
-    page = enter("ken")
+    page = log_in("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
     page.locator("#reason").fill("after all")
     os.kill(json.loads((play.run_dir / "run" / "web.0.json").read_text())["pid"], signal.SIGKILL)
@@ -136,13 +136,13 @@ def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> Non
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", ["gate", "desk"])
-def test_a_frozen_processor_is_said_until_it_is_back(play: Settings, enter: Enter, name: str) -> None:
+def test_a_frozen_processor_is_said_until_it_is_back(play: Settings, log_in: LogIn, name: str) -> None:
     """Kafka drops it from its group, and open pages say so by themselves."""
-    said = enter("ken").locator("#outbox").get_by_text(f"The {name} is not running")
+    expected = log_in("ken").locator("#outbox").get_by_text(f"The {name} is not running")
     pid = json.loads((play.run_dir / "run" / f"{name}.0.json").read_text())["pid"]
     os.kill(pid, signal.SIGSTOP)
     try:
-        expect(said).to_be_visible(timeout=3 * WAIT_MS)
+        expect(expected).to_be_visible(timeout=3 * WAIT_MS)
     finally:
         os.kill(pid, signal.SIGCONT)
-    expect(said).to_be_hidden(timeout=3 * WAIT_MS)
+    expect(expected).to_be_hidden(timeout=3 * WAIT_MS)

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browsing import Enter, address, faults_of, logged_in
+from browsing import LogIn, address, find_accessibility_faults, logged_in
 from playwright.sync_api import Locator, Page, Route, expect
 from reviewing import advance, refund, rich, verdicts
-from web_world import Page as World
+from web_world import WebUi as World
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.web.review.delivery import UNDO_MS
@@ -58,16 +58,16 @@ def drafts(page: Page) -> Any:
     return page.evaluate("Object.keys(localStorage).filter(key => key.startsWith('draft/'))")
 
 
-def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, shown: Enter) -> None:
+def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, log_in_offline: LogIn) -> None:
     """Three keys for each. Nothing is sent for ten seconds; then it is, although the tab is closed."""
-    page = at(shown("ken"), "/")
+    page = at(log_in_offline("ken"), "/")
     expect(page.locator("#row-r1 h3")).to_have_text("1,201.50 USD Refund order A-1 to Acme Ltd")
     keys(page, "n", "/r1")
     keys(page, "a Enter")
     expect(page.locator("#next")).to_be_focused()
     keys(page, "Enter", "/r2")
     keys(page, "d n o Escape d Enter")
-    expect(page.locator("#spoken")).to_contain_text("Your denial is sent in")
+    expect(page.locator("#announcer")).to_contain_text("Your denial is sent in")
     assert drafts(page) == []
     advance(world, UNDO_MS - 1)
     keys(page, "z", "/r2")
@@ -80,10 +80,10 @@ def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, shown: Ente
     assert verdicts(world) == [("approve", "r1", None)]
 
 
-def test_keys_search_go_to_pages_and_can_be_turned_off(world: World, shown: Enter) -> None:
+def test_keys_search_go_to_pages_and_can_be_turned_off(world: World, log_in_offline: LogIn) -> None:
     """WCAG 2.1.4. The search finds words of titles."""
     refund(world, 4, customer="Zenith")
-    page = at(shown("ken"), "/")
+    page = at(log_in_offline("ken"), "/")
     keys(page, "/ z e n Escape")
     expect(page.locator(".line")).to_have_count(1)
     keys(page, "g m", "/me")
@@ -95,15 +95,15 @@ def test_keys_search_go_to_pages_and_can_be_turned_off(world: World, shown: Ente
     expect(page.locator("#open-r1")).to_be_focused()
 
 
-def test_code_tables_and_images_are_shown_as_such(world: World, shown: Enter, tmp_path: Path) -> None:
+def test_code_tables_and_images_are_shown_as_such(world: World, log_in_offline: LogIn, tmp_path: Path) -> None:
     """Changes come first, then all of it; the exact text is one key away. In German, with a decision that waits."""
-    page = at(shown("ken", locale="de-DE"), "/requests/r1")
+    page = at(log_in_offline("ken", locale="de-DE"), "/requests/r1")
     photo = page.screenshot(type="jpeg", clip={"x": 0, "y": 0, "width": 200, "height": 60}, caret="initial")
     button(page, "Genehmigen").click()
     says(page, "Ihre Genehmigung")
     world.desk.decide(refund(world, 4, rich(1)), "mei", reason="The parcel was lost")
     refund(world, 5, {**rich(2), "photo": base64.b64encode(photo).decode()})
-    assert faults_of([(page, "/several?id=r2&id=r3"), (page, "/requests/r5")], tmp_path) == []
+    assert find_accessibility_faults([(page, "/several?id=r2&id=r3"), (page, "/requests/r5")], tmp_path) == []
     expect(page.locator(".excerpt .new")).to_contain_text("held = 2 WHERE id = 12")
     expect(page.locator("dd > .numbered li:not(.gone):visible")).to_have_count(20)
     expect(page.locator("tr.new td")).to_have_text(['"CHAIR-7"', "2", "310"])
@@ -112,10 +112,10 @@ def test_code_tables_and_images_are_shown_as_such(world: World, shown: Enter, tm
     expect(page.get_by_text("data:image/png;base64")).to_be_visible()
 
 
-def test_what_an_agent_writes_stays_a_quotation(world: World, shown: Enter) -> None:
+def test_what_an_agent_writes_stays_a_quotation(world: World, log_in_offline: LogIn) -> None:
     """In titles, names, code and cells, also in a row that the script adds."""
     hostile = "<img src=x class=planted>\u202egnp.exe"
-    page = shown("ken")
+    page = log_in_offline("ken")
     refund(world, 4, {hostile: f"a\n{hostile}", "rows": [{hostile: hostile}] * 2}, customer=hostile)
 
     def is_text() -> bool:
@@ -127,9 +127,9 @@ def test_what_an_agent_writes_stays_a_quotation(world: World, shown: Enter) -> N
     assert is_text()
 
 
-def test_several_are_each_shown_ticked_and_recorded(world: World, shown: Enter) -> None:
+def test_several_are_each_shown_ticked_and_recorded(world: World, log_in_offline: LogIn) -> None:
     """What was shown but not ticked stays open. They share the time on the screen."""
-    page = at(shown("ken"), "/?several=yes")
+    page = at(log_in_offline("ken"), "/?several=yes")
     keys(page, "j x j x j x a Enter")
     expect(page.locator("article .fields")).to_contain_text(["A-1", "A-2", "A-3"])
     advance(world, 9_000)
@@ -141,9 +141,9 @@ def test_several_are_each_shown_ticked_and_recorded(world: World, shown: Enter) 
     assert looks == {(name, shown_ms) for name in ("r1", "r2", "r3") for shown_ms in (None, 3_000)}
 
 
-def test_two_tabs_share_a_draft_and_a_decision(shown: Enter) -> None:
+def test_two_tabs_share_a_draft_and_a_decision(log_in_offline: LogIn) -> None:
     """A draft outlives its tab, with its limits. Back after a decision shows that it is made."""
-    first = at(shown("ken"), "/requests/r1")
+    first = at(log_in_offline("ken"), "/requests/r1")
     first.get_by_label("Maximum run time").fill("60")
     page = tab(first, "/requests/r1")
     first.locator("#reason").fill("half a thought")
@@ -154,14 +154,14 @@ def test_two_tabs_share_a_draft_and_a_decision(shown: Enter) -> None:
     button(page, "Approve").click()
     says(page, "Your approval")
     page.evaluate("history.back()")
-    for each in (page, other):
-        expect(each.get_by_role("heading", name="You have just decided this")).to_be_visible()
-        expect(button(each, "Approve")).to_be_hidden()
+    for item in (page, other):
+        expect(item.get_by_role("heading", name="You have just decided this")).to_be_visible()
+        expect(button(item, "Approve")).to_be_hidden()
 
 
-def test_drafts_are_bounded_personal_and_end_with_the_logout(shown: Enter) -> None:
+def test_drafts_are_bounded_personal_and_end_with_the_logout(log_in_offline: LogIn) -> None:
     """Fifty are kept."""
-    page = shown("ken")
+    page = log_in_offline("ken")
     page.evaluate("""() => {
         const keep = (key, age) => localStorage[key] = JSON.stringify({at: Date.now() - age, values: {reason: "x"}});
         for (let n = 10; n < 70; n++) keep(`draft/ken/r${n}/answer`, 60000);
@@ -174,9 +174,9 @@ def test_drafts_are_bounded_personal_and_end_with_the_logout(shown: Enter) -> No
     assert drafts(page) == ["draft/mei/r1/answer"]
 
 
-def test_a_lost_session_loses_no_reason(world: World, shown: Enter) -> None:
+def test_a_lost_session_loses_no_reason(world: World, log_in_offline: LogIn) -> None:
     """The web UI says so, and goes on after a login in another tab."""
-    page = at(shown("ken"), "/requests/r1")
+    page = at(log_in_offline("ken"), "/requests/r1")
     page.locator("#reason").fill("half a thought")
     page.context.clear_cookies()
     with page.expect_response("**/deny"):
@@ -193,9 +193,9 @@ def test_a_lost_session_loses_no_reason(world: World, shown: Enter) -> None:
     assert verdicts(world) == [("deny", "r1", "half a thought")]
 
 
-def test_a_verdict_that_comes_too_late_is_said(world: World, shown: Enter) -> None:
+def test_a_verdict_that_comes_too_late_is_said(world: World, log_in_offline: LogIn) -> None:
     """Somebody else decides during the ten seconds, or while one types. The reason stays."""
-    page = at(shown("ken"), "/requests/r1")
+    page = at(log_in_offline("ken"), "/requests/r1")
     page.locator("#reason").fill("my words")
     button(page, "Approve").click()
     says(page, "Your approval")
@@ -211,9 +211,9 @@ def test_a_verdict_that_comes_too_late_is_said(world: World, shown: Enter) -> No
 
 
 @pytest.mark.parametrize("aim", ["hover", "focus"])
-def test_no_row_moves_while_the_queue_changes(world: World, shown: Enter, aim: str) -> None:
+def test_no_row_moves_while_the_queue_changes(world: World, log_in_offline: LogIn, aim: str) -> None:
     """New requests come at the end and closed ones keep their place, until the reader asks for the new order."""
-    page = at(shown("ken"), "/")
+    page = at(log_in_offline("ken"), "/")
     page.mouse.move(0, 0)
     row = page.locator("#open-r2")
     getattr(row, aim)()
@@ -229,9 +229,9 @@ def test_no_row_moves_while_the_queue_changes(world: World, shown: Enter, aim: s
 
 
 @pytest.mark.parametrize(("width", "height"), [(390, 780), (640, 400)], ids=["phone", "zoom of 200 %"])
-def test_one_thumb_decides_on_a_small_screen(shown: Enter, width: int, height: int) -> None:
+def test_one_thumb_decides_on_a_small_screen(log_in_offline: LogIn, width: int, height: int) -> None:
     """Without scrolling, each button is in sight and uncovered; on a phone, below the top two fifths."""
-    page = at(shown("ken", viewport={"width": width, "height": height}, has_touch=True), "/")
+    page = at(log_in_offline("ken", viewport={"width": width, "height": height}, has_touch=True), "/")
     for name in ("#next", ".jump", "#approve", "[data-key=z]"):
         expect(page.locator(name)).to_be_in_viewport(ratio=0.99)
         page.wait_for_load_state()
@@ -245,9 +245,9 @@ def test_one_thumb_decides_on_a_small_screen(shown: Enter, width: int, height: i
     page.wait_for_url("**/r1")
 
 
-def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, shown: Enter) -> None:
+def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, log_in_offline: LogIn) -> None:
     """On 3G. An answer that never comes, and an undo that does not arrive, are said, too."""
-    page = at(shown("ken"), "/requests/r1")
+    page = at(log_in_offline("ken"), "/requests/r1")
     line = {"offline": False, "latency": 300, "downloadThroughput": 90_000, "uploadThroughput": 30_000}
     page.context.new_cdp_session(page).send("Network.emulateNetworkConditions", line)
     held: list[Route] = []
@@ -263,20 +263,20 @@ def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, shown: Enter)
     button(page, "Deny").click()
     button(page, "Undo").click()
     expect(page.locator("#no-answer")).to_be_visible()
-    assert [each.given["reason"] for each in world.world.outbox.list_entries()] == ["not today"]
+    assert [outbox_entry.given["reason"] for outbox_entry in world.world.outbox.list_entries()] == ["not today"]
 
 
-def test_a_gate_or_desk_that_is_away_is_said(world: World, shown: Enter) -> None:
+def test_a_gate_or_desk_that_is_away_is_said(world: World, log_in_offline: LogIn) -> None:
     """A decision is not called done before the desk is back and has counted it."""
-    page = at(shown("ken"), "/requests/r1")
-    world.world.away = lambda: ("gate", "desk")
+    page = at(log_in_offline("ken"), "/requests/r1")
+    world.world.get_down_services = lambda: ("gate", "desk")
     world.answer = VerdictAnswer(request_id="r1", verdict_id="", status="unanswered")
     says(page, "The gate is not running")
     says(page, "The desk is not running")
     button(page, "Approve").click()
     button(page, "Send now").click()
     says(page, "Your approval is not confirmed")
-    world.world.away = tuple
+    world.world.get_down_services = tuple
     world.desk.decide("r1", "ken")
     says(page, "Approved.")
     expect(page.locator("#outbox")).not_to_contain_text("not running")

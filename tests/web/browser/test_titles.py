@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from browsing import Enter, address, ask
-from notify_process import notifying
+from browsing import LogIn, address, ask
+from notify_process import running_notify
 from notify_world import CHANNEL
 from notify_world import world as outside_world
 from waiting import until
@@ -22,7 +22,7 @@ LINE = f"Deploy “{SERVICE}” “2.4” (“production”)"
 def test_a_title_is_shown_until_its_job_is_erased(
     play: Settings,
     deployer: Agent,
-    enter: Enter,
+    log_in: LogIn,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -31,21 +31,21 @@ def test_a_title_is_shown_until_its_job_is_erased(
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(play.run_dir))
     monkeypatch.chdir(tmp_path)
     payload = {"service": SERVICE, "version": "2.4", "environment": "production"}
-    pending, page = deployer.submit("job.deploy.web", payload, job_id=JOB), enter("ken")
+    pending, page = deployer.submit("job.deploy.web", payload, job_id=JOB), log_in("ken")
 
-    def said(*words: str) -> str:
-        run(list(words))
+    def expected(*args: str) -> str:
+        run(list(args))
         return capsys.readouterr().out
 
     def listed() -> str:
         return page.request.get(f"{address(page)}/api/requests").text()
 
     until(lambda: SERVICE in listed())
-    assert LINE in said("approvals", "list", "--as", "ken")
-    assert LINE in said("job", "status", JOB, "--as", "deployer")
-    said("audit", "job", JOB, "--evidence", "evidence")
+    assert LINE in expected("approvals", "list", "--as", "ken")
+    assert LINE in expected("job", "status", JOB, "--as", "deployer")
+    expected("audit", "job", JOB, "--evidence", "evidence")
     assert SERVICE in (tmp_path / "evidence" / "title.json").read_text()
-    assert "erased for" in said("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
+    assert "erased for" in expected("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
     until(lambda: SERVICE not in (found := listed()) and JOB in found)
     pending.cancel()
 
@@ -55,9 +55,9 @@ def test_only_a_channel_that_asks_gets_titles(play: Settings, deployer: Agent, t
     with outside_world(tmp_path) as outside:
         tell = [{"kinds": ["opened"]}]
         outside.write(ops={"slack": CHANNEL, "titles": True, "tell": tell}, all={"mail": ["a@b.example"], "tell": tell})
-        with notifying(play.model_copy(update={"notify_file": tmp_path / "notify.yaml"}), tmp_path):
+        with running_notify(play.model_copy(update={"notify_file": tmp_path / "notify.yaml"}), tmp_path):
             request = ask(deployer, "told")
-            until(lambda: any(each["text"] == "Approval needed: Deploy “told” “2”" for each in outside.slack.posted))
+            until(lambda: any(item["text"] == "Approval needed: Deploy “told” “2”" for item in outside.slack.posted))
             (mail,) = until(lambda: [mail for mail in outside.mail.mails if request in mail])
     assert "Subject: Approval needed: job.deploy.web" in mail
     assert "Job:" not in mail

@@ -63,7 +63,7 @@ class Start(msgspec.Struct, frozen=True):
 
     payload: Any
     constraints: dict[str, Any]
-    terms: EnforcedLimits = EnforcedLimits()
+    limits: EnforcedLimits = EnforcedLimits()
 
 
 class Wait(msgspec.Struct, frozen=True):

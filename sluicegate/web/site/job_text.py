@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 
 from sluicegate.web.index.search import Job
 from sluicegate.web.site.language import N_, _, ngettext
-from sluicegate.web.site.words import format_usd
+from sluicegate.web.site.ui_text import format_usd
 
 OUTCOMES: Final = {
     "paused": N_("On hold"),
@@ -34,7 +34,7 @@ DECISIONS: Final = {
     "REQUIRE_APPROVAL": N_("Policy asks for approval"),
     "DENY": N_("Denied by policy"),
 }
-BASES: Final = {
+BASIS_LABELS: Final = {
     "policy": N_("Allowed by policy"),
     "observe": N_("Let through in observe mode"),
     "permit": N_("Covered by the approval of an earlier job"),
@@ -44,7 +44,7 @@ BASES: Final = {
 }
 
 
-def figures(job: Job) -> list[str]:
+def format_key_facts(job: Job) -> list[str]:
     """Format the amount and the number of affected people, where the action declares them."""
     texts = [_("Amount unreadable")] if job.amount_unreadable else []
     if job.amount_usd is not None:
@@ -54,7 +54,7 @@ def figures(job: Job) -> list[str]:
     return texts
 
 
-def address(job: Job, **params: str) -> str:
+def build_job_url(job: Job, **params: str) -> str:
     """Return the job's URL. The time distinguishes it from the agent's other jobs with the same id."""
     query = urlencode({"agent": job.agent, "at": job.at_ms, **params})
     if job.job_id in (".", "..") or not job.job_id.isprintable():  # these do not survive in a path

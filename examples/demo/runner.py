@@ -33,11 +33,11 @@ class DemoRunner:
     def __init__(self, settings: Settings, expect_sec: float = EXPECT_SEC) -> None:
         self.settings, self.expect_sec = settings, expect_sec
         self.codec = Codec(get_registry(settings.registry_url))
-        self.missed: list[str] = []
-        self._seen: list[tuple[Record, Any]] = []
+        self.failures: list[str] = []
+        self._records: list[tuple[Record, Any]] = []
         self._clients: dict[str, Any] = {}
         self._stack = ExitStack()
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         topics = [name for name in list_log_topics(settings) if name not in CONTROL_TOPICS]
         self._tail = Tail(settings, "auditor", topics, start="beginning")
         self._stack.callback(self._tail.close)
@@ -70,12 +70,12 @@ class DemoRunner:
 
     def print_line(self, source: str, text: str) -> None:
         """One line of the story: where it was read, and what it says."""
-        print(f"  {time.monotonic() - self._began:6.1f} s  {source:<28} {text}", flush=True)
+        print(f"  {time.monotonic() - self._started_at:6.1f} s  {source:<28} {text}", flush=True)
 
-    def report_missing(self, what: str) -> None:
+    def report_missing(self, description: str) -> None:
         """Say that something did not happen; the demo fails for it."""
-        self.missed.append(what)
-        print(f"  {'':6}    DID NOT HAPPEN: {what}", flush=True)
+        self.failures.append(description)
+        print(f"  {'':6}    DID NOT HAPPEN: {description}", flush=True)
 
     # --- reading
 
@@ -96,7 +96,7 @@ class DemoRunner:
             matches = self._filter_events(cls, fields, checked)
             if matches:
                 return matches[0]
-            checked = len(self._seen)
+            checked = len(self._records)
             if time.monotonic() > deadline:
                 description = " and ".join(f"{name} `{value}`" for name, value in fields.items())
                 self.report_missing(f"{cls.__name__} with {description}")
@@ -110,14 +110,14 @@ class DemoRunner:
     def _filter_events(self, cls: type[T], fields: dict[str, Any], begin: int) -> list[tuple[Record, T]]:
         return [
             (record, event)
-            for record, event in self._seen[begin:]
+            for record, event in self._records[begin:]
             if isinstance(event, cls) and all(getattr(event, name) == value for name, value in fields.items())
         ]
 
     def _read(self) -> None:
         for record in self._tail.poll(POLL_SEC):
             try:
-                self._seen.append((record, self.codec.decode(record.value)))
+                self._records.append((record, self.codec.decode(record.value)))
             except Undecodable:
                 continue
 

@@ -27,7 +27,7 @@ TOPICS_MAX: Final = 2_000
 SAMPLES_MAX: Final = 500
 """How many random samples an estimate takes: the time for exact bounds grows with the square of their number."""
 
-_MOVES: Final = """SELECT *, max(number) FROM agent_levels
+_LATEST_LEVEL_CHANGES_SQL: Final = """SELECT *, max(number) FROM agent_levels
 WHERE agent IN (SELECT value FROM json_each(?)) AND change != 'requested' GROUP BY agent, domain"""
 
 
@@ -40,7 +40,7 @@ class Level(msgspec.Struct, frozen=True):
     """The agent's version at the last change; None if there was none."""
 
 
-class Standing(msgspec.Struct, frozen=True):
+class AgentScore(msgspec.Struct, frozen=True):
     """The score in one domain."""
 
     score: TrustScore
@@ -48,53 +48,56 @@ class Standing(msgspec.Struct, frozen=True):
     """The open request for a promotion."""
 
 
-def topics_of(index: Index, agent_id: str) -> list[sqlite3.Row]:
+def list_latest_topics(index: Index, agent_id: str) -> list[sqlite3.Row]:
     """The latest topics of an agent, each with the tags of its last job."""
     return index.rows("SELECT * FROM agent_topics WHERE agent = ? ORDER BY seq DESC LIMIT ?", (agent_id, TOPICS_MAX))
 
 
-def levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) -> dict[str, dict[str, Level]]:
+def load_levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) -> dict[str, dict[str, Level]]:
     """By agent and domain: the last change, else the level of the last decision, else that of `agents.yaml`."""
     domains = () if policy.autonomy is None else policy.autonomy.domains
-    found = {
-        each: {domain: Level(policy.get_initial_level(each, domain) or 0) for domain in domains} for each in agent_ids
+    levels = {
+        agent_id: {domain: Level(policy.get_initial_level(agent_id, domain) or 0) for domain in domains}
+        for agent_id in agent_ids
     }
     listed = json.dumps(agent_ids if domains else [])
     sql = """SELECT t.* FROM json_each(?) CROSS JOIN agent_topics AS t ON agent = value AND topic IN (SELECT topic
     FROM agent_topics WHERE agent = value AND level IS NOT NULL ORDER BY seq DESC LIMIT ?) ORDER BY seq"""
     for row in index.rows(sql, (listed, TOPICS_MAX // max(1, len(agent_ids)))):
-        found[row["agent"]][policy.get_domain(row["topic"])] = Level(row["level"], row["control_offset"])
-    for row in index.rows(_MOVES, (listed,)):
+        levels[row["agent"]][policy.get_domain(row["topic"])] = Level(row["level"], row["control_offset"])
+    for row in index.rows(_LATEST_LEVEL_CHANGES_SQL, (listed,)):
         if row["domain"] in domains:
-            offset = max(row["control_offset"], found[row["agent"]][row["domain"]].control_offset)
-            found[row["agent"]][row["domain"]] = Level(row["level"], offset, row["version"])
-    return found
+            offset = max(row["control_offset"], levels[row["agent"]][row["domain"]].control_offset)
+            levels[row["agent"]][row["domain"]] = Level(row["level"], offset, row["version"])
+    return levels
 
 
-def standing(index: Index, terms: AutonomyTerms, agent_id: str, domain: str, level: int, now_ms: int) -> Standing:
+def load_agent_score(
+    index: Index, terms: AutonomyTerms, agent_id: str, domain: str, level: int, now_ms: int
+) -> AgentScore:
     """The score that the gate would weigh the agent's next job with."""
     # One query, so that sums and slices are of the same moment.
     sql = """SELECT *, (SELECT json_group_array(json_array(start_us, successes, errors)) FROM agent_slices
     WHERE agent = :agent AND domain = :domain) AS slices FROM agent_scores WHERE agent = :agent AND domain = :domain"""
     rows = index.rows(sql, {"agent": agent_id, "domain": domain})
     if not rows:
-        return Standing(TrustScore(level), None)
+        return AgentScore(TrustScore(level), None)
     row = rows[0]
     score = TrustScore(
         level=level,
-        asked=row["level_asked_for"],
+        requested_level=row["level_asked_for"],
         slices=sorted(map(tuple, json.loads(row["slices"]))),
         successes=row["successes"],
         errors=row["errors"],
-        right=row["labelled_correct"],
-        wrong=row["labelled_wrong"],
+        labelled_correct=row["labelled_correct"],
+        level_errors=row["labelled_wrong"],
         drift=row["drift"],
     )
     terms.forget(score, now_ms * 1_000, terms.slice_micros)  # the gate does that only at the agent's next input
-    return Standing(score, row["request_id"])
+    return AgentScore(score, row["request_id"])
 
 
-def error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | None, int]:
+def estimate_agent_error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | None, int]:
     """The estimate for the jobs that ended since a full hour, and that hour in ms.
 
     It is the hour of ``from_ms``, or a later one if there are more than `SAMPLES_MAX`. The estimate is None if the

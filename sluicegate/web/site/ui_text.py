@@ -10,18 +10,18 @@ import msgspec
 
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.streams.views.requests import HistoryEntry
-from sluicegate.web.site.language import N_, _, ngettext, number
+from sluicegate.web.site.language import N_, _, format_number, ngettext
 
 
 class AnswerButton(msgspec.Struct, frozen=True):
-    """One button of a request, and what it does. ``word`` is the action's name in the address; texts are English."""
+    """One button of a request, and what it does. ``action`` is the action's name in the address; texts are English."""
 
-    word: str
+    action: str
     label: str
     effect: str
     choice: str = ""
     needs_reason: bool = False
-    main: bool = False
+    is_primary: bool = False
 
 
 _KIND_LABELS: Final = {
@@ -34,7 +34,7 @@ _KIND_LABELS: Final = {
     "second_review": N_("Independent second review"),
     "step": N_("Workflow step"),
 }
-KINDS: Final = {
+KIND_FILTER_LABELS: Final = {
     "intent": N_("actions"),
     "output": N_("held results"),
     "audit": N_("finished jobs"),
@@ -47,17 +47,17 @@ KINDS: Final = {
 """The kinds of requests, as the filter names them."""
 
 
-GRADES: Final = {"low": N_("low"), "medium": N_("medium"), "high": N_("high"), "critical": N_("critical")}
+LEVEL_LABELS: Final = {"low": N_("low"), "medium": N_("medium"), "high": N_("high"), "critical": N_("critical")}
 """Risk tiers, and the severities of errors."""
 FIGURES_MAX: Final = 2
 
 
-def kind(request: Request) -> str:
+def get_kind_label(request: Request) -> str:
     """Return the label of a request's kind."""
     return _(_KIND_LABELS.get(request.kind, request.kind))
 
 
-def address(request_ids: Sequence[str]) -> str:
+def build_requests_url(request_ids: Sequence[str]) -> str:
     """Return the URL that shows these requests; that of the queue if there are none."""
     if len(request_ids) == 1:
         return f"/requests/{quote(request_ids[0], safe='')}"
@@ -66,11 +66,11 @@ def address(request_ids: Sequence[str]) -> str:
 
 def format_usd(amount: float) -> str:
     """Format US dollars, with cents if there are any: `1,200 USD`, `1,200.50 USD`."""
-    formatted = number(amount, decimals_min=2 if amount % 1 else 0)
+    formatted = format_number(amount, decimals_min=2 if amount % 1 else 0)
     return _("{amount} USD", amount=formatted)
 
 
-def figures(request: Request) -> list[str]:
+def format_key_facts(request: Request) -> list[str]:
     """Format the main facts from the payload, the amount and the number of affected people first."""
     facts = {
         name: value for name, (value, source) in request.facts.items() if source == "payload" and value is not None
@@ -81,13 +81,16 @@ def figures(request: Request) -> list[str]:
     if "affected_users" in facts:
         people = round(facts.pop("affected_users"))
         texts.append(ngettext("{count} person", "{count} people", people))
-    texts += [f"{name.replace('_', ' ')} {number(value, 6)}" for name, value in facts.items()]
+    texts += [f"{name.replace('_', ' ')} {format_number(value, 6)}" for name, value in facts.items()]
     return texts[:FIGURES_MAX]
 
 
 _INTENT_BUTTONS: Final = (
     AnswerButton(
-        "approve", N_("Approve"), N_("It runs once, within these limits. A worker starts it within seconds."), main=True
+        "approve",
+        N_("Approve"),
+        N_("It runs once, within these limits. A worker starts it within seconds."),
+        is_primary=True,
     ),
     AnswerButton("deny", N_("Deny"), N_("It does not run. The agent sees your reason."), needs_reason=True),
 )
@@ -96,14 +99,14 @@ _LOST_ATTEMPT_BUTTONS: Final = (
         "approve",
         N_("Run it again"),
         N_("It starts again from the beginning. Changes made by the first attempt are not undone."),
-        main=True,
+        is_primary=True,
     ),
     AnswerButton(
         "deny", N_("Do not run it again"), N_("The agent is told that the outcome is unknown."), needs_reason=True
     ),
 )
 _STEP_BUTTONS: Final = (
-    AnswerButton("approve", N_("Continue"), N_("The workflow continues with the next step."), main=True),
+    AnswerButton("approve", N_("Continue"), N_("The workflow continues with the next step."), is_primary=True),
     AnswerButton(
         "deny",
         N_("Stop the workflow"),
@@ -112,7 +115,7 @@ _STEP_BUTTONS: Final = (
     ),
 )
 _BREAK_GLASS_BUTTONS: Final = (
-    AnswerButton("approve", N_("It was justified"), N_("The review is closed under your name."), main=True),
+    AnswerButton("approve", N_("It was justified"), N_("The review is closed under your name."), is_primary=True),
     AnswerButton(
         "deny",
         N_("It was not justified"),
@@ -121,7 +124,7 @@ _BREAK_GLASS_BUTTONS: Final = (
     ),
 )
 _LEVEL_BUTTONS: Final = (
-    AnswerButton("approve", N_("Approve the level"), N_("It applies from the agent's next action."), main=True),
+    AnswerButton("approve", N_("Approve the level"), N_("It applies from the agent's next action."), is_primary=True),
     AnswerButton(
         "deny", N_("Not yet"), N_("The agent keeps its level and starts to earn the next one again."), needs_reason=True
     ),
@@ -132,7 +135,7 @@ _OUTPUT_BUTTONS: Final = {
         N_("Release redacted"),
         N_("The agent gets the result as shown here, without the masked parts."),
         "release_redacted",
-        main=True,
+        is_primary=True,
     ),
     "release": AnswerButton(
         "release", N_("Release in full"), N_("The agent gets everything, including the masked parts."), "release"
@@ -147,7 +150,11 @@ _OUTPUT_BUTTONS: Final = {
 }
 _AUDIT_BUTTONS: Final = (
     AnswerButton(
-        "correct", N_("Correct"), N_("Counts in favour of the agent, and in the error estimate."), "correct", main=True
+        "correct",
+        N_("Correct"),
+        N_("Counts in favour of the agent, and in the error estimate."),
+        "correct",
+        is_primary=True,
     ),
     AnswerButton(
         "wrong", N_("Wrong"), N_("Counts against the agent. Say what kind of error it is."), "wrong", needs_reason=True
@@ -187,7 +194,7 @@ def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
             return _STEP_BUTTONS
         case _ if request.run_by_agent:
             effect = N_("The agent may run it once, and is told these limits.")
-            return (AnswerButton("approve", N_("Approve"), effect, main=True), *_INTENT_BUTTONS[1:])
+            return (AnswerButton("approve", N_("Approve"), effect, is_primary=True), *_INTENT_BUTTONS[1:])
         case _:
             return _INTENT_BUTTONS
 
@@ -197,7 +204,7 @@ def stops_work(request: Request, action: str) -> bool:
     return action == "harmful" or (action == "deny" and request.kind == "second_review")
 
 
-def timeout(request: Request) -> str:
+def describe_timeout(request: Request) -> str:
     """Describe what happens if nobody answers in time."""
     if request.kind == "audit":
         return _("If nobody reviews it in time, it moves to another queue. It does not expire.")
@@ -230,7 +237,7 @@ _OUTCOMES: Final = {
 }
 
 
-def outcome(code: str | None) -> str:
+def get_outcome_label(code: str | None) -> str:
     """Return the label of a request's outcome, or of a reviewer's verdict or choice."""
     return _(_OUTCOMES[code]) if code in _OUTCOMES else (code or "").replace("_", " ").capitalize()
 
@@ -246,19 +253,19 @@ DECISIONS: Final = {
     "harmful": (N_("Your finding “harmful”"), N_("Marked as harmful")),
 }
 """The actions that can close a request: their name before the desk has accepted them, and after."""
-RESTING: Final = N_("You are on a break. Requests you have claimed stay with you, and you can still deny.")
+BREAK_NOTICE: Final = N_("You are on a break. Requests you have claimed stay with you, and you can still deny.")
 _REFUSALS: Final = {
     "already_resolved": N_("The request was already closed."),
     "expired": N_("The deadline had passed."),
     "claimed": N_("Somebody else has claimed the request."),
-    "resting": RESTING,
+    "resting": BREAK_NOTICE,
 }
 
 
-def refusal(answer: VerdictAnswer, winner_name: str) -> str:
+def explain_refusal(answer: VerdictAnswer, winner_name: str) -> str:
     """Explain why the desk refused a verdict. ``winner_name`` names who decided first, if the user may know it."""
     if answer.code != "already_resolved" or not winner_name:
-        return _(_REFUSALS[answer.code]) if answer.code in _REFUSALS else sentence(answer.message)
+        return _(_REFUSALS[answer.code]) if answer.code in _REFUSALS else to_sentence(answer.message)
     return _("{name} decided first.", name=winner_name)
 
 
@@ -283,13 +290,13 @@ _HISTORY_TEXTS: Final = {
 }
 
 
-def moment(entry: HistoryEntry, name: str, to: str) -> str:
+def describe_history_entry(entry: HistoryEntry, name: str, to: str) -> str:
     """Describe an entry of a request's history; ``name`` is who acted, ``to`` whom it concerns."""
     text = _HISTORY_TEXTS.get(entry.what, entry.what.replace("_", " ").capitalize())
     return _(text, name=name, to=to, queue=entry.queue or _("another queue"))
 
 
-def sentence(text: str | None) -> str:
+def to_sentence(text: str | None) -> str:
     """Format an error message as a sentence."""
     message = text or _("this was refused")
     return f"{message[:1].upper()}{message[1:]}."

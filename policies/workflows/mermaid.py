@@ -75,7 +75,7 @@ def _build_label(step: Step) -> tuple[str, str]:
 def _render_arrows(steps: Mapping[str, Step], node_ids: Mapping[str, str]) -> Iterator[str]:
     for name, step in steps.items():
         node_id = node_ids[name]
-        if not step.depends_on and not step.led_to and step.parent is None and step.undoes is None:
+        if not step.depends_on and not step.is_successor and step.parent is None and step.undoes is None:
             yield f"{_BEGIN} --> {node_id}"
         for before in step.depends_on:
             if all(branch.next != name for branch in steps[before].branches):

@@ -39,15 +39,21 @@ def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:
     """Return the distances of an agent with this score."""
 
     def has_enough_successes(successes: int) -> bool:
-        return terms.find_unmet_criterion(replace(score, successes=score.successes + successes, right=JOBS_MAX)) is None
+        return (
+            terms.find_unmet_criterion(replace(score, successes=score.successes + successes, labelled_correct=JOBS_MAX))
+            is None
+        )
 
     def has_enough_labels(labels: int) -> bool:
         return (
-            terms.find_unmet_criterion(replace(score, successes=JOBS_MAX, errors=0, right=score.right + labels)) is None
+            terms.find_unmet_criterion(
+                replace(score, successes=JOBS_MAX, errors=0, labelled_correct=score.labelled_correct + labels)
+            )
+            is None
         )
 
     def level_after_errors(errors: int) -> int | None:
-        drift = score.drift + (errors - 1) * (0 if terms.drift is None else terms.drift[0].wrong)
+        drift = score.drift + (errors - 1) * (0 if terms.drift is None else terms.drift[0].error_increment)
         return _simulate_demotion(
             terms, replace(score, errors=score.errors + errors - 1, drift=drift, slices=[]), "failed"
         )
