@@ -17,7 +17,7 @@ from typing import Any, Final
 import cloudpickle
 import pytest
 from fixtures_api import HELD, REDACTED, ApiTenant
-from house import ROOT
+from project_sources import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
 from sluicegate.adapters import constraints, gated

@@ -16,7 +16,7 @@ import pytest
 from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
 from conformance import make_png
 from fixtures_api import HELD, REDACTED, ApiTenant
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.adapters.claude_code import PATH, main
 from sluicegate.api import hooks

@@ -24,9 +24,9 @@ import uvicorn
 from fixtures_api import HELD, REDACTED, ApiTenant
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
-from house import ROOT
 from mcp import Client, StdioServerParameters, types
 from mcp.server.mcpserver import Context, MCPServer
+from project_sources import ROOT
 from pydantic import BaseModel, Field
 from waiting import until
 

@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 
-from house import ROOT
+from project_sources import ROOT
 from test_policy_draft import NOT_ASCII
 
 from sluicegate.schemas.files.names import to_topic_segment

@@ -17,7 +17,7 @@ import pytest
 from conformance import make_png
 from conformance_typescript import make_project
 from fixtures_api import HELD, REDACTED, ApiTenant
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
 from sluicegate.api.status import MESSAGES

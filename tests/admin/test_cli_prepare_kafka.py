@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 
 from sluicegate.admin.active_policy import load_control_state

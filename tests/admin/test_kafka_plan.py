@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from fixtures_kafka import RunningBroker, TenantFactory
 from waiting import until

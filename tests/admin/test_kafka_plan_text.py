@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 
 from sluicegate.infra.acls import Right
 from sluicegate.infra.admin import find_durability_drift

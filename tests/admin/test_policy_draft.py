@@ -11,7 +11,7 @@ from typing import Any
 
 import mcp_careless
 import pytest
-from policy_place import PolicyWorkspace, make_workspace
+from policy_workspace import PolicyWorkspace, make_workspace
 
 from sluicegate.adapters.claude_code import TOOLS
 from sluicegate.adapters.drafting import guess_effects

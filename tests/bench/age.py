@@ -24,9 +24,9 @@ import yaml
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
+from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
 from bench.figures import BenchResults, build_figure
 from bench.page.history import DAY_MS, History
-from bench.stage import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
 from sluicegate.admin.active_policy import to_snapshot
 from sluicegate.clients.operator import read_control_state
 from sluicegate.policies.snapshot.load import parse_documents

@@ -17,10 +17,10 @@ import msgspec
 import psutil
 import yaml
 
+from bench.bench_cluster import BenchCluster, UncommittedBatch, now_ms, running
 from bench.figures import BenchResults, build_figure
 from bench.latency import compute_percentile
-from bench.material import NO_LIMIT
-from bench.stage import BenchCluster, UncommittedBatch, now_ms, running
+from bench.workload import NO_LIMIT
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import ApprovalRequest, Ask, Granted, Refused, RequestOpened, Resolved, Verdict

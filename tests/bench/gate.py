@@ -12,11 +12,7 @@ from typing import Final, NamedTuple
 from confluent_kafka import Producer
 from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 
-from bench.figures import BenchResults, build_figure
-from bench.material import INTENTS
-from bench.offline import OfflineGate
-from bench.process import RELAY_GROUP
-from bench.stage import (
+from bench.bench_cluster import (
     DECISIONS,
     ROUND_SEC_MAX,
     BenchCluster,
@@ -27,6 +23,10 @@ from bench.stage import (
     read_cpu_sec,
     running,
 )
+from bench.figures import BenchResults, build_figure
+from bench.offline import OfflineGate
+from bench.process import RELAY_GROUP
+from bench.workload import INTENTS
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.changelog import build_changelog_name

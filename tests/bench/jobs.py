@@ -19,11 +19,11 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from bench.bench_cluster import ROUND_SEC_MAX
 from bench.checkout import ROOT, Checkout, Program, install
 from bench.figures import BenchResults, TextBlock, build_figure
-from bench.material import NO_LIMIT
-from bench.stage import ROUND_SEC_MAX
 from bench.user import THREADS
+from bench.workload import NO_LIMIT
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.schemas.errors import InvariantBroken, Unavailable

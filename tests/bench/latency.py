@@ -13,11 +13,11 @@ from typing import Final
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import Message as KafkaMessage
 
+from bench.bench_cluster import DECISIONS, BenchCluster, now_ms, running
 from bench.figures import BenchResults, build_figure
 from bench.gate import measure_output_sizes
-from bench.material import PARTITIONS, Message
 from bench.process import MARK, POSITION
-from bench.stage import DECISIONS, BenchCluster, now_ms, running
+from bench.workload import PARTITIONS, Message
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Decision

@@ -17,10 +17,10 @@ from typing import Final
 import msgspec
 
 from bench import age, api, desk, figures, gate, jobs, latency, projection, review, trust, verify
+from bench.bench_cluster import BenchCluster
 from bench.figures import BenchResults
 from bench.honest import alterations
 from bench.page import times as page
-from bench.stage import BenchCluster
 
 
 class Size(msgspec.Struct, frozen=True):

@@ -9,7 +9,7 @@ from typing import Final
 
 import rfc8785
 
-from bench.material import NO_LIMIT, PARTITIONS, IntentSigner, to_record, write_policy
+from bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, to_record, write_policy
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.processors.base.context import ProcessorStep

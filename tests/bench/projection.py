@@ -21,9 +21,9 @@ from typing import Any, Final
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from bench.bench_cluster import BenchCluster, running
 from bench.figures import BenchResults, build_figure
-from bench.material import TOPIC, list_agent_ids
-from bench.stage import BenchCluster, running
+from bench.workload import TOPIC, list_agent_ids
 from sluicegate.clients.agent import Agent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import Unavailable

@@ -18,9 +18,9 @@ from typing import Final, TypeVar
 import msgspec
 import psutil
 
+from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
 from bench.figures import BenchResults, build_figure
-from bench.material import INTENTS, TOPIC, Message, list_agent_ids
-from bench.stage import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
+from bench.workload import INTENTS, TOPIC, Message, list_agent_ids
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.infra.supervisor import settings_to_env

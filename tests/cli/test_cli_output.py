@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.cli.light import LIGHT_COMMANDS
 from sluicegate.cli.main import build_command_tree, run

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.cli.main import run
 

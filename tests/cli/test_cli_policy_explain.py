@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import rfc8785
-from policy_place import AGENTS, BROKEN, FENCE, INTENT, WARNED, PolicyWorkspace, make_workspace
+from policy_workspace import AGENTS, BROKEN, FENCE, INTENT, WARNED, PolicyWorkspace, make_workspace
 
 from sluicegate.cli.main import run
 from sluicegate.schemas.payload import join_framed

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_place import BROKEN, RULES, PolicyWorkspace, make_workspace
+from policy_workspace import BROKEN, RULES, PolicyWorkspace, make_workspace
 from world import World
 
 from sluicegate.cli.main import run

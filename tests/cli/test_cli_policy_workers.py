@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_place import ACTIONS, AGENTS, RULES, PolicyWorkspace, make_workspace
+from policy_workspace import ACTIONS, AGENTS, RULES, PolicyWorkspace, make_workspace
 
 from sluicegate.cli.main import run
 from sluicegate.clients.handler.capabilities import build_capability, build_manifest

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from desk_day import ARTICLE, person
-from policy_place import BROKEN, PolicyWorkspace, make_workspace
+from desk_journal import ARTICLE, person
+from policy_workspace import BROKEN, PolicyWorkspace, make_workspace
 from world import World
 
 from sluicegate.cli.main import run

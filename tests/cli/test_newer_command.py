@@ -7,11 +7,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from waiting import until
 
-from bench.stage import running
+from bench.bench_cluster import running
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent

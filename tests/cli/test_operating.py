@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from called import Cli
-from house import ROOT
+from cli_runner import Cli
+from project_sources import ROOT
 from waiting import until
 
 from bench.checkout import Checkout

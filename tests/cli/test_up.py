@@ -14,7 +14,7 @@ from typing import Any
 import httpx2
 import psutil
 import pytest
-from called import Cli
+from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
 

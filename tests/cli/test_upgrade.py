@@ -22,10 +22,10 @@ from urllib.request import ProxyHandler, build_opener
 
 import psutil
 import pytest
-from called import Cli
+from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from flood_kafka import agent_names
-from house import ROOT
+from project_sources import ROOT
 from waiting import until
 
 from bench.checkout import Checkout

@@ -14,7 +14,7 @@ import pytest
 from clients_events import approval_request, journal, make_cause, request_opened, verdict_accepted
 from clients_world import WAIT_SEC, RawClient, now_ms
 from fixtures_kafka import TenantFactory
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
 from sluicegate.schemas.codec import Codec

@@ -16,7 +16,7 @@ from clients_events import grant, intent
 from clients_world import WAIT_SEC, Control, RawClient, RecordingHandler, now_ms, of_grant
 from engine_processes import END_TXN, Proxy
 from fixtures_kafka import TenantFactory
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from clients_events import grant
 from clients_world import Control
-from test_clients_worker_turns import Grants, RecordingTransactor, run_iteration
+from test_clients_worker_loop import Grants, RecordingTransactor, run_iteration
 from world import World, agent_key, policy_files
 
 from sluicegate.clients.grants.attempts import Attempt, Finished

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 import httpx2
 import pytest
-from chart import COMPOSE, first_pod, render_chart, specs
-from house import ROOT
+from helm_chart import COMPOSE, first_pod, render_chart, specs
+from project_sources import ROOT
 
 pytestmark = pytest.mark.campaign
 

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.sealing import AES_256_GCM

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.adapters.drafting import render_server_action
 from sluicegate.policies.output.policy import parse_audience

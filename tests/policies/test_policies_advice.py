@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.policies.authoring.advice import QUESTIONS, extract_summary, render_documents, select_affirmed_questions
 from sluicegate.policies.authoring.cases import read_cases, run_case

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 from effort import scale_tries
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.parsing.faults import PolicyFaults

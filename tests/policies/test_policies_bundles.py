@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.policies.authoring.cases import Case, read_cases, run_case
 from sluicegate.policies.authoring.explain import explain

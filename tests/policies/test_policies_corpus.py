@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.policies.rules.windows import COUNT, add_to_window, from_millionths, sum_window

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.changes.difference import LINE_CHARS_MAX, LINES_MAX, WIDER_PREFIX, diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from effort import scale_tries
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 from random_bundles import Case, case_of, random_case, random_intent, random_rule, subject_of_intent
 
 from sluicegate.policies.changes.difference import LINES_MAX, WIDER_PREFIX, diff_bundles

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.policies.authoring.explain import Explanation, LayerSteps, collect_notes, explain
 from sluicegate.policies.parsing.faults import PolicyFaults

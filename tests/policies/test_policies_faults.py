@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents

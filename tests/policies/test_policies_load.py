@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import rfc8785
 import yaml
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import compile_bundle

@@ -6,7 +6,7 @@ import json
 from typing import Any, Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.actions import Action

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle

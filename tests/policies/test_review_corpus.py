@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import Review, review

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 from sluicegate.cli.main import run
 from sluicegate.policies.documents.definition import Definition

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder

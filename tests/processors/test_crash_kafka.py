@@ -20,7 +20,7 @@ from crash_review import entries, review_findings, state_findings
 from crash_runs import run_findings
 from crash_world import World, plan
 from fixtures_kafka import RunningBroker
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.admin.prepare import PreparedTenant
 from sluicegate.admin.verify_log import verify_audit_store

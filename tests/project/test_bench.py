@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from bench.bench_cluster import compute_rate
 from bench.figures import build_figure, compute_spread
 from bench.gate import KINDS, measure_output_sizes
 from bench.jobs import LoadUsage, describe_bottleneck
 from bench.latency import compute_percentile
 from bench.review import SIZES_BYTES, build_series
-from bench.stage import compute_rate
 from sluicegate.schemas.errors import InvariantBroken
 
 

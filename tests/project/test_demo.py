@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 from auditors_page import PAGE, answered_by
-from house import ROOT
+from project_sources import ROOT
 from second_checker import check
 
 from sluicegate.streams.log.clickhouse import AuditStore

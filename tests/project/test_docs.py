@@ -10,7 +10,7 @@ from contextlib import redirect_stdout
 from typing import Any, Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.cli.light import LIGHT_COMMANDS
 from sluicegate.cli.main import build_command_tree, run

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
-from house import ROOT
+from project_sources import ROOT
 from test_examples import run_example
 
 from sluicegate.cli.main import run

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 from settings_table import PAGE, page_with_tables
 
 from sluicegate.cli.main import run

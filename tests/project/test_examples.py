@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 EXAMPLES: Final = ROOT / "examples"
 NO_PROGRAMS: Final = {"__init__.py", "local.py", "play.py"}

@@ -11,7 +11,7 @@ from typing import Any, Final
 import griffe
 import pytest
 import yaml
-from house import ROOT
+from project_sources import ROOT
 
 import sluicegate
 from sluicegate import adapters, testing

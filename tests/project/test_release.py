@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from house import ROOT, pyproject
+from project_sources import ROOT, pyproject
 
 pytestmark = pytest.mark.campaign
 

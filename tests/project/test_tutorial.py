@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

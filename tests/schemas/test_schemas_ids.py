@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from house import pyproject
+from project_sources import pyproject
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES

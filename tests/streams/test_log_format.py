@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 from control_log_world import OLGA, OPERATORS
 from world import CODEC, TENANT
 

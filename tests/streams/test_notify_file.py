@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.processors.notify.channels import build_channels
 from sluicegate.schemas.errors import BadInput

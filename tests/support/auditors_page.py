@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from fixtures_clickhouse import project
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.service import AuditQueries

@@ -16,9 +16,9 @@ from typing import Any, Final, Literal
 
 import pytest
 import web_world
-from house import ROOT
 from play import OPEN_REQUESTS
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients.agent import Agent

@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, Final
 
-from house import ROOT
+from project_sources import ROOT
 
 NODE_MODULES: Final = ROOT / "tests" / "node" / "node_modules"
 Use = tuple[str, dict[str, Any]]

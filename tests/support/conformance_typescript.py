@@ -11,7 +11,7 @@ from pathlib import Path
 
 from claude_code import NODE_MODULES
 from conformance import Call, CallResult, Gate
-from house import ROOT
+from project_sources import ROOT
 
 
 def make_project(folder: Path) -> None:

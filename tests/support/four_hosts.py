@@ -22,7 +22,7 @@ from typing import Final
 import httpx2
 import pytest
 from cluster import Cluster, Host
-from house import ROOT
+from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients import Agent

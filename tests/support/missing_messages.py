@@ -6,7 +6,7 @@ import json
 import sys
 
 from babel.messages.extract import extract_from_dir
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.web.site.language import load_translations
 

@@ -7,7 +7,7 @@
 # Images are kept in FOLDER, and networks in a namespace of their own. These stand in for the public images:
 #   Python      Debian's, from debootstrap, with this machine's certificates
 #   Kafka       the real jars of infra/kafka.lock, behind two scripts with the names of Kafka's own
-#   ClickHouse  clickhouse_stand_in.py: the real engine, but not the server
+#   ClickHouse  fake_clickhouse_server.py: the real engine, but not the server
 set -euo pipefail
 folder=$(realpath -m "$1")
 shift
@@ -65,7 +65,7 @@ clickhouse_image() {
 	local made root
 	made=$(buildah from $IMAGE) root=$(buildah mount "$made")
 	cp -r .venv/lib/python*/site-packages/chdb* "$root"/opt/sluicegate/lib/python*/site-packages
-	cp tests/support/clickhouse_stand_in.py "$root/opt"
+	cp tests/support/fake_clickhouse_server.py "$root/opt"
 	buildah config --user 0 --entrypoint '["python", "/opt/clickhouse_stand_in.py"]' \
 		--cmd '/var/lib/clickhouse 0.0.0.0:8123 /docker-entrypoint-initdb.d/plan.sql sluicegate_projectors' "$made"
 	buildah commit -q --rm "$made" $CLICKHOUSE_IMAGE

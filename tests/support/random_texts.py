@@ -7,7 +7,7 @@ import random
 from typing import Any, Final
 
 import yaml
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 PIECES: Final = (
     *(

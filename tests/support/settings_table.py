@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 import annotated_types
-from house import ROOT
+from project_sources import ROOT
 from pydantic.fields import FieldInfo
 
 from sluicegate.streams.contract.step_settings import StepSettings

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import msgspec
 import yaml
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.admin.active_policy import compare_with_active
 from sluicegate.policies.snapshot.load import parse_bundle

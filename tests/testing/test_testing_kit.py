@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
-from house import CORPUS, ROOT
+from project_sources import CORPUS, ROOT
 
 from sluicegate.clients.handler.call import Call
 from sluicegate.processors.verify.verifier import Verifier

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from waiting import until
 
+from bench.bench_cluster import BenchCluster
 from bench.page.history import History
 from bench.page.times import write_events
-from bench.stage import BenchCluster
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.web.services.index_feed import open_live_index

@@ -19,8 +19,8 @@ from agents_world import level_changed, record_command, simulate_month
 from test_audits import find
 from test_trust import files, run, set_level
 from test_trust_review import ALL
+from test_web_agent_scores import RICH, Follower
 from test_web_app import HOSTILE, send
-from test_web_standing import RICH, Follower
 from web_world import WebUi, journal
 from world import CODEC, OPERATOR, World
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 from starlette.testclient import TestClient
 from web_world import WebUi, policy
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from fixtures_clickhouse import sample
-from house import ROOT
+from project_sources import ROOT
 
 from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable

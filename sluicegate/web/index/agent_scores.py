@@ -1,6 +1,6 @@
 """An agent's levels, its score as the gate has written it, and its error rate as the audit report estimates it.
 
-Every function raises Unavailable if the index cannot be read. `tests/web/test_web_standing.py` holds the figures
+Every function raises Unavailable if the index cannot be read. `tests/web/test_web_agent_scores.py` holds the figures
 against the real gate and the real report.
 """
 

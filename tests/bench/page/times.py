@@ -22,9 +22,9 @@ import psutil
 import yaml
 from confluent_kafka import Producer
 
+from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
 from bench.figures import BenchResults, TextBlock, build_figure
 from bench.page.history import DAY_MS, generate_history, list_agent_names
-from bench.stage import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.codec import Codec

@@ -7,9 +7,9 @@ from functools import reduce
 
 import pytest
 import yaml
-from called import Cli
-from house import ROOT
+from cli_runner import Cli
 from jsonschema import Draft7Validator
+from project_sources import ROOT
 
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS

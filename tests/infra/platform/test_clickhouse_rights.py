@@ -1,4 +1,4 @@
-"""The roles of `sluicegate clickhouse plan`, enforced by ClickHouse's engine. See `clickhouse_stand_in` for how."""
+"""The roles of `sluicegate clickhouse plan`, enforced by ClickHouse's engine. See `fake_clickhouse_server` for how."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from auditors_page import PAGE, QUESTION
 from clickhouse_connect.driver.exceptions import DatabaseError
 from fixtures_clickhouse import CODEC, project, record, rows, sample
 from fixtures_kafka import TenantFactory
-from house import ROOT
+from project_sources import ROOT
 from test_projector_kafka import DRAIN_SEC, Writer
 from waiting import until
 
@@ -44,7 +44,7 @@ def server(folder: Path, role: str = "") -> Iterator[str]:
     """The DSN of an engine on this folder, where everybody has this role, or else all rights."""
     plan = folder / "plan.sql"
     plan.write_text("\n".join(plan_server(Settings(clickhouse_dsn="http://a:b@host"), "00")))
-    words = [ROOT / "tests/support/clickhouse_stand_in.py", folder, "127.0.0.1:0", plan if role else "", role]
+    words = [ROOT / "tests/support/fake_clickhouse_server.py", folder, "127.0.0.1:0", plan if role else "", role]
     with subprocess.Popen([sys.executable, *map(str, words)], stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout

@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 import pytest
 import yaml
-from chart import COMPOSE, TOOLS, first_pod, render_chart, specs
-from house import ROOT, package_folders
+from helm_chart import COMPOSE, TOOLS, first_pod, render_chart, specs
+from project_sources import ROOT, package_folders
 
 from sluicegate.cli.main import build_command_tree
 from sluicegate.infra.jars import KAFKA_VERSION

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import yaml
-from house import ROOT, pyproject
+from project_sources import ROOT, pyproject
 
 WORKFLOW: Final = ROOT / ".github" / "workflows" / "ci.yml"
 ACTIONLINT: Final = ROOT / ".venv" / "tools" / "actionlint" / "bin" / "actionlint"

@@ -16,9 +16,9 @@ import pytest
 import yaml
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
-from house import ROOT
 from keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
 from playwright.sync_api import Browser, Page, sync_playwright
+from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients.agent import Agent

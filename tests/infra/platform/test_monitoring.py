@@ -22,10 +22,10 @@ import yaml
 from fixtures_api import HELD, ApiTenant, own_policies
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
-from house import ROOT
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
+from project_sources import ROOT
 from waiting import until
 
 from sluicegate.adapters.client import Client

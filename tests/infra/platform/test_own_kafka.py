@@ -14,9 +14,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from called import Cli
+from cli_runner import Cli
 from fixtures_kafka import RunningBroker
-from house import ROOT
+from project_sources import ROOT
 from waiting import until
 
 from bench.checkout import Checkout

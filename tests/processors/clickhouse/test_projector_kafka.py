@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Producer
 from fixtures_clickhouse import CODEC, rows, sample
 from fixtures_kafka import TenantFactory
-from house import ROOT
+from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients.auditor import Auditor

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 from test_trust import LEAK, files, set_level
-from test_web_standing import RICH, Follower
+from test_web_agent_scores import RICH, Follower
 from world import World
 
 from sluicegate.adapters.claude_code import TOOLS

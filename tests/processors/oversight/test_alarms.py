@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from desk_day import MIN, DeskJournal, terms
+from desk_journal import MIN, DeskJournal, terms
 
 from sluicegate.processors.oversight.alarms import (
     CLEARED_MS,

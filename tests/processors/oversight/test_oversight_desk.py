@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 import pytest
-from desk_day import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, DeskJournal
+from desk_journal import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, DeskJournal
 from fixtures_kafka import TenantFactory
 from test_oversight import OVERSIGHT
 from world import CODEC, OPERATORS, TENANT, World, policy_files

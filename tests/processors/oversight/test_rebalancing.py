@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_day import CONTRACT, MIN, PEOPLE, QUEUES, DeskJournal, person, terms
+from desk_journal import CONTRACT, MIN, PEOPLE, QUEUES, DeskJournal, person, terms
 
 from sluicegate.policies.documents.desk import ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms

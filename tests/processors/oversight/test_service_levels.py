@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from desk_day import MIN, DeskJournal, person, terms
+from desk_journal import MIN, DeskJournal, person, terms
 
 from sluicegate.processors.oversight import service_levels
 from sluicegate.processors.oversight.service_levels import ALL, LAST_COUNT, WaitStats, compute_wait_stats

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_day import BEGAN_MS, MIN, QUEUES, DeskJournal, person, terms
+from desk_journal import BEGAN_MS, MIN, QUEUES, DeskJournal, person, terms
 from world import CODEC
 
 from sluicegate.processors.oversight.service_levels import HOUR_MS

@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from house import ROOT
 from mutation import BASELINE, BROKEN, KILLED, SURVIVED, TIMED_OUT, Mutant, mutants_of, task_of
+from project_sources import ROOT
 
 SUPPORT: Final = ROOT / "tests" / "support"
 POLICIES: Final = ROOT / "policies"
@@ -49,9 +49,9 @@ NO_PART_OF_JUDGING: Final = {
 """Functions of these files that only find faults of documents, answer questions about them or serve audits: other
 tests' subject."""
 JUDGES: Final = (
-    *("test_policies_evaluate.py", "test_policies_constraints.py", "test_policies_numbers.py", "test_proof_parts.py"),
-    *("test_proof_second_evaluator.py", "test_policies_corpus.py", "test_policies_faults.py"),
-    *("test_proof_properties.py", "test_policies_properties.py"),
+    *("test_policies_evaluate.py", "test_policies_constraints.py", "test_policies_numbers.py", "test_policy_units.py"),
+    *("test_reference_evaluator.py", "test_policies_corpus.py", "test_policies_faults.py"),
+    *("test_policy_properties.py", "test_policies_properties.py"),
 )
 """The tests that a mutant must get past, the quickest first."""
 PRELOAD: Final = (

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from house import ROOT, imports, package_folders, parsed, python_files
+from project_sources import ROOT, imports, package_folders, parsed, python_files
 
 FUNCTION_LINES_MAX: Final = 70
 FORBIDDEN_NAMES: Final = frozenset("util utils common helper helpers manager managers misc".split())

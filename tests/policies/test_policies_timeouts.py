@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from policy_place import ACTIONS, INTENT, PolicyWorkspace, make_workspace
+from policy_workspace import ACTIONS, INTENT, PolicyWorkspace, make_workspace
 from world import policy_files
 
 from sluicegate.cli.main import run

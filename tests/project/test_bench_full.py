@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from bench.main import MEASUREMENTS
 

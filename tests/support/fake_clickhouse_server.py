@@ -1,6 +1,6 @@
 """ClickHouse's embedded engine behind its HTTP protocol, for machines that can get no server.
 
-    python clickhouse_stand_in.py FOLDER HOST:PORT [PLAN.sql ROLE]
+    python fake_clickhouse_server.py FOLDER HOST:PORT [PLAN.sql ROLE]
 
 The engine cannot store users. But it enforces what a file says about its only one, so with a plan that user gets the
 grants, limits and quota of ROLE. Passwords and row policies are ignored. Replicated tables can be made, but stay

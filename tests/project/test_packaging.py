@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from house import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
 from packaging.requirements import Requirement
+from project_sources import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
 
 from sluicegate.schemas.events import EVENT_TYPES
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from house import ROOT, eager_imports, module_of, parsed, reached
+from project_sources import ROOT, eager_imports, module_of, parsed, reached
 
 ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokafka"})
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})

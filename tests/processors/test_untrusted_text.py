@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 import pytest
-from house import ROOT
+from project_sources import ROOT
 
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.jobs.intents import build_intent

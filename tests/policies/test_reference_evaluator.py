@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Any, Final
 
 import pytest
-from house import ROOT
-from naive_judge import Answer, judge
+from project_sources import ROOT
 from random_bundles import Case, random_case, random_intent, subject_of_intent
+from reference_evaluator import Answer, judge
 
 from sluicegate.policies.rules.evaluate import Judgement
 
@@ -105,7 +105,7 @@ def test_a_second_evaluator_agrees_on_a_hundred_thousand_pairs(seed: int) -> Non
 
 def test_the_second_evaluator_is_short_and_takes_nothing_from_the_product() -> None:
     """At most 150 lines and no import of `sluicegate`: what both get wrong they must get wrong each by itself."""
-    text = (ROOT / "tests" / "support" / "naive_judge.py").read_text()
+    text = (ROOT / "tests" / "support" / "reference_evaluator.py").read_text()
     assert len(text.splitlines()) <= 150
     assert "import sluicegate" not in text
     assert "from sluicegate" not in text

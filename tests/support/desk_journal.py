@@ -7,7 +7,7 @@ import datetime
 from typing import Any
 
 import msgspec
-from house import CORPUS
+from project_sources import CORPUS
 
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms

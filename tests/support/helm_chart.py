@@ -7,7 +7,7 @@ import subprocess
 from typing import Any, Final
 
 import yaml
-from house import ROOT
+from project_sources import ROOT
 
 TOOLS: Final = ROOT / ".venv/tools"
 COMPOSE: Final = (str(TOOLS / "helm/bin/docker-compose"), "--file", str(ROOT / "infra/deploy/compose/compose.yaml"))

@@ -17,7 +17,7 @@ import psutil
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import Message as KafkaMessage
 
-from bench.material import NO_LIMIT, PARTITIONS, IntentSigner, Message, write_policy
+from bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, Message, write_policy
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.broker import EmbeddedBroker
