@@ -226,6 +226,6 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 
 LOCKED := clickhouse embedded engine kafka kms web
 
-lock: $(STAMP) ## compile requirements.lock from pyproject.toml anew (LOCK_FLAGS=--upgrade raises versions)
+lock: $(STAMP) ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
 	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --group dev --universal --python-version 3.11 --generate-hashes \
 		--no-header --no-emit-index-url --no-emit-find-links --quiet $(LOCK_FLAGS) --output-file requirements.lock

@@ -23,7 +23,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     # The topics are the evidence, so not even the super user may delete one.
     "delete.topic.enable": "false",
     # On a busy machine the only broker must not be fenced: it then fails to complete committed transactions, and
-    # their readers wait for ever. After a kill, `render_controller_properties` ends the old session at once.
+    # their readers wait forever. After a kill, `render_controller_properties` ends the old session at once.
     "broker.session.timeout.ms": 30_000,
     # One node, few partitions, little memory.
     "default.replication.factor": 1,

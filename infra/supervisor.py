@@ -271,7 +271,7 @@ class Supervisor:
         child.backoff_sec = min(child.backoff_sec * 2, BACKOFF_MAX_SEC)
 
     def _kill_if_stalled(self, child: _Child) -> None:
-        """Kill a process that was ready and no longer is, so that it starts anew."""
+        """Kill a process that was ready and no longer is, so that it starts again."""
         if child.process is None or not child.should_run:
             return
         now = time.monotonic()

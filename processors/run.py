@@ -73,7 +73,7 @@ WATCHDOG: Final = Watchdog()
 """Ends this process if it hangs."""
 _REPORTS: Final[list[Callable[[], Health]]] = []
 CONTROL_AGE_MS_MAX: Final = 5_000
-"""A step without news from `control.commands` for this long is not ready: Kafka does not answer."""
+"""A step without an update from `control.commands` for this long is not ready: Kafka does not answer."""
 
 
 class ReadyFile:
@@ -107,7 +107,7 @@ class ReadyFile:
 
 
 def run_processor(name: str, settings: Settings, instance: str) -> int:
-    """Run one of `SERVICES` until it is told to stop; the exit code. Raises BadInput for an unknown name."""
+    """Run one of `SERVICES` until it is asked to stop; the exit code. Raises BadInput for an unknown name."""
     if name not in SERVICES:
         raise BadInput(f"unknown service `{name}`; use one of {', '.join(SERVICES)}")
     start = resolve_name(f"sluicegate.{SERVICES[name].start}")
@@ -250,7 +250,7 @@ NAMES_KEY_HOLDERS: Final = list_holders("names_key")
 SIGNERS: Final = list_holders("signing_key")
 """What lets a job run is signed by its writer."""
 SUBMITTING_SERVICE: Final = "workflows"
-"""Who submits jobs of its own, and so begins units of keys."""
+"""Who submits jobs of its own, and so creates new groups of encryption keys."""
 
 
 def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
@@ -397,7 +397,7 @@ def _run_step(
 
 
 def _make_health_check(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Callable[[], Health]:
-    """The health page of a processor, from its status."""
+    """The health endpoint of a processor, from its status."""
     from sluicegate.streams.process.health import Health
 
     def health() -> Health:

@@ -17,7 +17,7 @@ class Acknowledged(Event, kw_only=True):
     control_offset: Annotated[int, "offset of the record in its topic"]
     command_id: Annotated[str, "id of the command, or digest of the snapshot; empty if unreadable"]
     accepted: Annotated[bool, "whether it took effect"]
-    code: Annotated[str | None, "why not, one word for machines"] = None
+    code: Annotated[str | None, "why not, a machine-readable code"] = None
     policy_snapshot: Annotated[str | None, "policy snapshot that is active after a command"] = None
     topic: Annotated[str, "topic of the record: `control.commands` or `policy.snapshots`"] = "control.commands"
 
@@ -103,7 +103,9 @@ class KeysMade(Event, kw_only=True):
 
     agent_id: Annotated[str, "the agent whose jobs the keys encrypt"]
     month: KeyMonth
-    made_at_ms: Annotated[int, "when, ms since the epoch; tells these keys from others for the same agent and month"]
+    made_at_ms: Annotated[
+        int, "when, ms since the epoch; distinguishes these keys from others for the same agent and month"
+    ]
     proof: KeyProof = ""
 
 
@@ -146,7 +148,7 @@ class DeadLetter(Event, kw_only=True):
 
     application: Annotated[str, "the application that could not process it"]
     cause: Cause
-    reason: Annotated[str, "why, one word for machines"]
+    reason: Annotated[str, "why, a machine-readable code"]
     message: Annotated[str, "why and what to do, for people"]
     key: Annotated[bytes, "key of the input"]
     value: Annotated[Sealed, "value of the input, encrypted"]

@@ -29,7 +29,7 @@ from sluicegate.schemas.records import (
 )
 
 Action = Annotated[str, "keyed hash of what the job does; equal for equal actions"]
-AlarmCode = Annotated[str, "kind of alarm, one word for machines"]
+AlarmCode = Annotated[str, "kind of alarm, a machine-readable code"]
 AlarmText = Annotated[str, "the alarm, for people"]
 ComparedSeq = Annotated[int, "seq of the gate's `Compared` event"]
 DutyQueues = Annotated[list[str], "queues that it applies to; empty: all of the person's"]
@@ -105,7 +105,7 @@ LoginNames = Annotated[
     Sealed, "their name, user name and e-mail address, encrypted; they cannot approve jobs for these"
 ]
 LoginGroups = Annotated[list[str], "those of their groups that `reviewers.yaml` maps, sorted"]
-CheckedAt = Annotated[int, "when the page asked the provider, ms since the epoch"]
+CheckedAt = Annotated[int, "when the web UI asked the provider, ms since the epoch"]
 
 
 # The ID token stays out of the log: it is a credential, and a pure step cannot fetch the provider's keys to check it.
@@ -129,7 +129,7 @@ class LoginAccepted(Journal, kw_only=True):
     names: LoginNames
     groups: LoginGroups = []
     checked_at_ms: CheckedAt
-    member_id: Annotated[str, "the enrolled page that reported it"]
+    member_id: Annotated[str, "the enrolled web UI that reported it"]
     valid_from_ms: Annotated[int, "when it was checked, at latest when it was appended, ms since the epoch"]
 
 

@@ -64,7 +64,7 @@ LATE_REPORT_MS_MAX = 70 * 3_600_000
 
 BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
-Code = Annotated[str, "why, one word for machines"]
+Code = Annotated[str, "why, a machine-readable code"]
 Detail = Annotated[str, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]

@@ -26,7 +26,7 @@ JobState = Annotated[
         "paused", "waiting", "queued", "ready", "running", "output_held",
         "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
     ],
-    "where the job stands, or how it ended",
+    "the status of the job, or how it ended",
 ]  # fmt: skip
 VerdictKind = Annotated[Literal["approve", "deny"], "what the reviewer said"]
 RiskTier = Annotated[Literal["high", "medium", "low"], "how risky the request is"]

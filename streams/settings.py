@@ -94,7 +94,7 @@ class Settings(BaseSettings):
     clickhouse_cluster: str = Field(default="", pattern=r"^[A-Za-z0-9_-]*$")
     """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
     clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
-    """How long ClickHouse keeps rows, in days; 0 for ever, as Kafka does regardless."""
+    """How long ClickHouse keeps rows, in days; 0 forever, as Kafka does regardless."""
     archive_dir: Path | None = None
     """Folder that keeps the log for longer than Kafka does; default `archive` in `run_dir`."""
     archive_every_sec: int = Field(default=86_400, ge=0, le=259_200)
@@ -177,7 +177,7 @@ class Settings(BaseSettings):
     topics_per_day_max: int = Field(default=500, ge=1, le=10_000)
     """Number of different job topics that one agent may use in a day (UTC)."""
     agent_bytes_per_sec_max: int = Field(default=500_000, ge=1_000)
-    """Data that Kafka accepts from one agent or page, in bytes a second."""
+    """Data that Kafka accepts from one agent or web UI, in bytes a second."""
     service_bytes_per_sec_max: int = Field(default=25_000_000, ge=1_000)
     """Data that each broker accepts from each other login of the tenant, in bytes a second."""
     read_bytes_per_sec_max: int = Field(default=100_000_000, ge=1_000)

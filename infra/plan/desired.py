@@ -65,7 +65,7 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
 
 def plan_quotas(settings: Settings, user: str) -> dict[str, int]:
     """Return the Kafka quotas of a login (named without the tenant). Each applies per broker."""
-    # A page writes little, and every process must read what it writes to `control.commands`.
+    # A web UI writes little, and every process must read what it writes to `control.commands`.
     is_low_volume = user.startswith(AGENT) or user.partition("@")[0] == "web"
     write_rate = settings.agent_bytes_per_sec_max if is_low_volume else settings.service_bytes_per_sec_max
     return {

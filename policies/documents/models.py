@@ -60,7 +60,7 @@ THRESHOLDS_MAX: Final = 5
 DOMAINS_MAX: Final = 16
 """How many domains may have their own levels."""
 HOURS_MAX: Final = 50
-"""How many facts may be true between some hours."""
+"""How many time-of-day facts (`between`) a bundle may define."""
 REQUEST_KEYS: Final = (
     "route",
     "timeout_sec",

@@ -2,7 +2,8 @@
 
 A detector with keywords runs only where one of them occurs, in any case. A detector without keywords always runs, so
 its pattern must fail quickly. The first group of the pattern is the finding, or the whole match without a group; then
-the validator decides. Patterns search a whole document at once and need no anchors.
+the validator decides. Patterns search a whole document at once and need no anchors. An *entry* is one key,
+text or number of the document (see `scan.py`).
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class _OutputReviewer:
         self.fields: dict[JsonPath, _FieldAction] = {}
         self.classes: set[str] = set()
         self.sensitive_keys: set[JsonPath] = set()
-        """The keys with findings, whatever a rule does with them. Details are stored unencrypted for ever, so they omit
+        """The keys with findings, whatever a rule does with them. Details are stored unencrypted forever, so they omit
         these.
         """
 

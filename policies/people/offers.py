@@ -1,4 +1,4 @@
-"""Which open requests a person could take, and in which order. Pages and `approvals next` use it.
+"""Which open requests a person could take, and in which order. The web UI and `approvals next` use it.
 
 The search runs outside the desk, on all open requests. The desk checks each claim again, and refuses it if something
 has changed. Pure.

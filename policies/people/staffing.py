@@ -109,7 +109,7 @@ def meets_targets(people: int, work: QueueLoad, targets: WaitTargets) -> bool:
 
 
 def _meets_targets(people: int, work: QueueLoad, targets: WaitTargets, wait_probability: float) -> bool:
-    # Without targets people must still keep up, or the queue grows for ever.
+    # Without targets people must still keep up, or the queue grows forever.
     keeps_up = work.load <= 0 or people > work.load
     # A tiny difference is fine: `late` and the limits below are computed in different ways.
     return keeps_up and all(

@@ -63,7 +63,7 @@ class DeskTerms:
         self.target_median_wait_ms = _to_ms(None if policy is None else policy.target_median_wait_sec)
         self.target_p95_wait_ms = _to_ms(None if policy is None else policy.target_p95_wait_sec)
         self.rests_after_approvals = None if fatigue is None else fatigue.cooldown_after_approvals
-        """After how many approvals without a break of `REST_GAP_MS` a person must rest; None for no limit."""
+        """After how many approvals without a break of `REST_GAP_MS` a person must take a break; None for no limit."""
         self.rest_ms = 0 if fatigue is None else int(fatigue.cooldown_sec * 1000)
         self.second_review_rate = Decimal(0 if fatigue is None else repr(fatigue.sampled_second_review_rate))
         self.auto_rebalance = fatigue is not None and fatigue.auto_rebalance

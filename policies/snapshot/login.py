@@ -26,11 +26,11 @@ def check_login(source: Source, reviewers: ReviewersDocument, agents: tuple[Sour
     if oidc is None:
         return
     if not any(web_entry.oidc for web_entry in reviewers.pages.values()):
-        fix = "add an enrolled page with `oidc: true` under `pages`"
-        source.add_fault(("oidc",), "no page may use this provider", fix, at_key=True, severity="warning")
+        fix = "add an enrolled web UI with `oidc: true` under `pages`"
+        source.add_fault(("oidc",), "no web UI may use this provider", fix, at_key=True, severity="warning")
     if oidc.valid_sec < 4 * oidc.recheck_sec:
         fix = "make `valid_sec` at least four times `recheck_sec`"
-        source.add_fault(("oidc", "valid_sec"), "a login could expire before the page renews it", fix)
+        source.add_fault(("oidc", "valid_sec"), "a login could expire before the web UI renews it", fix)
     for name, group in oidc.groups.items():
         for index, queue in enumerate(group.queues):
             if queue not in reviewers.queues:

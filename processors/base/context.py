@@ -293,7 +293,7 @@ class StepContext(Generic[C_co]):
     def set_timer(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
         """Ask `timers` to wake this key at a time. The same timer id again replaces the timer.
 
-        With ``after_command`` it also waits for a command that may end a pause and that this step does not know.
+        With ``after_command`` it also waits for a command that may end a pause and that this step has not seen.
         """
         owner = self.processor.name
         timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)

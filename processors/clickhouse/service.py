@@ -259,7 +259,7 @@ def _make_handler(audit: AuditQueries, tokens: Sequence[str]) -> type[ServiceHan
             if authorised:
                 self.mark_authenticated(self.client_address[0])
             if not authorised:
-                text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host anew"
+                text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host again"
                 reply = _build_json_reply(HTTPStatus.UNAUTHORIZED, {"error": text})
                 if for_clickhouse:
                     reply = build_error_reply(

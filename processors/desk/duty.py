@@ -10,7 +10,7 @@ from sluicegate.processors.desk.state import Delegation, DeskContext, ReviewerDu
 from sluicegate.schemas.events import Duty, DutyChanged
 
 DURATION_MS_MAX: Final = 30 * 24 * 3600 * 1000
-"""How long a rest or a delegation may last. Use `reviewers.yaml` for longer ones."""
+"""How long a break or a delegation may last. Use `reviewers.yaml` for longer ones."""
 DELEGATIONS_MAX: Final = 20
 """For how many people one person may act."""
 
@@ -47,7 +47,7 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
     if event.person not in reviewer_ids:
         return "unknown_person", f"there is no reviewer `{event.person}` with a key; see `reviewers.yaml`"
     if event.person != signer and (event.word not in ("rest", "back") or not terms.is_lead(signer)):
-        return "not_yours", f"only `{event.person}` can do that; a lead can only start or end a rest"
+        return "not_yours", f"only `{event.person}` can do that; a lead can only start or end a break"
     if event.word in ("rest", "delegate"):
         until_ms = event.until_ms or 0
         if not ctx.at_ms < until_ms <= ctx.at_ms + DURATION_MS_MAX:
@@ -59,7 +59,7 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
 
 
 def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
-    """Write the change. Nobody can end a rest that `reviewers.yaml` requires."""
+    """Write the change. Nobody can end a break that `reviewers.yaml` requires."""
     person = event.to if event.word in ("delegate", "undelegate") and event.to else event.person
     duty = load_duty(ctx, person)
     if event.word == "rest":

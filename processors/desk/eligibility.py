@@ -110,7 +110,7 @@ def check_capacity(
     rests_until_ms = duty.get_rest_end_ms(ctx.at_ms)
     if rests_until_ms:
         left_sec = -(-(rests_until_ms - ctx.at_ms) // 1000)
-        return "resting", f"you have a rest for {left_sec} s more; you keep what you hold, and you can still deny"
+        return "resting", f"you have a break for {left_sec} s more; you keep what you hold, and you can still deny"
     if len(holders) >= claim_slots:
         return (
             "claimed",

@@ -1,7 +1,7 @@
 """What people do with a request besides deciding it: claim, release, hand over, snooze, extend, escalate, ask. Pure.
 
-Pages and oversight search for work and propose an action. The desk only checks whether it is allowed, one action after
-the other: if two people claim a request at once, the second is told who was first.
+The web UI and oversight search for work and propose an action. The desk only checks whether it is allowed, one action
+after the other: if two people claim a request at once, the second is told who was first.
 """
 
 from __future__ import annotations

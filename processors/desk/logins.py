@@ -23,7 +23,7 @@ from sluicegate.streams.control.logins import open_names, select_recent_logins
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_SEPARATOR
 
 LOGINS_MAX: Final = 10_000
-"""Those of revoked pages do not count: a thief may have made them up."""
+"""Those of revoked web UIs do not count: a thief may have made them up."""
 LOGIN_BYTES_MAX: Final = 8_192
 BUCKETS: Final = 256
 """The state cannot list its entries, and one entry would be too large. So logins are spread over this many."""
@@ -36,14 +36,14 @@ class Bucket(msgspec.Struct):
 
 
 def apply_logins(ctx: DeskContext) -> None:
-    """Let the turn know the people who have logged in, besides those of the policy."""
+    """Tell the step about the people who have logged in, besides those of the policy."""
     if ctx.state.logins_digest:
         ctx.control = ctx.control.with_logins(ctx.state.logins_digest, lambda: _read_logins(ctx).values())
 
 
 def on_login(ctx: DeskContext, event: LoginChecked) -> None:
     """Accept what a web UI reports about a person; it replaces their earlier login."""
-    principal, code, message = verify_signer(ctx, DEFAULT_DESK, "web", "only a page can report logins", "a login")
+    principal, code, message = verify_signer(ctx, DEFAULT_DESK, "web", "only a web UI can report logins", "a login")
     key_id = None if principal is None else principal.key_id
     if code is not None:
         refuse(ctx, "login", event.login_id, code, message, None, key_id, authenticated=principal is not None)
@@ -80,13 +80,13 @@ def _find_fault(
     members = ctx.control.state.members
     page, known = members.get(member_id), logins.get(event.subject)
     if page is None or not ctx.control.policy.can_report_logins(member_id, page.name, event.issuer):
-        return "wrong_signer", "this page may not report logins at this provider; list it in `reviewers.yaml`"
+        return "wrong_signer", "this web UI may not report logins at this provider; list it in `reviewers.yaml`"
     if len(ctx.record.value) > LOGIN_BYTES_MAX or not event.subject:
         return "malformed", f"a login needs a subject, and has at most {LOGIN_BYTES_MAX} bytes"
     if open_names(ctx.control.names_key, event.names) is None:  # the person could approve their own jobs
-        return "malformed", "the names in this login cannot be decrypted; enrol the page again"
+        return "malformed", "the names in this login cannot be decrypted; enrol the web UI again"
     if event.checked_at_ms > ctx.record.timestamp_ms + AHEAD_MAX_MS:
-        return "ahead", "this login is from the future; correct the clock of the page's host"
+        return "ahead", "this login is from the future; correct the clock of the web UI's host"
     if known is not None and event.checked_at_ms <= known.checked_at_ms:  # a copy must not bring a group back
         return "repeated", "this login is not newer than the last one of this person"
     revoked = {key for key, member in members.items() if not member.is_valid_at(None)}

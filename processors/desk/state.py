@@ -80,16 +80,16 @@ class Delegation(msgspec.Struct, array_like=True):
 
 
 class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """One reviewer: the requests they hold, their approvals in a row, and their rests."""
+    """One reviewer: the requests they hold, their approvals in a row, and their breaks."""
 
     claims: dict[str, int] = {}
     approvals_in_a_row: int = 0
     """Approvals in a row without a break."""
     approved_at_ms: int = 0
     tired_until_ms: int = 0
-    """The end of a rest that `reviewers.yaml` requires. Nobody can end it earlier."""
+    """The end of a break that `reviewers.yaml` requires. Nobody can end it earlier."""
     away_until_ms: int = 0
-    """The end of a rest that they took themselves."""
+    """The end of a break that they took themselves."""
     acts_for: list[Delegation] = []
     batch_id: str | None = None
     batch_kind: str = ""
@@ -100,7 +100,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
         return {request: until_ms for request, until_ms in self.claims.items() if until_ms > at_ms}
 
     def get_rest_end_ms(self, at_ms: int) -> int:
-        """Return the end of the person's rest; 0 if they have none."""
+        """Return the end of the person's break; 0 if they have none."""
         until_ms = max(self.tired_until_ms, self.away_until_ms)
         return until_ms if until_ms > at_ms else 0
 
@@ -110,7 +110,7 @@ class DeskState(ProcessorState, kw_only=True):
 
     open: int = 0
     logins_digest: bytes = b""
-    """A hash over all accepted logins, so that they need not be read in each turn; empty before the first."""
+    """A hash over all accepted logins, so that they need not be read for each input; empty before the first."""
     open_by_day: dict[int, int] = msgspec.field(default_factory=dict)
     """How many open requests have each `RequestEntry.asked_on_day`."""
     duties_by_day: dict[int, int] = msgspec.field(default_factory=dict)

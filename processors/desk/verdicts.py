@@ -1,6 +1,6 @@
 """Verdicts: each counts once or is refused with a reason. Enough of them end a request. Pure.
 
-To approve, a person must be able to claim the request: limits, rests and the claims of others count. A denial needs
+To approve, a person must be able to claim the request: limits, breaks and the claims of others count. A denial needs
 none of that: stopping something is always possible.
 """
 

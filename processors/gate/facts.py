@@ -37,7 +37,7 @@ from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.paths import MISSING, read_path
 
 WINDOWS_MAX: Final = 64
-"""How many windows an agent's state holds. Further ones of the same length share one, so they may count too much."""
+"""How many windows an agent's state holds. Beyond that, windows of one length are merged, which can overcount."""
 RETRY_WINDOW_MS: Final = 3_600_000
 """After an hour without another try, a retry counts as a new action."""
 RATE_WINDOW_MS: Final = 600_000

@@ -204,7 +204,7 @@ class Job(AttemptFields, kw_only=True, omit_defaults=True):
     phase: Literal["held", "asked", "granted", "closed"]
     job_hash: str
     submission_seq: int = 0
-    """The number of its first event. It tells this job from earlier ones with the same id."""
+    """The number of its first event. It distinguishes this job from earlier ones with the same id."""
     intent: bytes = b""
     """The intent, exactly as it came, until the job is closed. So what is judged later is what was signed."""
     title: Sealed | None = None

@@ -461,7 +461,7 @@ def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str
 
 
 def finish(ctx: GateContext) -> None:
-    """End a turn: say how the agent's score has changed, and tell a workflow run about its job."""
+    """End a step: say how the agent's score has changed, and tell a workflow run about its job."""
     trust.journal_scores(ctx)
     forward_to_run(ctx)
 

@@ -36,7 +36,7 @@ def sealed_title(ctx: GateContext, intent: Intent, payload: Any) -> Sealed | Non
 
 
 def send_edited_title(ctx: GateContext, request_id: str) -> None:
-    """Tell the desk the title of a job that was edited in a request, as this turn has journaled it."""
+    """Tell the desk the title of a job that was edited in a request, as this step has journaled it."""
     titles = (event.title for _, _, event, _ in ctx.outputs if isinstance(event, TITLED_EVENTS))
     if (title := next(titles, None)) is not None:
         event = RequestTitle(request_id=request_id, title=title)

@@ -177,7 +177,7 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
 
 
 def journal_scores(ctx: GateContext) -> None:
-    """Write each score that this turn has changed into its `Closed` event, or else into an event of their own."""
+    """Write each score that this step has changed into its `Closed` event, or else into an event of their own."""
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
         before, after = ctx.get_change(_entry_name(domain), Trust)

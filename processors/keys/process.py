@@ -79,7 +79,7 @@ class RequestIndex:
             return matching()
 
     def run(self, stop: threading.Event) -> None:
-        """Wait until told to stop. Raises LoginRefused or NotPermitted, which no retry mends."""
+        """Wait until asked to stop. Raises LoginRefused or NotPermitted, which no retry mends."""
         while not stop.wait(POLL_INTERVAL_SEC):
             failure = self._follower.failure
             if failure is not None and not isinstance(failure, Unavailable):
@@ -137,7 +137,7 @@ def serve(
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
 ) -> None:
-    """Answer until told to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
+    """Answer until asked to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
 
     Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
     """

@@ -1,7 +1,7 @@
 """Turns events of the desk into notifications. Pure.
 
 Notifications contain topics, agents and reasons, which are partly text from others, but never the payload: it is
-encrypted, and people read it on the web page. Only a channel that asks for titles gets the values in those.
+encrypted, and people read it in the web UI. Only a channel that asks for titles gets the values in those.
 """
 
 from __future__ import annotations

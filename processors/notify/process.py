@@ -363,7 +363,7 @@ class NotifyService:
                 return
 
     async def _update_channel_health(self, outbox: ChannelOutbox, result: SendResult, cause: Cause) -> None:
-        """Raise an alarm if a channel fails: in the log, on the health page, and through the other channels."""
+        """Raise an alarm if a channel fails: in the log, on the health endpoint, and through the other channels."""
         delivery_id = derive_notice_id(outbox.name, cause, CHANNEL)
         if result.status == "sent" and outbox.trouble:
             outbox.trouble = ""

@@ -66,7 +66,7 @@ def can_be_decided_in_place(notification: Notification) -> bool:
 
 
 def _build_action_blocks(notification: Notification, *, in_place: bool) -> list[dict[str, Any]]:
-    """Build the buttons: approve and deny here, or open the web page."""
+    """Build the buttons: approve and deny here, or open the web UI."""
     blocks: list[dict[str, Any]] = []
     buttons: list[dict[str, Any]] = []
     if in_place and notification.request_id and can_be_decided_in_place(notification):

@@ -168,7 +168,7 @@ def serve(
     stop: threading.Event,
     on_start: Callable[[EpochScheduler], None],
 ) -> None:
-    """Run until told to stop. Raises NotPermitted, LoginRefused, StaleControl or Unavailable."""
+    """Run until asked to stop. Raises NotPermitted, LoginRefused, StaleControl or Unavailable."""
     publisher = Publisher(settings, USER)
 
     def write(command: Command) -> int:

@@ -104,7 +104,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{domain: in domain @}{epoch:, epoch @}{until_ms: until @}{reason:: @}{difference: (@)}",
     ev.MemberEnrolled: "{by} enrols the {role} {name} as {member_id}",
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
-    ev.LoginChecked: "a page says that {issuer} knows {subject}{groups:, in the groups @}",
+    ev.LoginChecked: "a web UI says that {issuer} knows {subject}{groups:, in the groups @}",
     ev.LoginAccepted: "the desk accepts the login of {subject}{groups:, in the groups @}",
     ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
     ev.KeyIssued: "the key service gives {person} a key of request {request_id}",

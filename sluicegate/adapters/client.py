@@ -184,7 +184,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
         Returns:
-            Where the job stands. If it is not `done`, call again with its `job_id`, or `resume`.
+            The status of the job. If it is not `done`, call again with its `job_id`, or `resume`.
 
         Raises:
             BadPayload: JSON cannot describe an object in the payload; the message names its place.
@@ -221,7 +221,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             enforces: The constraints that `run` keeps. With any other one, it is not called.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             Unreported: The job has run, but the agent API was lost before it confirmed the output.
@@ -247,7 +247,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
         Returns:
-            Where the job stands. If it is `permitted`, go on at once with `call` and the same `claim`.
+            The status of the job. If it is `permitted`, go on at once with `call` and the same `claim`.
 
         Raises:
             Refused: The agent API does not accept the request.
@@ -264,7 +264,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             wait_sec: How many seconds to wait; any number.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             Refused: The agent API does not accept the request.
@@ -293,7 +293,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
         Returns:
-            Where the job stands. If it is `permitted`, you must run it and `report`.
+            The status of the job. If it is `permitted`, you must run it and `report`.
 
         Raises:
             BadPayload: The payload is not JSON.
@@ -313,7 +313,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             wait_sec: How many seconds to wait; 55 at most.
 
         Returns:
-            Where the job stands. If it is `permitted`, you must run it and `report`.
+            The status of the job. If it is `permitted`, you must run it and `report`.
 
         Raises:
             Refused: The agent API does not accept the request.
@@ -331,7 +331,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             wait_sec: How many seconds to wait; 55 at most.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             Refused: The agent API does not accept the request.
@@ -349,7 +349,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             wait_sec: How many seconds to wait; 55 at most.
 
         Returns:
-            Where the job stands, with the reviewed output.
+            The status of the job, with the reviewed output.
 
         Raises:
             Refused: The agent API does not accept the request.
@@ -366,7 +366,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             job_id: The id of the job.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             Refused: With the code `too_late` if the job has started.
@@ -382,7 +382,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             answer: A text, or any JSON.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             Refused: The agent API does not accept the request.

@@ -198,7 +198,7 @@ agents:
     key: {{ kind: hmac }}
 """,
         "reviewers.yaml": f"""\
-# The people who decide. `sluicegate reviewers login NAME` prints a link to their page.
+# The people who decide. `sluicegate reviewers login NAME` prints a link to the web UI.
 people:
   - id: {json.dumps(person)}
     name: {json.dumps(person)}

@@ -47,7 +47,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
             wait_sec: How many seconds to wait.
 
         Returns:
-            Where the job stands.
+            The status of the job.
 
         Raises:
             BadInput: The job has another topic.

@@ -72,7 +72,7 @@ def _build_call_prefix(event: ToolEvent) -> str:
     """Return the job id prefix that equal calls share. The same command in another directory is not equal."""
     tool_input = event.tool_input
     if event.tool_name == "Bash" and isinstance(tool_input, dict):
-        tool_input = tool_input | {"description": ""}  # a model words it anew each time
+        tool_input = tool_input | {"description": ""}  # a model words it again each time
     return f"{_build_session_prefix(event)}{_digest(event.tool_name, tool_input, event.cwd)}-"
 
 

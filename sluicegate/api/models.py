@@ -11,7 +11,7 @@ from sluicegate.schemas.files.names import AGENT_TAG, ID
 WAIT_SEC_MAX: Final = 55
 """Many clients and proxies drop a call after 60 s."""
 JOB_ID: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,199}$"
-"""Only what can stand in a URL's path as it is."""
+"""Only what can appear in a URL's path as it is."""
 
 Id = Annotated[str, Field(pattern=ID)]
 RunBy = Literal["worker", "agent"]
@@ -92,7 +92,7 @@ class Reply(Model):
 
 
 class JobStatus(Model):
-    """Where a job stands."""
+    """The status of a job."""
 
     job_id: str
     """The handle of the job, at every agent API."""

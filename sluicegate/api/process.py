@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def start_api(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
-    """Serve the agent API until told to stop."""
+    """Serve the agent API until asked to stop."""
     _run(settings, instance)
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Job:
-    """One submitted job, as it is now. Every property is read anew, so it changes after `Gate.approve` and others.
+    """One submitted job, as it is now. Every property is read again, so it changes after `Gate.approve` and others.
 
     Example:
         ```python

@@ -22,7 +22,7 @@ from sluicegate.web.site.request_context import LOGIN_COOKIE, SESSION_COOKIE, Ht
 
 LINK_EXPIRED: Final = N_("This link was already used or has expired. Ask for a new one.")
 METHOD_NOT_ALLOWED: Final = N_(
-    "This page may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."
+    "This web UI may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."
 )
 OIDC_START_PATH: Final = "/login/oidc"
 OIDC_CALLBACK_PATH: Final = "/login/callback"
@@ -131,7 +131,7 @@ def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: Oidc
 def _require_oidc(ctx: RequestContext) -> tuple[OidcSessions, OidcEntry]:
     if ctx.app_state.accounts is None or ctx.policy.oidc is None:
         raise HttpError(
-            HTTPStatus.NOT_FOUND, "only an enrolled page with `oidc: true` in `reviewers.yaml` has this login"
+            HTTPStatus.NOT_FOUND, "only an enrolled web UI with `oidc: true` in `reviewers.yaml` has this login"
         )
     return ctx.app_state.accounts, ctx.policy.oidc
 

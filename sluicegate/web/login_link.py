@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 
 
 def create_login_link(settings: Settings, person: str) -> str:
-    """Create a one-time login link. Raises Unavailable when no page was started in this run folder."""
+    """Create a one-time login link. Raises Unavailable when no web UI was started in this run folder."""
     from sluicegate.web.access.logins import create_link_code
     from sluicegate.web.server import read_address
 
     base_url = read_address(settings.run_dir)
     if base_url is None:
-        raise Unavailable(f"no page was started in `{escape_line(str(settings.run_dir))}`; run `sluicegate up` first")
+        raise Unavailable(f"no web UI was started in `{escape_line(str(settings.run_dir))}`; run `sluicegate up` first")
     base_url = settings.web_url.rstrip("/") or base_url
     return f"{base_url}/login?code={create_link_code(settings.run_dir, person, wall_clock.now_ms())}"

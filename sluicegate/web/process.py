@@ -55,7 +55,7 @@ ACK_TIMEOUT_SEC: Final = 10.0
 
 
 def start_web(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
-    """Serve the web UI until told to stop."""
+    """Serve the web UI until asked to stop."""
     _run(settings, instance)
 
 
@@ -85,7 +85,7 @@ def open_web_socket(settings: Settings) -> socket.socket:
         check_certificate(cert, key)
     elif cert or key or not (is_loopback(host) or settings.web_url.startswith("https:")):
         raise BadInput(
-            f"the page on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
+            f"the web UI on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
             "or only `web_url` to the https address of your proxy"
         )
     settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -152,7 +152,7 @@ def load_session_key(settings: Settings) -> bytes:
     """Load the key that signs sessions, creating it at the first start. Deleting it logs everybody out."""
     path = settings.run_dir / NAME / "sessions.key"
     write_private(path, secrets.token_bytes(KEY_BYTES), replace=False)
-    return read_private(path, "start the page once")
+    return read_private(path, "start the web UI once")
 
 
 class _PolicyCache:

@@ -1,4 +1,4 @@
-"""The web UI as a process: it always listens on the same port, until it is told to stop."""
+"""The web UI as a process: it always listens on the same port, until it is asked to stop."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ENDPOINT_FILE: Final = "web-endpoint"
 
 
 def read_address(run_dir: Path) -> str | None:
-    """Return the address of a run folder's page, running or not; None if there never was one."""
+    """Return the address of a run folder's web UI, running or not; None if there never was one."""
     return read_last_address(run_dir / ENDPOINT_FILE)
 
 
@@ -35,7 +35,7 @@ def serve(
     cert: Path | None = None,
     key: Path | None = None,
 ) -> None:
-    """Serve until told to stop, with TLS if both files are given. Raises if the web UI cannot read its data."""
+    """Serve until asked to stop, with TLS if both files are given. Raises if the web UI cannot read its data."""
     changes = ChangeFeed(app_state)
     options = {**UVICORN_OPTIONS, "ssl_certfile": cert, "ssl_keyfile": key}
     with (

@@ -104,7 +104,7 @@ class SlackActions:
         if click is None:
             return Reply(200)
         if not self._pending_slots.acquire(blocking=False):
-            return Reply(503, "too many clicks at once; try again, or use the web page")
+            return Reply(503, "too many clicks at once; try again, or use the web UI")
         self._pool.submit(self._process_click, click)
         return Reply(200)
 
@@ -134,7 +134,7 @@ class SlackActions:
             reply_text = f"Not decided: {error}"
         except Exception:
             log.exception("could not process a click in Slack")
-            reply_text = "Not decided because of an error. Use the web page."
+            reply_text = "Not decided because of an error. Use the web UI."
         finally:
             self._pending_slots.release()
         self._send_reply(click.answer_url, reply_text)
@@ -147,7 +147,7 @@ class SlackActions:
         reviewer = self._reviewer_for(person)
         request = reviewer.show(click.request_id, texts=False)
         if request.tier != "low" or request.kind != "intent":
-            return "Not decided: you must read the whole request first. Open it on the web page."
+            return "Not decided: you must read the whole request first. Open it in the web UI."
         if click.action == DENY:
             if not click.reason:
                 return "Not decided: a denial needs a reason. Enter one and click again."

@@ -66,5 +66,5 @@ def _check_stamp(stamp: bytes | None, subject: str, remedy: str) -> None:
         reader = f"the build of Sluicegate {parts[2].decode()} that wrote it (format {parts[1].decode()})"
     raise BadInput(
         f"{subject} has a format that this version cannot read, and is left as it is; read it with {reader}; "
-        f"to start anew with the same policy files, {remedy}"
+        f"to start again with the same policy files, {remedy}"
     )

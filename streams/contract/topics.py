@@ -97,7 +97,7 @@ class TopicSpec:
             "message.timestamp.type": "LogAppendTime",
             "max.message.bytes": str(DEAD_LETTER_BYTES_MAX if self.name == "dead.letters" else MESSAGE_BYTES_MAX),
             # The broker unpacks compressed batches and checks their size. Otherwise an agent could send a batch that
-            # no client can unpack, and every reader of the topic would stop for ever.
+            # no client can unpack, and every reader of the topic would stop forever.
             "compression.type": "producer" if self.writers <= INTERNAL_WRITERS else "uncompressed",
         }
 
@@ -117,7 +117,7 @@ def _define_topic(
     return TopicSpec(
         name,
         key,
-        frozenset(writers.split()),  # type: ignore[arg-type]  # the words are Role literals; a test checks them
+        frozenset(writers.split()),  # type: ignore[arg-type]  # the names are Role literals; a test checks them
         frozenset(f"{readers} {common_readers}".split()),  # type: ignore[arg-type]  # as above
         retention_ms,
         tuple(types.split()),

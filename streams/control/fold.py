@@ -397,7 +397,7 @@ def is_duplicate_command(state: ControlState, event: Command | TokenChanged) -> 
 def _build_dedup_key(event: Command | TokenChanged) -> str:
     """Return the deduplication key of a command id. Operators share one namespace; each person has their own.
 
-    Pages have their own, too: workers check their commands, but not those that people sign themselves.
+    Web UIs have their own, too: workers check their commands, but not those that people sign themselves.
     """
     if not event.by.startswith("person/"):
         return f"operator {event.command_id}"

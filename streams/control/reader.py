@@ -34,7 +34,7 @@ S = TypeVar("S")
 log = logging.getLogger(__name__)
 
 QUIET_SEC: Final = 2.0
-"""How often the state is confirmed while nobody requests it: the health page shows how old it is."""
+"""How often the state is confirmed while nobody requests it: the health endpoint shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0
 SAVE_EVERY_SEC: Final = 10.0
 """The shortest time between two checkpoints."""

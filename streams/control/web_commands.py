@@ -16,7 +16,7 @@ SWITCH_COMMANDS: Final = ("pause", "resume", "stop", "revoke")
 
 
 def find_pausing_web_hosts(snapshot: Snapshot) -> tuple[str, ...]:
-    """The pages with `may_pause` in a snapshot; none if it cannot be read.
+    """The web UIs with `may_pause` in a snapshot; none if it cannot be read.
 
     Workers must agree with gates about pauses, but cannot tell which policy is active. So this counts as soon as an
     operator asks to activate the snapshot. Operators need no sign-off to pause, either.

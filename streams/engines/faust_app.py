@@ -179,7 +179,7 @@ def make_app(config: FaustConfig) -> faust.App:
         producer_request_timeout=SEND_SEC_MAX / 6,  # leaves time to try another broker
         store="memory://",
         datadir=str(config.state_dir),
-        stream_wait_empty=False,  # else a stop waits for ever for records that a failed batch did not acknowledge
+        stream_wait_empty=False,  # else a stop waits forever for records that a failed batch did not acknowledge
         table_standby_replicas=0,
         topic_allow_declare=False,
         topic_disable_leader=True,

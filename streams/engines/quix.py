@@ -43,7 +43,7 @@ timestamp begins with, because Quix guesses from the bytes whether a value has a
 
 *Expired inputs.* Kafka keeps some inputs for a limited time (raw outputs). Then the committed offset can be lower than
 the oldest record, if only because the marker of the last transaction expired. Quix would delete the partition's state
-or refuse to start. Here the offset moves to the oldest record and the state stays. For topics that are kept for ever
+or refuse to start. Here the offset moves to the oldest record and the state stays. For topics that are kept forever
 this means that someone deleted records, so the process ends.
 
 `quix_application.py` lists the private parts of Quix that this needs.

@@ -8,12 +8,12 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._processing_context`: `_commit` wraps its commit, to retry failed work
 - `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and `_ends` take
   the place of two of its methods
-- `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is tried for ever
+- `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is tried forever
 - `quixstreams.app.Application._dataframe_registry`: leads to the next one
 - `quixstreams.dataframe.registry.DataFrameRegistry._requires_time_alignment`: if it stays on, a writer that hangs in
   an open transaction on one input stops all inputs
 - `quixstreams.app.Application._state_manager`: says when the state is recovered, and so when the process is ready
-- `quixstreams.app.Application._topic_manager`: tells inputs from changelogs
+- `quixstreams.app.Application._topic_manager`: distinguishes inputs from changelogs
 - `quixstreams.app.Application._setup_signal_handlers`: lets the engine run in a thread that is not the main one
 - `quixstreams.app.Application._on_assign`: tells when the first partitions were assigned
 - `quixstreams.app.Application._on_lost`: drops the open work; Quix would commit it after others have done it

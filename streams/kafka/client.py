@@ -243,7 +243,7 @@ StartPosition = Literal["beginning", "end"] | Offsets
 def create_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra: Any) -> Consumer:
     """A consumer in the user's own group that commits nothing by itself. Keyword ``a_b`` sets librdkafka's ``a.b``.
 
-    librdkafka looks for the group's coordinator even if it joins none, and for ever if it may not know it.
+    librdkafka looks for the group's coordinator even if it joins none, and forever if it may not know it.
     """
     connection = build_kafka_config(settings, user)
     await_broker(connection)

@@ -1,6 +1,6 @@
 """The first contact with Kafka: checks that it answers and accepts the login.
 
-librdkafka retries a refused password for ever and reports it only to a callback that blocking calls do not run. So
+librdkafka retries a refused password forever and reports it only to a callback that blocking calls do not run. So
 every process starts with this check.
 """
 

@@ -220,7 +220,7 @@ class Transactor:
             self._fatal_error = self._make_fatal_error("a commit was not confirmed", exc.args[0])
             raise self._fatal_error from exc
         if self._has_lost_connection():
-            log.info("`%s` lost a connection during a transaction that is committed; it connects anew", self._id)
+            log.info("`%s` lost a connection during a transaction that is committed; it connects again", self._id)
             self._recreate_producer()
 
     def flush(self) -> None:

@@ -100,7 +100,7 @@ class KeyClient:
         except ssl.SSLCertVerificationError as error:
             raise Unavailable(
                 f"`{endpoint}` does not have the certificate of this tenant's key service ({error.verify_message}); "
-                "check `keys_url`, or enrol this host anew"
+                "check `keys_url`, or enrol this host again"
             ) from None
         except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
             connection.close()

@@ -38,7 +38,7 @@ PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
 """The principals of each role; `{}` is the member's subject. The policy limits agents and people further."""
 REVOCATION_GRACE_MS: Final = 1_000
 """A gate or desk that still runs needs a moment to learn of its revocation. What it writes until then counts, because
-its state says that it is written: the job would otherwise wait for ever."""
+its state says that it is written: the job would otherwise wait forever."""
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):

@@ -68,7 +68,7 @@ class SeedWrapper:
         connection.execute("CREATE TABLE IF NOT EXISTS data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)")
         connection.execute("REPLACE INTO data_key VALUES(1,?,?)", (kms, open_kms(kms).encrypt(key)))
         connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
-        if self._get_data_key(connection)[1] != key:  # a login that may only encrypt would lock the store for ever
+        if self._get_data_key(connection)[1] != key:  # a login that may only encrypt would lock the store forever
             raise Unavailable(f"KMS key `{kms}` does not decrypt what it has encrypted; use another key")
         connection.execute("DELETE FROM seeds")
         self.insert(connection, seeds)

@@ -278,7 +278,7 @@ class AuditStore:
         return next_offsets
 
     def store_id(self) -> str:
-        """Tells this database from those of other servers; it is the same on all its replicas."""
+        """Distinguishes this database from those of other servers; it is the same on all its replicas."""
         return str(self._writer.query(_STORE_ID, parameters={"database": self.database}).result_rows[0][0])
 
     def read_identity(self) -> list[tuple[str, str]]:

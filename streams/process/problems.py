@@ -49,7 +49,7 @@ class Problem(BaseModel):
     status: int
     """The HTTP status."""
     code: str
-    """What is wrong, in one word for programs."""
+    """What is wrong, as a machine-readable code."""
     detail: str
     """What is wrong, and what to do."""
     job_id: str | None = None

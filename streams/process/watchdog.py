@@ -1,6 +1,6 @@
 """Ends this process when it hangs.
 
-A call into librdkafka can wait for ever, for example when the coordinator of a transaction is killed at the wrong
+A call into librdkafka can wait forever, for example when the coordinator of a transaction is killed at the wrong
 moment. Python runs signal handlers only between two steps of the main thread, so such a process ignores SIGTERM, too.
 The watchdog is a thread. It receives the signals, passes them on to the main thread, and ends the process if that does
 not stop in time, or if its work makes no progress. A supervisor then starts it again under the same name. Kafka aborts

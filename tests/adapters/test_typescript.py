@@ -92,7 +92,7 @@ def test_a_handle_is_taken_up_in_another_process(chat: Chat) -> None:
 
 
 def test_another_client_of_the_same_process_delivers_a_released_picture(chat: Chat) -> None:
-    """A server makes its tools anew for each request."""
+    """A server makes its tools again for each request."""
     program = f"""
     import {{ Client, ok }} from "sluicegate";
     const output = {{ logo: "{base64.b64encode(make_png(3_000)).decode()}", key: {json.dumps(HELD)} }};

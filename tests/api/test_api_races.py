@@ -211,7 +211,7 @@ def test_hanging_up_gives_an_agent_no_more_threads(position: ApiWorld) -> None:
 
 
 def test_a_api_that_can_never_write_again_ends(position: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Then it is started again. Else it would look ready and answer 503 for ever."""
+    """Then it is started again. Else it would look ready and answer 503 forever."""
 
     def check() -> None:
         raise Unavailable("a fatal error")

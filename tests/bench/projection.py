@@ -38,7 +38,7 @@ _POLL_SEC: Final = 0.02
 
 
 def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, count: int) -> None:
-    """A log of about ``count`` events, projected anew in every round into an empty store by a fresh process."""
+    """A log of about ``count`` events, projected again in every round into an empty store by a fresh process."""
     settings = cluster.create_tenant("projection", sealing=Settings.model_fields["sealing"].default)
     _run_jobs(settings, min(count // 50, JOBS_MAX))
     _repeat_jobs(settings, count)

@@ -39,7 +39,7 @@ POLICY = {
 
 
 class CliResult(NamedTuple):
-    """What a verb answered."""
+    """The exit code and output of a command."""
 
     code: int
     out: str

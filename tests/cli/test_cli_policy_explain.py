@@ -76,7 +76,7 @@ def test_a_denial_has_no_constraints_and_exit_0(position: PolicyWorkspace) -> No
     position.write("p/fence.yaml", FENCE.replace("pay.*", "drop.*"))
     answer, _ = position.explain({**INTENT, "topic": "drop.all"})
     assert answer["decision"] == "DENY"
-    assert answer["rules"] == [{"layer": "money", "id": "never", "reason": "lost for ever"}]
+    assert answer["rules"] == [{"layer": "money", "id": "never", "reason": "lost forever"}]
     assert answer["constraints"] == {}
 
 

@@ -47,7 +47,7 @@ def cli(up: Tenant, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Monk
 
 
 def test_up_runs_each_processor_as_a_process_of_its_own(up: Tenant) -> None:
-    """Each processor, and the web UI, is a live process with a health page; one JSON document says so."""
+    """Each processor, and the web UI, is a live process with a health endpoint; one JSON document says so."""
     processes = up.ready["processes"]
     assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB, "api")}
     assert up.ready["page"].startswith("http://127.0.0.1:")

@@ -224,7 +224,7 @@ def test_agent_may_not_write_a_grant(settings: Settings) -> None:
 
 
 def test_wrong_password_ends_at_once(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """A wrong password is an error within seconds, not a wait for ever."""
+    """A wrong password is an error within seconds, not a wait forever."""
     other = tmp_path_factory.mktemp("logins") / "logins.json"
     save_logins(other, {**load_logins(settings.logins_path), resolve_login(settings, "agent.a"): "wrong"})
     with pytest.raises(LoginRefused, match=r"agent\.a"):

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.kafka
 
 
 class WaitingHandler(RecordingHandler):
-    """A handler that waits on `job.long` until it is told to stop."""
+    """A handler that waits on `job.long` until it is asked to stop."""
 
     def __call__(self, call: Call) -> Any:
         found = super().__call__(call)

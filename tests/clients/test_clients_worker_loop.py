@@ -1,4 +1,4 @@
-"""A worker's turn without a broker: what it does while nothing can be taken, and once no command is heard any more."""
+"""A worker's loop without a broker: what it does while nothing can be taken, and once no command arrives."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tm
 
 @pytest.mark.parametrize("name", ["freezes_its_group", "traced_by_its_parent", "becomes_a_program"])
 def test_without_namespaces_its_group_is_its_own_too(unsandboxed: World, tmp_path: Path, name: str) -> None:
-    """A signal to its group reaches what it made, and neither the keeper nor the other attempts."""
+    """A signal to its group reaches what it made, and neither the monitor process nor the other attempts."""
     handler_run = unsandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
     assert handler_run.word in ("overran", "failed")
     assert grows_no_more(tmp_path / "ticks")
@@ -123,7 +123,7 @@ def test_who_answers_itself_has_spent_nothing_more(sandboxed: World) -> None:
 
 
 def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
-    """Somebody outside who goes on writing, as the handler or into its log, is not listened to for ever."""
+    """Somebody outside who goes on writing, as the handler or into its log, is not listened to forever."""
     over = threading.Event()
 
     def write_on(listener: socket.socket) -> None:

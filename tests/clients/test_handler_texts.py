@@ -147,7 +147,7 @@ def test_a_raced_budget_is_spent_once(any_isolation: World, name: str) -> None:
 
 
 def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: World) -> None:
-    """A fork cannot start anew, nor can one give back by its own words."""
+    """A fork cannot start again, nor can one give back by its own words."""
     assert sandboxed.run("resets_the_ledger", terms=LIMIT).value == [0, True, 50]
 
 

@@ -94,7 +94,7 @@ def test_an_idle_connection_is_closed() -> None:
 
 
 def test_a_client_that_says_nothing_is_closed() -> None:
-    """`header_sec_max`: who does not finish a head holds no place for ever."""
+    """`header_sec_max`: who does not finish a head holds no place forever."""
     with world([], limits=ProxyLimits(header_sec_max=0.2)) as made, closing(made.connection()) as actual:
         actual.sendall(b"GET http://a.example/ HTTP/1.1\r\n")
         assert read_all(actual) == b""

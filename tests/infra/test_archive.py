@@ -106,7 +106,7 @@ def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
 
 
 def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
-    """Half a line at the end was never sealed: readers pass it by, and the next run, one at a time, writes it anew."""
+    """Half a line at the end was never sealed: readers pass it by, and the next run, one at a time, writes it again."""
     manifest = sealed / "job.outputs" / "0" / "manifest.jsonl"
     whole = manifest.read_text()
     manifest.write_text(whole + '{"file":"000')
@@ -191,7 +191,7 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
 
 
 def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: TenantFactory) -> None:
-    """With the projector's login, once in an interval. What Kafka keeps for ever is not copied, nor a raw output."""
+    """With the projector's login, once in an interval. What Kafka keeps forever is not copied, nor a raw output."""
     settings = tenant(services=("projector", "auditor"))
     writer = Writer(settings)
     raw = b'{"token": "secret"}'

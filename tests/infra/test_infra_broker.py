@@ -121,7 +121,7 @@ def test_a_killed_broker_is_declared_dead_before_it_comes_back(own_broker: Embed
 def test_what_was_being_committed_when_the_broker_was_killed_is_read(
     own_broker: EmbeddedBroker, settings: Settings
 ) -> None:
-    """No transaction stays open for ever: a broker that finds itself alive in the metadata would forget some."""
+    """No transaction stays open forever: a broker that finds itself alive in the metadata would forget some."""
     admin = build_kafka_config(settings, ADMIN)
     partitions = [TopicPartition("job.intents", number) for number in range(settings.partitions)]
     ids, killed = [f"writer-{number}" for number in range(24)], threading.Event()
@@ -146,7 +146,7 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(
             assert all(busy.acquire(timeout=WAIT_SEC) for _ in range(COMMITS))
             own_broker.kill()
         finally:
-            killed.set()  # or the writers would go on for ever
+            killed.set()  # or the writers would go on forever
         own_broker.start()
         assert sum(future.result() for future in written) >= COMMITS
     for name in ids:  # what was open and not being committed is aborted

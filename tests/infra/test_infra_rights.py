@@ -313,7 +313,7 @@ def test_another_count_of_partitions_refuses_to_start(tenant: TenantFactory) -> 
 
 
 def test_a_missing_topic_is_a_difference(tenant: TenantFactory) -> None:
-    """A pool without its topic of grants is found before its worker waits for ever."""
+    """A pool without its topic of grants is found before its worker waits forever."""
     settings = tenant()
     with pytest.raises(TopicDrift, match=r"job\.grants\.mail` topic: expected to exist, found none"):
         check_drift(settings.model_copy(update={"pools": ("default", "mail")}))

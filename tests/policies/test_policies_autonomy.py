@@ -125,7 +125,7 @@ class ReferenceScore:
 
 @pytest.mark.parametrize("seed", range(scale_tries(40)))
 def test_a_second_computation_agrees(seed: int) -> None:
-    """Random histories give the same changes when everything is counted anew at each event."""
+    """Random histories give the same changes when everything is counted again at each event."""
     rng = random.Random(seed)
     words = ["succeeded"] * 12 + ["failed", "found_wrong", "found_harmful", "found_correct", "signed_off", "signed_off"]
     words += ["sign_off_refused", "policy_violation"] if seed % 2 else []

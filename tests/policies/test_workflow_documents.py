@@ -112,7 +112,7 @@ def test_a_subworkflow_s_own_time_counts_where_its_step_has_none() -> None:
 
 
 def test_an_approval_that_gives_control_back_does_not_wait_for_its_condition() -> None:
-    """The condition is over after it: a dependency on it, which people like to write, would hold both for ever."""
+    """The condition is over after it: a dependency on it, which people like to write, would hold both forever."""
     steps = compiled(OUTER, INNER).steps
     assert steps["score.ask"].depends_on == ()
     assert steps["score.note"].depends_on == ("score.which",)

@@ -42,7 +42,7 @@ def retried(name: str) -> Met:
     ],
 )
 def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tuple[Met, ...]) -> None:
-    """The payment is neither left out nor made before each who is asked anew has answered."""
+    """The payment is neither left out nor made before each who is asked again has answered."""
     run = journal(TWO_STAGES)
     list_submitted_actions(run, *met)
     states = run.run.steps
@@ -60,7 +60,7 @@ def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tup
 
 
 def test_people_are_asked_anew_though_the_next_try_was_only_waiting_for_a_pause() -> None:
-    """Their word covered the tries of the run as it was; an operator has begun it anew."""
+    """Their word covered the tries of the run as it was; an operator has begun it again."""
     run = journal("""
     x: { type: action, topic: t }
     ask: { type: approval, reason: much }

@@ -136,7 +136,7 @@ def test_a_run_waits_for_room_for_weeks() -> None:
 
 
 def test_sums_that_go_from_step_to_step_are_made_once() -> None:
-    """Each output speaks twice of the one before: made anew each time, forty of them would take days."""
+    """Each output speaks twice of the one before: made again each time, forty of them would take days."""
     sums = "{ a: steps.s0.result.a + steps.s0.result.b, b: steps.s0.result.b + 1 }"
     lines = ["s0: { type: action, topic: t, output: { a: result.x, b: result.x } }"]
     for number in range(1, 41):

@@ -407,7 +407,7 @@ def test_nobody_takes_anything_back(settings: Settings, broker: RunningBroker, l
 
 
 def test_a_wrong_password_ends_the_client(settings: Settings, tmp_path: Path) -> None:
-    """Librdkafka would try for ever; a client of ours says what is wrong, and never the password."""
+    """Librdkafka would try forever; a client of ours says what is wrong, and never the password."""
     logins = load_logins(settings.logins_path)
     save_logins(tmp_path / "logins.json", {**logins, f"{TENANT}.agent.deployer": "not-the-password"})
     wrong = settings.model_copy(update={"logins_file": tmp_path / "logins.json"})

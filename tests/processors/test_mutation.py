@@ -112,7 +112,7 @@ def assert_dead(mutants: Sequence[Mutant]) -> Counter[str]:
 
 
 def test_every_listed_mutant_exists_and_says_why_nothing_can_tell() -> None:
-    """The list holds what is there now: an entry whose code has changed is taken out or written anew."""
+    """The list holds what is there now: an entry whose code has changed is taken out or written again."""
     existing = {mutant.key for mutant in _all_mutants()}
     assert sorted(LISTED - existing) == []
     assert len(LISTED) == len(EQUIVALENT)

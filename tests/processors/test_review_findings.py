@@ -169,7 +169,7 @@ def test_a_pause_is_no_way_past_the_limits() -> None:
 
 
 def test_a_job_id_that_comes_again_gets_a_request_of_its_own(world: World) -> None:
-    """The desk knows request ids for ever, so one is never used twice: no job waits for a request that is not open."""
+    """The desk knows request ids forever, so one is never used twice: no job waits for a request that is not open."""
     for _ in range(2):
         world.submit("j1", "job.deploy.web")
         world.decide("j1", "deny")

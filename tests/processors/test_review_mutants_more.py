@@ -338,7 +338,7 @@ def test_only_topics_kept_for_ever_must_begin_at_0(world: World, topic: str, sta
 
 @pytest.mark.parametrize(("start", "kinds"), [(0, ["missing"]), (1, [])])
 def test_a_grant_may_be_missing_only_where_grants_have_expired(world: World, start: int, kinds: list[str]) -> None:
-    """Its terms stand in the journal for ever."""
+    """Its terms stand in the journal forever."""
     from world import MASTER, OPERATORS
 
     world.submit("j1", "job.crm.read")

@@ -1,4 +1,4 @@
-"""The shell around a step: what cannot be processed is kept whole, is answered, and changes no state."""
+"""The wrapper around a step: what cannot be processed is kept whole, is answered, and changes no state."""
 
 from __future__ import annotations
 

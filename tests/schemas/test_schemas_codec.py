@@ -166,7 +166,7 @@ def test_a_field_of_the_wrong_kind_is_not_encoded() -> None:
 
 
 def test_ids_follow_from_the_schemas_content() -> None:
-    """An id on the wire means the same for ever: a changed schema gets another, an unchanged one keeps its own."""
+    """An id on the wire means the same forever: a changed schema gets another, an unchanged one keeps its own."""
     registry = FileRegistry()
     pinned = {"Intent": PINNED_INTENT, "TimerFired": PINNED_TIMER}
     assert {name: registry.get_id(name) for name in pinned} == pinned

@@ -225,5 +225,5 @@ def test_a_byte_cannot_move_from_one_part_into_the_next() -> None:
 
 
 def test_the_job_hash_is_pinned() -> None:
-    """Hashes stand in the log for ever: another build must compute the same."""
+    """Hashes stand in the log forever: another build must compute the same."""
     assert job_hash(**JOB) == "13595d3b92b53ec067e03c7be09c12e893e881bd713e250201a0206f6c014ba9"

@@ -1,4 +1,4 @@
-"""The page for auditors, with its answers made anew from the demo's log: if the web UI is right, nothing changes.
+"""The page for auditors, with its answers made again from the demo's log: if the document is right, nothing changes.
 
 After a change of the demo's scenes: `make demo DEMO_FLAGS="--all --copy COPY"`, then
 `python tests/support/auditors_page.py COPY`.
@@ -55,7 +55,7 @@ def _cell(value: Any) -> str:
 
 
 def main(copy: str) -> None:
-    """Write the web UI anew."""
+    """Write the document again."""
     with tempfile.TemporaryDirectory() as folder:
         audit_store = AuditStore(f"chdb://{folder}", "sluicegate")
         audit_store.prepare(build_ddl("sluicegate"))

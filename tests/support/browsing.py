@@ -123,7 +123,7 @@ def log_in(play: Settings, new_tab: LogIn) -> LogIn:
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
-    """A page that is served without Kafka; the test says what has happened."""
+    """A web UI that is served without Kafka; the test says what has happened."""
     web_ui = web_world.WebUi(tmp_path)
     with (
         listen(tmp_path / ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,

@@ -17,7 +17,7 @@ JUDGED_SEC_MAX: Final = 60.0
 
 
 class CliResult(NamedTuple):
-    """What a verb answered."""
+    """The exit code and output of a command."""
 
     code: int
     out: str
@@ -29,7 +29,7 @@ class CliResult(NamedTuple):
 
 
 class Cli:
-    """Calls verbs in this process, as this tenant."""
+    """Runs commands in this process, as this tenant."""
 
     def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
         self._capsys = capsys

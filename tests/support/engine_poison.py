@@ -1,4 +1,4 @@
-"""Writes a record with a header name that is not UTF-8, which librdkafka's Python face cannot, but any attacker can."""
+"""Writes a record with a header name that is not UTF-8, which confluent-kafka cannot, but any attacker can."""
 
 from __future__ import annotations
 

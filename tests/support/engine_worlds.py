@@ -1,4 +1,4 @@
-"""One face for both engines, so that one conformance suite holds them to the same behaviour."""
+"""One interface to both engines, so that one conformance suite holds them to the same behaviour."""
 
 from __future__ import annotations
 

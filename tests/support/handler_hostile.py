@@ -1,4 +1,4 @@
-"""More of what a handler may try, against its keeper, process 1 and the worker; each returns what it got."""
+"""More of what a handler may try, against its monitor process, process 1 and the worker; each returns what it got."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _for_ever() -> Any:
 
 
 def freezes_its_group(call: Call) -> Any:
-    """Stop every process of its group: if the keeper were in it, nobody would be left to kill the child."""
+    """Stop every process of its group: if the monitor process were in it, nobody would be left to kill the child."""
     _ticking(call.payload)
     os.kill(0, signal.SIGSTOP)
     return _for_ever()
@@ -112,7 +112,7 @@ def comet(call: Call) -> Any:
 
 
 def adopts_its_orphans(call: Call) -> Any:
-    """A child that adopts orphans in the keeper's place, with one that is stopped and one that ticks."""
+    """A child that adopts orphans in the monitor process's place, with one that is stopped and one that ticks."""
     if os.fork() == 0:
         os.setsid()
         _libc().prctl(36, 1, 0, 0, 0)
@@ -153,7 +153,7 @@ def answers_itself(call: Call) -> Any:
 
 
 def gives_its_pipes_away(call: Call) -> Any:
-    """To somebody outside who writes for ever; there is a Unix socket for it where the grant leaves the network."""
+    """To somebody outside who writes forever; there is a Unix socket for it where the grant leaves the network."""
     with socket.socket(socket.AF_UNIX) as going:
         going.connect(call.payload)
         given = array.array("i", [own_pipes()[0], 1])
@@ -314,7 +314,7 @@ def _by_interrupt(number: int, first: int, second: int) -> str:
 
 
 def pid(call: Call) -> int:
-    """Its number in its namespace: it grows while a cell serves one attempt after another."""
+    """Its number in its namespace: it grows while a sandbox serves one attempt after another."""
     return os.getpid()
 
 

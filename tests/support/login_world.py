@@ -26,7 +26,7 @@ FIRST_OPERATOR: Final = Ed25519Signer(ROOT_OPERATOR, b"1" * 32)
 
 
 def make_web_signer(principal: str, member: str = MEMBER) -> Ed25519Signer:
-    """The signer of a page, in the name of a principal."""
+    """The signer of a web UI, in the name of a principal."""
     return Ed25519Signer(f"{principal}#{member}", member.encode().ljust(32))
 
 
@@ -74,7 +74,7 @@ class LoginWorld(Desk):
         return last.code
 
     def enrol(self, member: str) -> None:
-        """Enrol a page."""
+        """Enrol a web UI."""
         key = base64.b64encode(make_web_signer("", member).public()).decode()
         who = {"member_id": member, "role": "web", "name": member.partition("-")[0], "public_key": key}
         assert (

@@ -1,4 +1,4 @@
-"""Prints the texts of the page that have no German yet, as entries for a file in `sluicegate/web/messages`."""
+"""Prints the texts of the web UI that have no German yet, as entries for a file in `sluicegate/web/messages`."""
 
 from __future__ import annotations
 

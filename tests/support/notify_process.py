@@ -56,7 +56,7 @@ class NotifyProcess:
             return {}
 
     def health(self) -> dict[str, Any]:
-        """What its health page says."""
+        """What its health endpoint says."""
         try:
             with urllib.request.urlopen(build_health_url(self._read_ready_file()["health_port"]), timeout=5) as answer:  # noqa: S310  # its own loopback page
                 return dict(json.load(answer))

@@ -1,4 +1,4 @@
-"""Who is told, on loopback: a Slack that is strict with its callers, a receiver of webhooks, a mail server."""
+"""The recipients of notifications, on loopback: a strict Slack, a receiver of webhooks, a mail server."""
 
 from __future__ import annotations
 

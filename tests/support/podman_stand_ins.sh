@@ -66,7 +66,7 @@ clickhouse_image() {
 	made=$(buildah from $IMAGE) root=$(buildah mount "$made")
 	cp -r .venv/lib/python*/site-packages/chdb* "$root"/opt/sluicegate/lib/python*/site-packages
 	cp tests/support/fake_clickhouse_server.py "$root/opt"
-	buildah config --user 0 --entrypoint '["python", "/opt/clickhouse_stand_in.py"]' \
+	buildah config --user 0 --entrypoint '["python", "/opt/fake_clickhouse_server.py"]' \
 		--cmd '/var/lib/clickhouse 0.0.0.0:8123 /docker-entrypoint-initdb.d/plan.sql sluicegate_projectors' "$made"
 	buildah commit -q --rm "$made" $CLICKHOUSE_IMAGE
 }

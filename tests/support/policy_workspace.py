@@ -19,7 +19,7 @@ RULES = """rules:
   - match: { topics: ["pay.*"], confidence_below: 0.5 }
     decision: require_approval
   - { id: small, match: { topics: ["pay.*"] }, decision: allow }
-  - { id: never, match: { topics: ["drop.*"] }, decision: deny, reason: lost for ever }
+  - { id: never, match: { topics: ["drop.*"] }, decision: deny, reason: lost forever }
 """
 FENCE = """rules:
   - id: fence

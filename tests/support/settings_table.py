@@ -71,7 +71,7 @@ def _allowed(field: FieldInfo) -> str:
 
 
 def main() -> None:
-    """Write the tables into the web UI again."""
+    """Write the tables into the document again."""
     PAGE.write_text(page_with_tables(PAGE.read_text("utf-8")), "utf-8")
 
 

@@ -1,4 +1,4 @@
-"""The web UI on a fold that is filled with constructed events, and a hand that notes what people do."""
+"""The web UI on a fold that is filled with constructed events, and a fake reviewer that notes what people do."""
 
 from __future__ import annotations
 
@@ -274,7 +274,7 @@ class FakeReviewer:
 
 
 class FakeAuditor:
-    """The auditor's room, with nothing in it but what a test puts there."""
+    """The audit store, with nothing in it but what a test puts there."""
 
     def __init__(self) -> None:
         self.rows: list[list[Any]] = []
@@ -292,7 +292,7 @@ class FakeAuditor:
 
 
 class FakeControlClient:
-    """The switches: what was thrown stands in ``sent_commands``."""
+    """A control client that records its commands in ``sent_commands``."""
 
     def __init__(self) -> None:
         self.sent_commands: list[tuple[str, ...]] = []

@@ -393,7 +393,7 @@ def test_every_kind_has_answers_of_its_own(web_ui: WebUi) -> None:
 
 
 def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(web_ui: WebUi) -> None:
-    """The web UI has it for this one answer; opened anew it is masked again."""
+    """The web UI has it for this one answer; opened again it is masked again."""
     web_ui.desk.ask("out", {"token": "[REDACTED]"}, kind="output", constraints="{}")
     assert "unmasked" in send(web_ui, "ken", "/requests/out/view").text
     assert web_ui.done == [("ken", "view", "out")]
@@ -401,7 +401,7 @@ def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(web_ui: WebUi) -> 
 
 
 def test_that_a_request_was_opened_is_put_on_record(web_ui: WebUi) -> None:
-    """Once for the web UI, not for each part that is fetched anew; and how long it was looked at."""
+    """Once for the web UI, not for each part that is fetched again; and how long it was looked at."""
     web_ui.desk.ask("r1")
     browser = web_ui.browser("ken")
     text = browser.get("/requests/r1").text

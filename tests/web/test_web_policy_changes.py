@@ -182,7 +182,7 @@ def test_an_enrolled_page_signs_nothing_and_gives_the_commands(web_ui: WebUi, te
     before = tenant.state()
     rosa, mei = drafted(web_ui).send("publish", reason="x"), Tab(web_ui, "mei", "/policy/proposal").send("sign-off")
     assert tenant.state() is before
-    assert all("This page is enrolled" in tab.text and "policy impact --policies" in tab.text for tab in (rosa, mei))
+    assert all("This web UI is enrolled" in tab.text and "policy impact --policies" in tab.text for tab in (rosa, mei))
     assert re.search(r"sluicegate policy publish policy-\w{6} --reason", rosa.text)
     digest = mei.fields["shown"].split(":")[1]
     assert f"sluicegate policy sign-off {digest} --as mei" in mei.text

@@ -75,7 +75,7 @@ def build_server(command: Sequence[str], headers: Sequence[str]) -> Server:
 def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="sluicegate mcp",
-        description="Stand before an MCP server, so that each tool call passes the gate. Your MCP client starts this.",
+        description="Proxy an MCP server, so that each tool call passes the gate. Your MCP client starts this.",
         epilog="It reads SLUICEGATE_URL and SLUICEGATE_TOKEN. `sluicegate policy draft -- SERVER` writes a policy.",
     )
     add = parser.add_argument

@@ -108,7 +108,7 @@ export function gated(group, tools, options = {}) {
     throw new Error(`${status.message} To check, call ${CHECK} with the job_id ${status.job_id}`);
   }
 
-  // A sub-agent begins anew in each run of its tool, so its calls have a `nestedId` that is new each time.
+  // A sub-agent begins again in each run of its tool, so its calls have a `nestedId` that is new each time.
   function gate(name, execute, nestedId) {
     return async (input, call = {}) => {
       // Some providers number the calls of each answer from 0, so their id alone is not enough.

@@ -3,7 +3,7 @@ export type State =
   | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
   | "succeeded" | "failed" | "denied" | "expired" | "withdrawn" | "lapsed" | "unknown";
 
-/** Where a job stands. For the model, use `textOf`. */
+/** The status of a job. For the model, use `textOf`. */
 export interface Status {
   /** The handle of the job, in any process. */
   job_id: string;

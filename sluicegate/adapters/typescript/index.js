@@ -231,7 +231,7 @@ async function outcomeOf(run, { payload, payload_types, constraints }, submissio
   if (!run) return notRun("NoFunction", "no worker runs it, and it has no function; give it one, or leave it ungated");
   let input;
   try {
-    // Described anew: an object that was changed while the call waited is not what was permitted.
+    // Described again: an object that was changed while the call waited is not what was permitted.
     const own = submission?.payload;
     input = submission ? restore(payload, toJson(own ?? {}), own, { isOutput: false }) : fromJson(payload, payload_types);
   } catch (error) {

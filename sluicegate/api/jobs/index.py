@@ -72,7 +72,7 @@ class JobIndex:
         """Store (agent, job id, entry) tuples and the read offsets in one transaction, and purge expired jobs.
 
         Forgets jobs that ended more than ``kept_ms`` before these entries, and before the last entry of each partition
-        that is still ``behind``: a record that came after its job was forgotten would stay for ever, as an open job.
+        that is still ``behind``: a record that came after its job was forgotten would stay forever, as an open job.
         """
         with self._lock, self._db as db:
             reached_ms = 0

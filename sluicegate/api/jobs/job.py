@@ -1,4 +1,4 @@
-"""Where a job stands, from its records in the log. Pure: every agent API that has read the same says the same."""
+"""The status of a job, from its records in the log. Pure: every agent API that has read the same says the same."""
 
 from __future__ import annotations
 

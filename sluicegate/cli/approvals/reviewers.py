@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.streams.views.reviewers import ReviewerRecord
 
-app = typer.Typer(no_args_is_help=True, help="See who decides, and let reviewers log in to the page.")
+app = typer.Typer(no_args_is_help=True, help="See who decides, and let reviewers log in to the web UI.")
 
 TOKEN_BYTES: Final = 32
 CONFIDENCE: Final = Fraction(95, 100)
@@ -122,7 +122,7 @@ def login(
 ) -> None:
     """Print a link that logs a person in to the web UI.
 
-    The link works once, within 15 minutes, for whoever opens it. A token lasts: it is shown once, and its line for
+    The link works once, within 15 minutes, for anyone who opens it. A token lasts: it is shown once, and its line for
     `reviewers.yaml` must be published.
     """
     out = Output(as_json)

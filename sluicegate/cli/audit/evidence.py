@@ -33,7 +33,7 @@ DIGEST_CHARS: Final = 12
 """How much of a snapshot's digest names its folder."""
 PEM: Final = "-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n"
 ED25519_DER: Final = bytes.fromhex("302a300506032b6570032100")
-"""What stands before the 32 bytes of an Ed25519 public key in its SubjectPublicKeyInfo (RFC 8410)."""
+"""What precedes the 32 bytes of an Ed25519 public key in its SubjectPublicKeyInfo (RFC 8410)."""
 
 
 def write_evidence(out: Output, job: str, folder: Path, agent: str, log: Path | None) -> None:
@@ -86,7 +86,7 @@ def _add_title(out: Output, settings: Settings, evidence: JobEvidence) -> JobEvi
 
 
 def describe_missing_ranges(start_offsets: Mapping[PartitionId, int]) -> list[str]:
-    """The parts that are missing from topics that should be kept for ever."""
+    """The parts that are missing from topics that should be kept forever."""
     from sluicegate.streams.contract.topics import FOREVER, get_topic_spec
 
     truncated = [

@@ -16,7 +16,7 @@ from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, parse_run_id
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
-from sluicegate.cli.policy import acknowledgements as obeying
+from sluicegate.cli.policy import acknowledgements
 from sluicegate.clients.handler.stopping import STOP_WITHIN_SEC
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import CommandKind, StopAnswered
@@ -132,17 +132,17 @@ def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool
         command_id = client.command("stop", scope, reason or None)
         with out.show_status("waiting for every gate"):
             result = acks.wait(command_id)
-        if obeying.print_refusals(out, result):
+        if acknowledgements.print_refusals(out, result):
             out.say(f"paused {escape_line(scope)}")
         with out.show_status("waiting for the workers"):
             answers = workers.wait(command_id, scope, wait_sec, lambda answer: _print_stop_answer(out, answer))
     fields = {"answers": answers.answers, "silent": answers.silent, "unclear": answers.unclear}
     note = f"{NOT_UNDONE_NOTE}; {AGENT_RUN_NOTE}" if state.first_token_at_ms else NOT_UNDONE_NOTE
-    out.print_json({"kind": "stop", "scope": scope, **obeying.result_to_dict(result), **fields, "note": note})
+    out.print_json({"kind": "stop", "scope": scope, **acknowledgements.result_to_dict(result), **fields, "note": note})
     _print_unanswered(out, answers)
     if state.first_token_at_ms:
         out.say(AGENT_RUN_NOTE)
-    obeying.report_acknowledgements(out, result)
+    acknowledgements.report_acknowledgements(out, result)
     out.suggest(f"sluicegate control resume {scope}")
     if not answers.all_ended:
         raise typer.Exit(output.NEGATIVE)
@@ -301,5 +301,5 @@ def send_scope_command(
 
     result = commands.send_and_wait(out, load_settings(), write, operator=operator, person=person)
     by = {"by": person} if person else {}
-    obeying.report_result(out, result, {"kind": kind, "scope": scope, **by, **fields}, success_text)
+    acknowledgements.report_result(out, result, {"kind": kind, "scope": scope, **by, **fields}, success_text)
     out.suggest(f"sluicegate {next_command}")

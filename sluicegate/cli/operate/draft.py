@@ -145,4 +145,4 @@ def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> 
     if drafted.new_rules:
         out.say(f"until `sluicegate policy enforce`, these rules only record and protect nothing: job.{name}.* runs")
     if drafted.reviewer:
-        out.say(f"you are the reviewer: `sluicegate reviewers login {drafted.reviewer}` prints a link to your page")
+        out.say(f"you are the reviewer: `sluicegate reviewers login {drafted.reviewer}` prints a link to the web UI")

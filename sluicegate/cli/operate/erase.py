@@ -38,7 +38,7 @@ def erase(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Make the data of a job or an agent unreadable for ever.
+    """Make the data of a job or an agent unreadable forever.
 
     Hashes and decisions stay. The key service deletes the keys first, then it is recorded; if it fails in
     between, run it again.

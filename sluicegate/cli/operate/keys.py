@@ -182,4 +182,4 @@ def certificate(
     (tls.switch_certificate if switch else tls.add_certificate)(settings, service)
     out.print_json({"service": service, "switched": switch})
     out.say(f"hosts that are enrolled from now on accept {'only' if switch else 'also'} the new certificate")
-    out.suggest("enrol the service anew, and restart it" if switch else "enrol its clients anew; then add --switch")
+    out.suggest("enrol the service again, and restart it" if switch else "enrol its clients again; then add --switch")

@@ -25,7 +25,7 @@ def run(
 ) -> None:
     """Run one processor until Ctrl-C or SIGTERM.
 
-    It logs to stderr. The port of its health page is in `run/NAME.INSTANCE.json` in the run folder.
+    It logs to stderr. The port of its health endpoint is in `run/NAME.INSTANCE.json` in the run folder.
     """
     from sluicegate.processors.run import run_processor
 

@@ -68,7 +68,7 @@ class Entry:
                 self._build_view(state.request, now_ms),
                 min(ends, default=FOR_EVER_MS),
             )
-        # "Approved" must never stand beside the title of a payload that was approved only with changes.
+        # "Approved" must never appear beside the title of a payload that was approved only with changes.
         edited = state.resolved is not None and state.resolved.outcome == "approved" and state.is_edited
         title = _get_title(self.edited_title if edited else self.title)
         if self._cached_view.title is not title:

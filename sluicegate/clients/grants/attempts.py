@@ -191,7 +191,7 @@ class Attempt:
             for breach in result.breaches:
                 process.breaches.put(breach)
             return result
-        except Exception as error:  # without a result, the slot would stay taken for ever
+        except Exception as error:  # without a result, the slot would stay taken forever
             _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.log_extra)
             process.kill()
             return _build_failure(

@@ -6,7 +6,7 @@ This is used without namespaces; `namespace_sandbox` uses them, with the same ha
 orphans and kills all its descendants. It reads no input from the handler, only from the worker, so a handler cannot
 keep it from killing in time. Each process dies with its parent, and the zygote ends with the worker.
 
-Only Linux lets a process adopt orphans. Elsewhere the keeper finds them by the handler's session, so it misses an
+Only Linux lets a process adopt orphans. Elsewhere the monitor finds them by the handler's session, so it misses an
 orphan that has begun a session of its own.
 """
 

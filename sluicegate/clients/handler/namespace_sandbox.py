@@ -3,7 +3,7 @@
     zygote ── monitor process ── init (process 1 of the namespaces) ── handler ── its children
 
 Creating namespaces and three processes costs more than a short handler. So a sandbox whose attempt ended normally takes
-the next one, and only the handler is forked anew. It finds nothing of the last one: no process is left (the kernel
+the next one, and only the handler is forked again. It finds nothing of the last one: no process is left (the kernel
 tells process 1 of each child), and memory, open files, IPC objects, hidden paths and rights are its own. If something
 is left, or the attempt was killed, the whole sandbox ends: the kernel kills everything in it with process 1.
 

@@ -243,7 +243,7 @@ class HandlerProcess:
                     selector.unregister(self._log_fd)
                 if status.fileno() in ready:
                     ended = self._receive_report(status)
-        # Read what is left, but not for ever: another process may still hold the pipes.
+        # Read what is left, but not forever: another process may still hold the pipes.
         self._drain(self._read_messages)
         if self._log_fd is not None:
             self._drain(self._copy_log)

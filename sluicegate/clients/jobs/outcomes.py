@@ -62,7 +62,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
         policy_snapshot: The name of the policy that decided.
         mode: `enforce`, or `observe` if the decision is only recorded.
         code: Set if the submission itself was invalid.
-        done: Always true; it tells this from a `Handle`.
+        done: Always true; it distinguishes this from a `Handle`.
 
     Example:
         ```python
@@ -101,10 +101,10 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         value: The JSON that the handler returned, after review; None if it did not run.
         reason: Why it ended as it did, for people.
         by: Who or what decided it.
-        code: The same reason in one word, for programs.
+        code: The same reason as a machine-readable code.
         review: What the review of the output decided.
         redactions: What that review removed.
-        done: Always true; it tells this from a `Handle`.
+        done: Always true; it distinguishes this from a `Handle`.
 
     Example:
         ```python
@@ -137,7 +137,7 @@ class NotCancelled(msgspec.Struct, frozen=True, kw_only=True):
         job_id: The id of the job.
         code: Why, in one word.
         reason: Why, for people.
-        done: Always true; it tells this from a `Handle`.
+        done: Always true; it distinguishes this from a `Handle`.
 
     Example:
         ```python
@@ -160,7 +160,7 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
         request_id: The id of its approval request.
         question_id: The id of the question.
         text: What the reviewer asks.
-        done: Always true; it tells this from a `Handle`.
+        done: Always true; it distinguishes this from a `Handle`.
 
     Example:
         ```python
@@ -184,7 +184,7 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         agent_id: The agent that submitted the job.
         job_id: The id of the job.
-        done: Always false; it tells this from an answer.
+        done: Always false; it distinguishes this from an answer.
 
     Example:
         ```python
@@ -298,7 +298,7 @@ class JobFold:
         self._withdrawals.setdefault((partition, offset), None)
 
     def apply(self, event: Event) -> bool:
-        """Process one event; returns whether it is news of this job."""
+        """Process one event; returns whether it changed this job's state."""
         if not isinstance(event, (SubmissionEvent, Grant, Refused, NotWithdrawn)):
             return False
         if (event.agent_id, event.job_id) != (self.handle.agent_id, self.handle.job_id):

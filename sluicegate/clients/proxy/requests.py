@@ -2,7 +2,7 @@
 
 A request is a CONNECT, or a request for an absolute `http://` address. To prevent request smuggling, these are
 refused: a different or second `Host`, user information, a bare line end, a folded header, two lengths, and any transfer
-coding. The forwarded request is written anew from the parsed one, with `Connection: close`.
+coding. The forwarded request is written again from the parsed one, with `Connection: close`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _HEADER: Final = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\t\x20-\x7e\
 _HOP_BY_HOP: Final = frozenset(
     "connection host keep-alive proxy-authenticate proxy-authorization proxy-connection te trailer upgrade".split()
 )
-"""Headers that are not forwarded; `Host` is written anew."""
+"""Headers that are not forwarded; `Host` is written again."""
 
 Headers = list[tuple[str, str]]
 

@@ -1,1 +1,1 @@
-"""Who may use the page: logins, sessions, request limits and protection against forged requests."""
+"""Who may use the web UI: logins, sessions, request limits and protection against forged requests."""

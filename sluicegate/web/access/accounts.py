@@ -59,7 +59,7 @@ class OidcSessions:
     def record_login(self, oidc: OidcEntry, identity: Identity, now_ms: int) -> str | None:
         """Record the login if needed; return the person's id, or None if the policy gives them no access.
 
-        The log keeps these records for ever. So one is written only if the groups have changed, or if half of
+        The log keeps these records forever. So one is written only if the groups have changed, or if half of
         `valid_sec` is over. Raises Unavailable.
         """
         terms = self._get_terms()

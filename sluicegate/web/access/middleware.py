@@ -65,7 +65,7 @@ class SecurityMiddleware:
     def _validate(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:
         host = headers.get(b"host", "")
         if parse_host_name(host) not in self._hosts:
-            return 421, "the page does not answer to this host name; open its own address, or set `web_url`"
+            return 421, "the web UI does not answer to this host name; open its own address, or set `web_url`"
         length = headers.get(b"content-length", "0")
         if not length.isdigit() or int(length) > BODY_BYTES_MAX:
             return 413, f"the request is larger than {BODY_BYTES_MAX} bytes"

@@ -108,7 +108,7 @@ class OidcClient:
         tokens = self._request("POST", metadata.token_endpoint, _TokenResponse, data=data, auth=auth)
         if tokens.error or not tokens.id_token:
             reason = tokens.error[:60] or "no ID token"
-            raise BadInput(f"the provider refused (`{reason}`); try again, or have the page's client checked there")
+            raise BadInput(f"the provider refused (`{reason}`); try again, or have the web UI's client checked there")
         try:
             return _verify_id_token(oidc, tokens.id_token, keys), tokens.refresh_token
         except (jwt.PyJWTError, ValueError, TypeError) as error:

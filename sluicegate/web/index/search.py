@@ -40,7 +40,7 @@ class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Job(msgspec.Struct, kw_only=True):
-    """One job. Times are in ms since the epoch. ``id`` is its row, which only this page knows.
+    """One job. Times are in ms since the epoch. ``id`` is its row, which only this web UI knows.
 
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `request` while the
     desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request behind that.

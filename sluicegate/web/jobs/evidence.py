@@ -1,6 +1,6 @@
-"""The records of a job from ClickHouse, and the evidence that the page can give with them.
+"""The records of a job from ClickHouse, and the evidence that the web UI can give with them.
 
-The page may not read intents and verdicts in Kafka, where their signatures are. `audit job --evidence` does.
+The web UI may not read intents and verdicts in Kafka, where their signatures are. `audit job --evidence` does.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ _QUERY_SLOTS: Final = threading.Semaphore(8)
 """A ClickHouse that hangs must not use up the threads that handle verdicts."""
 Comparison = Literal["same", "different", "not_compared"]
 COMPARISON_TEXTS: Final[dict[Comparison, str]] = {
-    "same": N_("The page's index and ClickHouse, two copies of the log, agree on decisions, verdicts and outcome."),
-    "different": N_("The page's index and ClickHouse differ. One may be behind; if it stays so, verify the log."),
+    "same": N_("The web UI's index and ClickHouse, two copies of the log, agree on decisions, verdicts and outcome."),
+    "different": N_("The web UI's index and ClickHouse differ. One may be behind; if it stays so, verify the log."),
     "not_compared": N_("ClickHouse did not answer. The records are missing, and nothing was compared."),
 }
 NOT_CHECKED: Final = N_("No signature was checked and no decision was recomputed. These commands do that:")

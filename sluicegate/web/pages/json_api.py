@@ -1,6 +1,6 @@
 """The JSON API, with the same rights as the pages, and its OpenAPI document, made from the table of routes.
 
-Send `Authorization: Bearer TOKEN` with your login token. The page's own script sends its session cookie and form token.
+Send `Authorization: Bearer TOKEN` with your login token. The web UI itself sends its session cookie and form token.
 """
 
 from __future__ import annotations

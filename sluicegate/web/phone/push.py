@@ -44,7 +44,7 @@ class Pusher:
         self._last_pushes: dict[str, _LastPush] = {}
 
     def run(self, stop: threading.Event) -> None:
-        """Notify devices periodically, until told to stop."""
+        """Notify devices periodically, until asked to stop."""
         while not stop.wait(POLL_SEC):
             try:
                 self.notify_devices()

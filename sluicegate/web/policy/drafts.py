@@ -43,7 +43,7 @@ class Draft(msgspec.Struct):
             raise BadInput(_("`{name}` is not a file of a policy; name it like `rules.yaml`", name=name[:200]))
         edits = {**self.edits, name: Edit(text, self.edits[name].base if name in self.edits else base)}
         if len(edits) > FILES_MAX or sum(len(edit.text or "") for edit in edits.values()) > CHARS_MAX:
-            raise BadInput(_("the draft is too large for the page; use `sluicegate policy publish`"))
+            raise BadInput(_("the draft is too large for the web UI; use `sluicegate policy publish`"))
         self.edits = edits
 
     def reset(self) -> None:

@@ -25,7 +25,7 @@ SIMILAR_MAX: Final = 5
 HISTORY_MAX: Final = 500
 """How many closed requests of a topic are searched for similar ones."""
 TEXT_CHARS_MAX: Final = 300_000
-"""A longer text is not shown in full, so a request with one cannot be approved on the page."""
+"""A longer text is not shown in full, so a request with one cannot be approved in the web UI."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
 FIELDS: Final = ("reason", "note", "uses", "minutes", "error_class", "severity")
 """The fields of the form, besides limits and edits."""

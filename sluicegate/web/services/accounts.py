@@ -50,7 +50,7 @@ def open_oidc_sessions(
     try:
         tls_context = ssl.create_default_context(cadata=_read_optional_secret(settings, OIDC_CA) or None)
     except ssl.SSLError:
-        raise BadInput(f"`{OIDC_CA}` holds no certificate in PEM; correct it and enrol the page again") from None
+        raise BadInput(f"`{OIDC_CA}` holds no certificate in PEM; correct it and enrol the web UI again") from None
 
     def write(event: LoginChecked) -> None:
         publisher.publish_signed(signer, codec, "approval.verdicts", DEFAULT_DESK.encode(), event, event.login_id)

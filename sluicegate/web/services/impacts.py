@@ -1,4 +1,4 @@
-"""Impact reports for the page: one at a time, each in a process of its own, so that pages stay fast and small."""
+"""Impact reports for the web UI: one at a time, each in a process of its own, so that pages stay fast and small."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 REPORTS_MAX: Final = 8
 REPORT_TTL_MS: Final = 3_600_000
 REPORT_TIMEOUT_SEC: Final = 180
-REPORT_FAILED: Final = N_("the report could not be made; the log of the page says why")
+REPORT_FAILED: Final = N_("the report could not be made; the log of the web UI says why")
 
 
 class ImpactRunner:

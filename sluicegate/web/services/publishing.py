@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 ACK_TIMEOUT_SEC: Final = 10.0
 LOCK_TIMEOUT_SEC: Final = 30.0
-"""How long a publication waits for another one on this page."""
+"""How long a publication waits for another one in this web UI."""
 _load_bundle: Final = lru_cache(maxsize=4)(to_bundle)
 
 
@@ -71,11 +71,11 @@ class KafkaPolicyPublisher:
 
     def explain_missing_key(self, kind: Literal["operator", "person"], person: str) -> str:
         if self._settings.enrolment is not None:
-            return _("this page is enrolled, so it cannot sign policies: whoever stole it would be every signer")
+            return _("this web UI is enrolled, so it cannot sign policies: whoever stole it would be every signer")
         try:
             signer = (load_operator_signer if kind == "operator" else load_person_signer)(self._settings, person)
         except BadInput:
-            return _("your key for this is not on the host of this page")
+            return _("your key for this is not on the host of this web UI")
         if kind == "operator" and signer.key_id not in load_trusted_operators(self._settings):
             return _("your key is not among those of the trusted operators")
         return ""

@@ -60,7 +60,7 @@ def build_report(
         records.append(record)
         size += len(record.value)
         if size > BYTES_MAX:
-            raise Unavailable("the jobs are too large for a report on the page; make it on the command line")
+            raise Unavailable("the jobs are too large for a report in the web UI; make it on the command line")
     impact = compute_log_impact(
         records, Codec(get_registry(settings.registry_url)), policy, now_ms - span_ms // 2, keys
     )

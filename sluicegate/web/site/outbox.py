@@ -92,7 +92,7 @@ class Outbox:
             try:
                 self._write(entry)
             except OSError as error:
-                raise Unavailable(_("the page cannot save your decision: {error}", error=error.strerror)) from None
+                raise Unavailable(_("the web UI cannot save your decision: {error}", error=error.strerror)) from None
             self._entries[entry.id], self._senders[entry.id] = entry, send
             self.version += 1
 

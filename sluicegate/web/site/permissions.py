@@ -50,25 +50,25 @@ class ActivePolicy:
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
         self.web_entry: PageEntry | None = None
-        """What this page may do if it is enrolled. One that is not signs with people's own keys."""
+        """What this web UI may do if it is enrolled. One that is not signs with people's own keys."""
         self.tokens: Mapping[str, str] = {
             person.id: person.login_sha256 for person in self.bundle.reviewers.people if person.login_sha256
         }
         self._people = {person.id: person for person in self.bundle.reviewers.people}
 
     def with_logins(self, desk: DeskTerms, page: PageEntry | None) -> ActivePolicy:
-        """Return a copy whose desk terms include OIDC users, with this page's entry in the policy."""
+        """Return a copy whose desk terms include OIDC users, with this web UI's entry in the policy."""
         policy = copy.copy(self)
         policy.desk, policy.web_entry = desk, page
         return policy
 
     @property
     def oidc(self) -> OidcEntry | None:
-        """The OIDC provider, if this page may use it."""
+        """The OIDC provider, if this web UI may use it."""
         return self.desk.oidc if self.web_entry is not None and self.web_entry.oidc else None
 
     def find_link_user(self, person_id: str) -> Person | None:
-        """Return the person if this page may log them in by a link or a token; else None."""
+        """Return the person if this web UI may log them in by a link or a token; else None."""
         return (
             self.find_person(person_id)
             if self.web_entry is None or self.desk.can_log_in_by_link(self.web_entry, person_id)

@@ -78,7 +78,7 @@ class RuleHoldCounts(msgspec.Struct, frozen=True):
 
 
 class ImpactReport(msgspec.Struct, frozen=True):
-    """What the page shows of `sluicegate.processors.reports.impact.ImpactReport`.
+    """What the web UI shows of `sluicegate.processors.reports.impact.ImpactReport`.
 
     ``cut``: older records were not read.
     """
@@ -117,7 +117,7 @@ class PolicyPublisher(Protocol):
         """Return the files in this host's policy folder, which may not be the active ones; empty without one."""
 
     def explain_missing_key(self, kind: Literal["operator", "person"], person: str) -> str:
-        """Return why this page cannot sign as that person; empty if it can."""
+        """Return why this web UI cannot sign as that person; empty if it can."""
 
     def preview_change(self, person: str, bundle: Bundle) -> PolicyChange:
         """Return what would change if that person published the bundle."""

@@ -76,7 +76,7 @@ class RequestContext:
         self.app_state, self.request, self.body = app_state, request, body
         self.now_ms = app_state.clock()
         self.policy = app_state.policy()
-        port = request.url.port  # browsers send cookies to every port of a host: the name keeps two pages apart
+        port = request.url.port  # browsers send cookies to every port of a host: the name keeps two web UIs apart
         self.cookie_names = {
             name: f"{name}_{port}" if port else name for name in (SESSION_COOKIE, NOTICE_COOKIE, LOGIN_COOKIE)
         }

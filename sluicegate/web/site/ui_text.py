@@ -1,4 +1,4 @@
-"""The texts of the page: what a request is, what each answer does, and what happens if nobody answers. Pure."""
+"""The texts of the web UI: what a request is, what each answer does, and what happens if nobody answers. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ClickHouse's HTTP interface to the auditor's room: its clients are answered, and nobody gets out by it."""
+"""ClickHouse's HTTP interface to the audit store: its clients are answered, and nobody gets out by it."""
 
 from __future__ import annotations
 

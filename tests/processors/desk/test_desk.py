@@ -144,7 +144,7 @@ def test_a_replayed_verdict_counts_once(world: World) -> None:
 
 
 def test_a_replayed_request_opens_nothing(world: World) -> None:
-    """A request id is known for ever, also after its resolution."""
+    """A request id is known forever, also after its resolution."""
     record = world.log.records("approval.requests")[0]
     world.decide("j1", "approve")
     world.log.produce("approval.requests", record.key, record.value)

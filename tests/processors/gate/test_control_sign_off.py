@@ -311,7 +311,7 @@ def test_a_pause_stands_before_a_broken_glass(kind: str) -> None:
 
 
 def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
-    """One that came before it does not, so that the glass can be broken anew."""
+    """One that came before it does not, so that the glass can be broken again."""
     log = log_of(a=GLASS)
     break_glass(log, scope="everything")
     log.send_command("revoke", "agent:deployer")

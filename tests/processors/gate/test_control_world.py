@@ -170,7 +170,7 @@ def test_a_glass_stays_broken_for_a_day_at_most(sec: int) -> None:
 
 
 def test_a_lie_about_what_changes_is_a_fault() -> None:
-    """People agree to the words of an activation: `verify` finds them anew, and the name of what was replaced binds."""
+    """People agree to the text of an activation: `verify` recomputes it, and the name of what was replaced binds."""
     world = World(files())
     world.activate(files(default="deny"))
     assert world.verified().clean

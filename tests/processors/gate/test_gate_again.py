@@ -12,7 +12,7 @@ from sluicegate.schemas.events import Closed, Decision, Refused, Repeated, Reque
 
 
 def test_distinct_topics_in_a_day_are_limited() -> None:
-    """Topics already used that day still pass; the next day counts anew."""
+    """Topics already used that day still pass; the next day counts again."""
     world = World(files(free=PASS), topics_per_day_max=2)
     for number in range(3):
         world.submit(f"j{number}", f"job.made.up-{number}")

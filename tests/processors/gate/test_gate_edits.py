@@ -1,4 +1,4 @@
-"""What a person edits before approving: judged anew, granted as edited, and nothing else reaches the worker."""
+"""What a person edits before approving: judged again, granted as edited, and nothing else reaches the worker."""
 
 from __future__ import annotations
 

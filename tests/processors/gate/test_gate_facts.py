@@ -42,7 +42,7 @@ def test_a_negative_amount_takes_nothing_from_a_window() -> None:
 
 
 def test_a_window_forgets_what_it_has_left_behind() -> None:
-    """A day and one slice later the sum begins anew, and the card holds no old slice."""
+    """A day and one slice later the sum begins again, and the card holds no old slice."""
     world = World(files(refunds=REFUNDS))
     refund(world, "j1", 90)
     world.log.advance(25 * 3_600_000 + 1)

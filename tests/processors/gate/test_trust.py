@@ -220,7 +220,7 @@ def test_what_fails_is_an_error_and_what_people_denied_is_none(world: World) -> 
 
 
 def test_too_many_errors_cost_one_level(world: World) -> None:
-    """From 20 finished on, strictly above 30 %: from 2 to 1, and counting begins anew."""
+    """From 20 finished on, strictly above 30 %: from 2 to 1, and counting begins again."""
     set_level(world, 2)
     for number in range(20):
         run(world, f"j{number}", succeeded=number >= 7)

@@ -209,7 +209,7 @@ class Scenario:
         self.read["after a kill"] = ended(self.researcher.submit("job.crm.read", {"who": SSN})).value
 
     def _ask(self) -> None:
-        """What the reading room holds, and what verbs print that are nobody's own."""
+        """What the audit store holds, and what verbs print that are nobody's own."""
         auditor = Auditor(self.settings)
         auditor.coverage(WAIT_SEC)
         for name in [row[0] for row in auditor.query("SHOW TABLES").rows]:

@@ -104,7 +104,7 @@ def test_a_second_look_does_not_lead_to_the_first() -> None:
 
 
 def test_who_comes_later_hears_of_it() -> None:
-    """A request that is moved to another queue, or takes one more person before its grant, is told anew."""
+    """A request that is moved to another queue, or takes one more person before its grant, is told again."""
     builder = NotificationBuilder()
     builder.remember(opened("r1", tier="high"))
     about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}

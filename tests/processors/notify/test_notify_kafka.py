@@ -67,7 +67,7 @@ def test_a_request_is_told_and_its_message_shows_the_outcome(
 def test_a_channel_that_does_not_get_through_is_an_alarm(
     settings: Settings, receivers: World, desk: Desk, tmp_path: Path
 ) -> None:
-    """Each refusal is in the log, the health page names the channel, others are told; then all is well again."""
+    """Each refusal is in the log, the health endpoint names the channel, others are told; then all is well again."""
     receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["alarm"]}]},

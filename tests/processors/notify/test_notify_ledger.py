@@ -43,7 +43,7 @@ def test_what_is_over_is_not_told_again() -> None:
 
 
 def test_what_was_refused_is_tried_from_where_it_was() -> None:
-    """A crash between two attempts does not begin the count anew."""
+    """A crash between two attempts does not begin the count again."""
     assert attempts(fold_notices(notice(5, "intended"), notice(5, "refused")), 5) == 1
 
 

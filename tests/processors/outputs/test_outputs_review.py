@@ -248,7 +248,7 @@ def test_an_output_that_is_first_tells_of_the_breach_itself(world: World) -> Non
 
 
 def test_a_breach_without_bounds_is_refused(world: World) -> None:
-    """What a worker says is copied into a journal kept for ever."""
+    """What a worker says is copied into a journal kept forever."""
     breach(world, detail="x" * 2_000)
     assert world.last("job.results", Refused).code == "malformed"
 

@@ -213,7 +213,7 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
     ],
 )
 def test_a_workers_answer_has_a_longest_form(world: World, changes: dict[str, str], taken: bool) -> None:
-    """It is copied into a journal that is kept for ever."""
+    """It is copied into a journal that is kept forever."""
     world.start(grant_of(world))
     answer(world, **changes)
     assert bool(stops(world)) == taken

@@ -165,7 +165,7 @@ def test_what_only_looks_like_it_stays(document: Any) -> None:
 
 @pytest.mark.parametrize("audience", ["customer", "internal", "agent"])
 def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceKind) -> None:
-    """Details are kept for ever and in the clear: no key stands there in which anything was found, allowed or not."""
+    """Details are kept forever and in the clear: no key stands there in which anything was found, allowed or not."""
     document = {MAIL: {"inner": [{"ssn": SSN}]}, f"n {SSN}": {"x": KEY}, "10.1.2.3": {"iban": IBAN}}
     expected = reviewed(document, audience=audience)
     assert expected.details

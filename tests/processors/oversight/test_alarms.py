@@ -125,7 +125,7 @@ def test_what_was_well_for_a_while_is_said_at_once(well_ms: int, count: int) -> 
 
 
 def test_another_queue_is_another_matter() -> None:
-    """What was said of one says nothing of the next; who begins anew says what the journal holds no second time."""
+    """What was said of one says nothing of the next; who begins again says what the journal holds no second time."""
     journal = DeskJournal()
     (alarm,) = AlarmTracker().collect_due([LATE], journal.levels, "desk", journal.now_ms)
     assert AlarmTracker().collect_due([LATE], journal.levels, "desk", journal.now_ms) == [alarm]

@@ -43,7 +43,7 @@ class OversightHarness:
         self.begin()
 
     def begin(self) -> None:
-        """Start oversight anew: it reads the journal, and knows how far the desk's inputs reach."""
+        """Start oversight again: it reads the journal, and knows how far the desk's inputs reach."""
         self.oversight = DeskOversight(self.send, self.command, OVERSIGHT.key_id, len(self.said) - 1)
         self.seen = 0
 

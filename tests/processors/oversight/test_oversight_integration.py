@@ -12,7 +12,7 @@ from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 
 
 class OversightHarness:
-    """Oversight over a desk; `begin` starts it anew."""
+    """Oversight over a desk; `begin` starts it again."""
 
     def __init__(self, desk: Desk) -> None:
         self.desk = desk

@@ -64,7 +64,7 @@ except SluicegateError as error:
 
 
 class TimerProcess:
-    """One watch in a process of its own, as `sluicegate run timers` starts it."""
+    """One timer service in a process of its own, as `sluicegate run timers` starts it."""
 
     def __init__(self, settings: Settings, errors: Path) -> None:
         self.errors = errors
@@ -245,7 +245,7 @@ def ask_for(desk: Desk, count: int, from_ms: int, span_ms: int) -> dict[str, int
         desk.ask([*replaced, *final], abort=abort)
         if not abort:
             wanted.update(batch)
-    # The last record of each partition is a committed one: what was aborted behind it would count as lag for ever.
+    # The last record of each partition is a committed one: what was aborted behind it would count as lag forever.
     last = [(b"key-%d" % number, f"last-{number}", from_ms) for number in range(37)]
     desk.ask(last)
     return wanted | {timer_id: at_ms for _, timer_id, at_ms in last}

@@ -164,7 +164,7 @@ def test_an_entry_under_the_key_of_another_is_refused() -> None:
 
 
 class World:
-    """A log of requests, a store, and a timer service that may die between any two effects and begin anew."""
+    """A log of requests, a store, and a timer service that may die between any two effects and begin again."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)

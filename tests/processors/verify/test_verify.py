@@ -233,7 +233,7 @@ DAY_MS: Final = 24 * 3_600_000
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results", "approval.events"])
 @pytest.mark.parametrize("moved_ms", [-DAY_MS, DAY_MS])
 def test_a_moved_append_time_is_found(world: World, topic: str, moved_ms: int) -> None:
-    """Every "when" of the reading room is an append time: nothing goes back by hours, or stands before its own time."""
+    """Every "when" of the audit store is an append time: nothing goes back by hours, or stands before its own time."""
     records = [
         record for record in world.log.records(topic) if record.partition == world.log.records(topic)[0].partition
     ]
@@ -276,7 +276,7 @@ def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.Mo
 
 
 def test_records_deleted_from_the_front_are_found(world: World) -> None:
-    """A topic that is kept for ever begins at offset 0."""
+    """A topic that is kept forever begins at offset 0."""
     from world import MASTER, OPERATORS
 
     from sluicegate.processors.verify.verifier import Verifier

@@ -1,4 +1,4 @@
-"""Verify compares the reading room with the log: whatever is changed, taken out or put in is named by its place."""
+"""Verify compares the audit store with the log: whatever is changed, taken out or put in is named by its place."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def records() -> list[Record]:
 
 
 class Compared:
-    """A projected log, its reading room, and the agent API through which `verify` reads it."""
+    """A projected log, its audit store, and the agent API through which `verify` reads it."""
 
     def __init__(self, audit_store: AuditStore, records: list[Record], run_dir: Path) -> None:
         self.room = audit_store

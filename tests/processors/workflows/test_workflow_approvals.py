@@ -184,7 +184,7 @@ pay: { type: action, topic: t, depends_on: [both] }
 
 
 def test_an_action_does_not_run_twice_when_people_approve_as_their_time_ends() -> None:
-    """Its intent was withdrawn, and perhaps was granted before: it is submitted anew only once that is known."""
+    """Its intent was withdrawn, and perhaps was granted before: it is submitted again only once that is known."""
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(LATE)
         assert run.meet(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")

@@ -115,7 +115,7 @@ def test_why_an_action_had_no_input_is_verified_after_an_erasure(tmp_path: Path,
 
 
 def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
-    """Its intents count from the trigger, so the gate finds them stale; the run is told, and submits them anew."""
+    """Its intents count from the trigger, so the gate finds them stale; the run is told, and submits them again."""
     flow = WorkflowWorld()
     engine = flow.engines.pop()
     flow.begin("r1")
@@ -250,7 +250,7 @@ def test_a_number_that_names_something_reaches_the_next_step_whole() -> None:
 
 
 def test_a_run_hears_of_a_fault_of_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A step of the gate that raises grants nothing; the run that asked fails and does not wait for ever."""
+    """A step of the gate that raises grants nothing; the run that asked fails and does not wait forever."""
     flow = WorkflowWorld()
 
     def broken(*_: object, **__: object) -> None:

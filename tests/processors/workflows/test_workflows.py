@@ -170,7 +170,7 @@ def test_an_operator_pauses_resumes_and_cancels(flow: WorkflowWorld) -> None:
 
 
 def test_a_failed_run_goes_on_from_a_step(flow: WorkflowWorld) -> None:
-    """Retry begins the step anew as its next attempt, and what comes after it."""
+    """Retry begins the step again as its next attempt, and what comes after it."""
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
     assert flow.ended("r1").outcome == "failed"  # type: ignore[union-attr]
