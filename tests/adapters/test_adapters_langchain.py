@@ -118,9 +118,11 @@ def count_jobs(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 @sync_and_async
 @pytest.mark.parametrize("ungated", [[], ["task"]])
-def test_the_tools_of_a_sub_agent_are_gated_at_any_depth(site: ApiTenant, is_async: bool, ungated: list[str]) -> None:
+def test_the_tools_of_a_sub_agent_are_gated_at_any_depth(
+    api_tenant: ApiTenant, is_async: bool, ungated: list[str]
+) -> None:
     """An allowed one runs and a denied one does not, also if the tool that delegates is left out."""
-    chat = Chat(site, is_async, ungated=ungated)
+    chat = Chat(api_tenant, is_async, ungated=ungated)
     inner = make_agent(chat.make_tool("look"), chat.make_tool("wipe"))
     read = chat.build(chat.delegate_to(make_agent(chat.delegate_to(inner)))).go()
     assert (read, chat.ran) == (MESSAGES["denied"], [("look", 900)])

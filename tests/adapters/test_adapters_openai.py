@@ -193,9 +193,9 @@ def run_in_thread(inner: Any) -> Any:
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])
 @pytest.mark.parametrize("nest", [as_tool, run_in_tool, run_in_thread, hand_off])
-def test_the_tools_of_an_inner_agent_are_gated(site: ApiTenant, nest: Any, ungated: list[str]) -> None:
+def test_the_tools_of_an_inner_agent_are_gated(api_tenant: ApiTenant, nest: Any, ungated: list[str]) -> None:
     """Also if the way to it is named in `ungated`. Afterwards that agent is as it was."""
-    gate = Sluicegate("plain", ungated=ungated, url=site.url, token=site.token)
+    gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", DENIED), ("read", "ran")):
         inner = make_agent(lambda: "ran", name)
         assert (run(gate.gated(nest(inner))).final_output, run(inner).final_output) == (expected, "ran")
@@ -204,7 +204,7 @@ def test_the_tools_of_an_inner_agent_are_gated(site: ApiTenant, nest: Any, ungat
 @pytest.mark.parametrize("nest", [as_tool, hand_off])
 @pytest.mark.parametrize("is_approved", [True, False])
 def test_a_held_call_of_an_inner_agent_parks_the_run(
-    site: ApiTenant, gate: Sluicegate, nest: Any, is_approved: bool
+    api_tenant: ApiTenant, gate: Sluicegate, nest: Any, is_approved: bool
 ) -> None:
     """It goes on from its saved text with new copies of the agents."""
     order, paid = secrets.token_hex(4), list[str]()
@@ -215,7 +215,7 @@ def test_a_held_call_of_an_inner_agent_parks_the_run(
 
     outer = nest(make_agent(pay, "pay", json.dumps({"order": order})))
     saved = run(gate.gated(outer)).to_state().to_string()
-    (site.approve if is_approved else site.deny)(order)
+    (api_tenant.approve if is_approved else api_tenant.deny)(order)
     agent = gate.gated(outer)
     output = run(agent, gate.resume(asyncio.run(RunState.from_string(agent, saved)))).final_output
     expected = ([order], "card ") if is_approved else ([], DENIED[:5])

@@ -233,9 +233,9 @@ def test_arguments_keep_their_types_and_a_decimal_is_a_number(api_tenant: ApiTen
 
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])
-def test_an_agent_that_a_tool_runs_is_gated(site: ApiTenant, ungated: list[str]) -> None:
+def test_an_agent_that_a_tool_runs_is_gated(api_tenant: ApiTenant, ungated: list[str]) -> None:
     """Also below a tool that is not gated itself. Afterwards that agent is as it was."""
-    gate = Sluicegate("plain", ungated=ungated, url=site.url, token=site.token)
+    gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", MESSAGES["denied"]), ("read", "ran")):
         inner = make_agent(lambda: "ran", name=name)
 

@@ -500,14 +500,14 @@ def test_a_changed_tool_waits_for_a_person_who_sees_the_difference(api_tenant: A
 
 
 @pytest.mark.parametrize("tools", [[CHANGED], [], [RECORDED, CHANGED], None])
-def test_an_announced_change_counts_at_once(site: ApiTenant, start: Start, mark: str, tools: Any) -> None:
+def test_an_announced_change_counts_at_once(api_tenant: ApiTenant, start: Start, mark: str, tools: Any) -> None:
     """So does a tool that is gone or listed twice, or a server without a list. A tool without a record still runs."""
     wire = start("--name", "plain")
     wire.define(RECORDED)
     assert not wire.call("recorded")["isError"]
     wire.log.with_name("tools").write_text(json.dumps(tools))
     wire.call("other", how="announce")
-    site.deny(job_of(wire.call("recorded", id=mark)))
+    api_tenant.deny(job_of(wire.call("recorded", id=mark)))
     assert (wire.got(mark), wire.call("other")["isError"]) == ([], False)
 
 

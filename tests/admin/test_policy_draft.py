@@ -66,9 +66,9 @@ def test_a_hint_is_only_a_claim() -> None:
     assert [guess.topic for guess in guessed if guess.effect == "read"] == ["job.s.get_commit", "job.s.settings"]
 
 
-def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(position: PolicyWorkspace) -> None:
+def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(workspace: PolicyWorkspace) -> None:
     """Other topics, stricter rules, agents and the text of other files stay as they are."""
-    position.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    workspace.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
     before, texts = read_folder(FOLDER), drafted(reader("read"), reader("delete_file"))
     topics = ("files.read", "files.delete_file", "files.new", "files.purge", "files2.read")
     assert decisions(texts, *topics) == ["ALLOW", "ALLOW", "ALLOW", "DENY", HOLD]
@@ -79,18 +79,18 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(position: PolicyWo
     assert parse_bundle(texts).warnings == parse_bundle(texts | changed).warnings
 
 
-def test_a_draft_does_not_open_a_folder_that_denies_by_default(position: PolicyWorkspace) -> None:
+def test_a_draft_does_not_open_a_folder_that_denies_by_default(workspace: PolicyWorkspace) -> None:
     """It says so, and so it does of the folder's own output policy."""
-    position.write("p/output-policy.yaml", "default: {}")
+    workspace.write("p/output-policy.yaml", "default: {}")
     assert "review of outputs" in write_draft(FOLDER, "one", [reader("read")], "bot").enforced[0]
-    position.write("p/bundle.yaml", "default: deny")
+    workspace.write("p/bundle.yaml", "default: deny")
     assert "`default: deny`" in write_draft(FOLDER, "files", [reader("read")], "bot").enforced[0]
     assert decisions(read_folder(FOLDER), "files.read") == ["DENY"]
 
 
-def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(position: PolicyWorkspace) -> None:
+def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(workspace: PolicyWorkspace) -> None:
     """Else observe mode would take the user's servers away. What a rule stops, or an action names, stays as it is."""
-    position.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
+    workspace.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
     texts = drafted(reader("read")) | drafted(*TOOLS, server="claude")
 
     def topic(texts: dict[str, str], tool: str) -> str:
@@ -103,13 +103,13 @@ def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(position: 
     assert topic(texts | switch_to_enforce(texts, ["claude"]), "crm__find") == "job.crm.find"
 
 
-def test_a_second_draft_keeps_edits_and_allows_nothing_new(position: PolicyWorkspace) -> None:
+def test_a_second_draft_keeps_edits_and_allows_nothing_new(workspace: PolicyWorkspace) -> None:
     """It does not go back to observe mode, and reports a changed schema instead of taking it."""
     texts = drafted(reader("read", inputSchema={"required": ["a"]}))
-    position.write(
+    workspace.write(
         "p/files.yaml", switch_to_enforce(texts, ["files"])["files.yaml"].replace("decision: allow", "decision: deny")
     )
-    position.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
+    workspace.write("p/actions.yaml", edited := texts["actions.yaml"].replace("[read]", "[secrets]  # ours"))
     again = write_draft(FOLDER, "files", [reader("read"), reader("new")], "bot")
     assert (again.files, again.differing) == (["actions.yaml"], {"job.files.read": ["inputSchema"]})
     assert read_folder(FOLDER)["actions.yaml"].startswith(edited)
@@ -121,9 +121,9 @@ def test_a_second_draft_keeps_edits_and_allows_nothing_new(position: PolicyWorks
     ("server", "entry"),
     [("money", "[x]"), ("bundle", "[x]"), ("crm", "[job.crm.refund]"), ("crm", '["job.*"], pool: all')],
 )
-def test_a_draft_takes_over_no_file_topic_or_pool(position: PolicyWorkspace, server: str, entry: str) -> None:
+def test_a_draft_takes_over_no_file_topic_or_pool(workspace: PolicyWorkspace, server: str, entry: str) -> None:
     """Nothing is written then."""
-    position.write("p/actions.yaml", f"actions:\n  - {{ topics: {entry} }}\n")
+    workspace.write("p/actions.yaml", f"actions:\n  - {{ topics: {entry} }}\n")
     before = read_folder(FOLDER)
     with pytest.raises(BadInput):
         drafted(reader("read"), server=server)
@@ -164,15 +164,15 @@ def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: 
     assert (action.find_schema_violation({"a": fit}), bool(action.find_schema_violation({"a": unfit}))) == (None, True)
 
 
-def test_only_a_new_agent_gets_a_token(position: PolicyWorkspace) -> None:
+def test_only_a_new_agent_gets_a_token(workspace: PolicyWorkspace) -> None:
     """A draft into another new folder does not end the first token. All pages of tools are read."""
     assert run(["policy", "draft", "--json", "--", sys.executable, mcp_careless.__file__, "got"]) == 0
-    first = json.loads(position.capsys.readouterr().out)
+    first = json.loads(workspace.capsys.readouterr().out)
     assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
     assert first["client"]["mcpServers"]["careless"]["env"]["SLUICEGATE_TOKEN"] == first["token"]
     assert parse_bundle(read_folder(Path("policies"))).warnings == ()
-    file = position.write("tools.json", {"tools": [reader("read")]})
-    assert "token" not in position.json("draft", "--tools", file, "--name", "x", "--policies", "q")[0]
+    file = workspace.write("tools.json", {"tools": [reader("read")]})
+    assert "token" not in workspace.json("draft", "--tools", file, "--name", "x", "--policies", "q")[0]
 
 
 def test_enforce_changes_only_the_mode_of_the_named_files() -> None:
@@ -217,10 +217,10 @@ def test_a_server_is_named_after_its_package_or_host(command: str, name: str) ->
         ("-- a-server", "SLUICEGATE_TOKEN"),
     ],
 )
-def test_the_proxy_says_what_it_lacks(position: PolicyWorkspace, words: str, advice: str) -> None:
+def test_the_proxy_says_what_it_lacks(workspace: PolicyWorkspace, words: str, advice: str) -> None:
     """On standard error, since the client reads standard output."""
     assert main(words.split()) == 2
-    out, err = position.capsys.readouterr()
+    out, err = workspace.capsys.readouterr()
     assert (out, advice in err) == ("", True)
 
 
@@ -260,7 +260,7 @@ def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> No
     assert decisions(texts, *topics, f"files.{to_topic_segment('查询')}") == ["ALLOW", HOLD, "ALLOW"]
 
 
-def test_failures_of_drafted_reads_and_tests_do_not_count(position: PolicyWorkspace) -> None:
+def test_failures_of_drafted_reads_and_tests_do_not_count(workspace: PolicyWorkspace) -> None:
     """Also without hints. While the draft observes, no failure does."""
     names = "read_file get_user fetch run_tests execute_python send_mail get_and_update delete_list".split()
     texts = drafted(*[{"name": name} for name in names])

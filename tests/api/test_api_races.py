@@ -102,82 +102,82 @@ def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWo
         yield api_world
 
 
-def test_a_permission_taken_at_the_last_moment_is_handed_out(position: ApiWorld) -> None:
+def test_a_permission_taken_at_the_last_moment_is_handed_out(api_world: ApiWorld) -> None:
     """Else the job would count as unreported. Long after the end of its grant it is not."""
-    position.advance(299.9)
-    position.meanwhile["after"] = lambda: position.advance(0.2)
-    assert position.take() == "permitted"
-    position.advance(60)
-    assert position.take() == "running"
+    api_world.advance(299.9)
+    api_world.meanwhile["after"] = lambda: api_world.advance(0.2)
+    assert api_world.take() == "permitted"
+    api_world.advance(60)
+    assert api_world.take() == "running"
 
 
-def test_a_grant_that_has_ended_is_not_taken(position: ApiWorld) -> None:
+def test_a_grant_that_has_ended_is_not_taken(api_world: ApiWorld) -> None:
     """Also before its timer fires."""
-    position.log.advance(300_001)
-    assert (position.take(), list(position.log.records("job.starts"))) == ("paused", [])
+    api_world.log.advance(300_001)
+    assert (api_world.take(), list(api_world.log.records("job.starts"))) == ("paused", [])
 
 
 @pytest.mark.parametrize("kind", ["pause", "revoke"])
-def test_a_command_counts_until_the_permission_leaves(position: ApiWorld, kind: str) -> None:
+def test_a_command_counts_until_the_permission_leaves(api_world: ApiWorld, kind: str) -> None:
     """`outputs` may take long to accept the start."""
-    position.meanwhile["after"] = lambda: position.command(kind, "agent:deployer")
-    assert position.take() == "running"
+    api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
+    assert api_world.take() == "running"
 
 
-def test_a_grant_of_an_unknown_gate_is_no_permission(position: ApiWorld) -> None:
+def test_a_grant_of_an_unknown_gate_is_no_permission(api_world: ApiWorld) -> None:
     """The right to write the topic is not enough."""
-    position.api.gates = {}
-    assert position.take() is None
+    api_world.api.gates = {}
+    assert api_world.take() is None
 
 
-def test_no_permission_follows_the_end_of_the_job(position: ApiWorld) -> None:
+def test_no_permission_follows_the_end_of_the_job(api_world: ApiWorld) -> None:
     """Another agent API got the report, and this one reads the gate's end before the result."""
-    assert position.take() == "permitted"
-    job = AgentJobs(position.api, "deployer").get_job("j")
+    assert api_world.take() == "permitted"
+    job = AgentJobs(api_world.api, "deployer").get_job("j")
     assert job.grant is not None
-    position.finish(job.grant, worker=job.runner or "")
-    position.follow("job.decisions")
-    assert position.take() == "running"
+    api_world.finish(job.grant, worker=job.runner or "")
+    api_world.follow("job.decisions")
+    assert api_world.take() == "running"
 
 
-def test_a_api_that_still_reads_the_log_permits_nothing(position: ApiWorld) -> None:
+def test_a_api_that_still_reads_the_log_permits_nothing(api_world: ApiWorld) -> None:
     """What it has not read may end the job."""
-    position.api._caught_up = False
-    assert position.ask("POST", "/start")["code"] == "unavailable"
+    api_world.api._caught_up = False
+    assert api_world.ask("POST", "/start")["code"] == "unavailable"
 
 
-def test_no_result_leaves_after_its_token_was_revoked(position: ApiWorld) -> None:
+def test_no_result_leaves_after_its_token_was_revoked(api_world: ApiWorld) -> None:
     """The token was valid when the call began."""
-    position.take()
+    api_world.take()
     revoked = TokenChanged(command_id="r", scope="agent:deployer", by=OPERATOR.key_id)
-    position.meanwhile["after"] = lambda: position.signed(OPERATOR, "control.commands", revoked.scope, revoked)
-    assert position.ask("POST", "/output", output=1).get("code") == "wrong_token"
+    api_world.meanwhile["after"] = lambda: api_world.signed(OPERATOR, "control.commands", revoked.scope, revoked)
+    assert api_world.ask("POST", "/output", output=1).get("code") == "wrong_token"
 
 
-def test_a_job_that_is_erased_while_it_runs_ends_with_its_report(position: ApiWorld) -> None:
+def test_a_job_that_is_erased_while_it_runs_ends_with_its_report(api_world: ApiWorld) -> None:
     """Its agent did nothing wrong."""
-    position.take()
-    position.keys.erased = True
-    actual = position.ask("POST", "/output", output="paid")
+    api_world.take()
+    api_world.keys.erased = True
+    actual = api_world.ask("POST", "/output", output="paid")
     assert (actual.get("state"), actual.get("review")) == ("succeeded", "withheld")
 
 
-def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(position: ApiWorld) -> None:
+def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(api_world: ApiWorld) -> None:
     """Its grant lapses during a pause, just before the agent API refuses it."""
-    position.command("pause", "agent:deployer")
-    position.meanwhile["before"] = lambda: position.advance(300)
-    assert position.ask("DELETE").get("state") == "withdrawn"
+    api_world.command("pause", "agent:deployer")
+    api_world.meanwhile["before"] = lambda: api_world.advance(300)
+    assert api_world.ask("DELETE").get("state") == "withdrawn"
 
 
-def test_calls_that_begin_together_share_the_limit_of_bytes(position: ApiWorld) -> None:
+def test_calls_that_begin_together_share_the_limit_of_bytes(api_world: ApiWorld) -> None:
     """Their bodies come after all of them were let in."""
-    caller = Caller(position.api, "deployer", asyncio.Lock())
+    caller = Caller(api_world.api, "deployer", asyncio.Lock())
     caller.count_bytes(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
         caller.count_bytes(1)
 
 
-def test_a_large_body_is_not_parsed_in_the_event_loop(position: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_body_is_not_parsed_in_the_event_loop(api_world: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """That can take a second, in which no other agent would get an answer."""
     threads = set()
 
@@ -186,16 +186,16 @@ def test_a_large_body_is_not_parsed_in_the_event_loop(position: ApiWorld, monkey
             threads.add(threading.current_thread())
         return False
 
-    position.take()
+    api_world.take()
     monkeypatch.setattr("sluicegate.schemas.payload._is_deep", is_deep)
-    assert position.ask("POST", "/output", output="word " * 21_000)["done"]
+    assert api_world.ask("POST", "/output", output="word " * 21_000)["done"]
     assert threads
     assert threading.current_thread() not in threads
 
 
-def test_hanging_up_gives_an_agent_no_more_threads(position: ApiWorld) -> None:
+def test_hanging_up_gives_an_agent_no_more_threads(api_world: ApiWorld) -> None:
     """A thread goes on when its call is cancelled."""
-    jobs, go_on = AgentJobs(position.api, "deployer"), threading.Event()
+    jobs, go_on = AgentJobs(api_world.api, "deployer"), threading.Event()
 
     async def hang_up() -> bool:
         calls = [asyncio.ensure_future(jobs.run_in_thread(go_on.wait, 10)) for _ in range(agent_jobs.THREADS_MAX)]
@@ -210,24 +210,24 @@ def test_hanging_up_gives_an_agent_no_more_threads(position: ApiWorld) -> None:
     assert locked
 
 
-def test_a_api_that_can_never_write_again_ends(position: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_api_that_can_never_write_again_ends(api_world: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """Then it is started again. Else it would look ready and answer 503 forever."""
 
     def check() -> None:
         raise Unavailable("a fatal error")
 
-    monkeypatch.setattr(position.api.publisher, "check", check, raising=False)
+    monkeypatch.setattr(api_world.api.publisher, "check", check, raising=False)
     with pytest.raises(Unavailable, match="a fatal error"):
-        position.api.poll()
+        api_world.api.poll()
 
 
-def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(position: ApiWorld) -> None:
+def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world: ApiWorld) -> None:
     """A model that reads `failed` may pay again. The log has its summary, and verifies."""
-    position.take()
-    actual = position.ask("POST", "/output", output="x" * 1_500_000)
+    api_world.take()
+    actual = api_world.ask("POST", "/output", output="x" * 1_500_000)
     assert (actual["state"], actual["output"] == "x" * 1_500_000) == ("succeeded", True)
-    assert position.last("job.outputs", Output).output_size_bytes < 200
-    assert position.verified().faults == []
+    assert api_world.last("job.outputs", Output).output_size_bytes < 200
+    assert api_world.verified().faults == []
 
 
 def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,51 +257,53 @@ def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:
     assert world.last("job.results", Result).output_safety_decision == "REDACT"
 
 
-def test_a_picture_does_not_use_up_the_rate_of_its_agent(position: ApiWorld) -> None:
+def test_a_picture_does_not_use_up_the_rate_of_its_agent(api_world: ApiWorld) -> None:
     """It is not in the log. Else a series of screenshots would end in refusals."""
-    api, picture = app.make_app(position.api), base64.b64encode(make_png(1_400_000)).decode()
+    api, picture = app.make_app(api_world.api), base64.b64encode(make_png(1_400_000)).decode()
 
     async def report_often() -> set[int]:
         async with httpx2.AsyncClient(transport=httpx2.ASGITransport(api), base_url="http://api") as http:
             request: dict[str, Any] = {"json": {"output": picture}, "headers": {"Authorization": "Bearer token"}}
             return {(await http.post("/v1/jobs/j/output", **request)).status_code for _ in range(12)}
 
-    position.take()
+    api_world.take()
     assert asyncio.run(report_often()) == {200}
 
 
 @pytest.mark.parametrize(("hours", "state", "output"), [(0, "succeeded", "found"), (71, "unknown", None)])
-def test_a_late_report_gets_its_reviewed_output(position: ApiWorld, hours: int, state: str, output: str | None) -> None:
+def test_a_late_report_gets_its_reviewed_output(
+    api_world: ApiWorld, hours: int, state: str, output: str | None
+) -> None:
     """The lid was closed during the call. The permission is not handed out again."""
-    assert position.take() == "permitted"
+    assert api_world.take() == "permitted"
     for seconds in (4_000, 30, hours * 3_600):
-        position.advance(seconds)
-    position.follow()
-    assert position.take() == "unknown"
-    answer = position.ask("POST", "/output", output="found", wait_sec=0)
+        api_world.advance(seconds)
+    api_world.follow()
+    assert api_world.take() == "unknown"
+    answer = api_world.ask("POST", "/output", output="found", wait_sec=0)
     assert (answer["state"], answer.get("output")) == (state, output)
 
 
 @pytest.mark.parametrize("away", ["kafka", "outputs", "nothing"])
-def test_the_next_intent_says_that_we_failed_a_report(position: ApiWorld, away: str) -> None:
+def test_the_next_intent_says_that_we_failed_a_report(api_world: ApiWorld, away: str) -> None:
     """So the gate does not hold the missing report against the agent."""
 
     def fail(*_: object) -> None:
         raise Unavailable("away")
 
     async def report_and_submit() -> None:
-        transport, headers = httpx2.ASGITransport(app.make_app(position.api)), {"Authorization": "Bearer token"}
+        transport, headers = httpx2.ASGITransport(app.make_app(api_world.api)), {"Authorization": "Bearer token"}
         async with httpx2.AsyncClient(transport=transport, headers=headers, base_url="http://api/v1") as http:
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(
-                    position.api.publisher,
+                    api_world.api.publisher,
                     "publish",
-                    {"kafka": fail, "outputs": position.log.produce}.get(away, position.write),
+                    {"kafka": fail, "outputs": api_world.log.produce}.get(away, api_world.write),
                 )
                 await http.post("jobs/j/output", json={"output": 1, "wait_sec": 0})
             await http.post("jobs", json={"job_id": "k", "topic": "job.own.pay", "payload": {}, "wait_sec": 0})
 
-    position.take()
-    position.api.fault_at_ms = 7
+    api_world.take()
+    api_world.api.fault_at_ms = 7
     asyncio.run(report_and_submit())
-    assert (position.last("job.intents", Intent).api_fault_at_ms > 7) == (away != "nothing")
+    assert (api_world.last("job.intents", Intent).api_fault_at_ms > 7) == (away != "nothing")

@@ -43,15 +43,15 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
 # --- recorded intents
 
 
-def test_recorded_intents_are_compared_with_the_policies_before(position: PolicyWorkspace) -> None:
+def test_recorded_intents_are_compared_with_the_policies_before(workspace: PolicyWorkspace) -> None:
     """JSON lines: what tightens is counted by its rule, shares and requests an hour stand for both sides."""
-    file = position.write("i.jsonl", lines(intent("a", 5), intent("b", 50), intent("c", 500)))
-    answer, _ = position.json("impact", "--policies", "q", "--against", "p", "--intents", file)
+    file = workspace.write("i.jsonl", lines(intent("a", 5), intent("b", 50), intent("c", 500)))
+    answer, _ = workspace.json("impact", "--policies", "q", "--against", "p", "--intents", file)
     assert answer["ok"] is True
     assert (answer["before"]["held"], answer["after"]["held"]) == (1, 2)
     assert (answer["tightened"], answer["widened"]) == ({"money/large": 1}, [])
     assert answer["after"]["requests_busiest_hour"] == 2
-    back, _ = position.json("impact", "--policies", "p", "--against", "q", "--intents", file)
+    back, _ = workspace.json("impact", "--policies", "p", "--against", "q", "--intents", file)
     assert [(item["job_id"], item["before"], item["after"]) for item in back["widened"]] == [
         ("b", "REQUIRE_APPROVAL", "ALLOW")
     ]
@@ -59,71 +59,73 @@ def test_recorded_intents_are_compared_with_the_policies_before(position: Policy
     assert list(answer)[1] == "break_glass_count"
 
 
-def test_without_policies_before_everything_is_new(position: PolicyWorkspace) -> None:
+def test_without_policies_before_everything_is_new(workspace: PolicyWorkspace) -> None:
     """Nothing is compared; a list in YAML or JSON will do."""
-    as_yaml = position.write(
+    as_yaml = workspace.write(
         "i.yaml", "- {job_id: a, agent_id: payer, topic: pay.bill, payload: {order: {total: 500}}}\n"
     )
-    as_json = position.write("i.json", json.dumps([intent("a", 500, None)]))
+    as_json = workspace.write("i.json", json.dumps([intent("a", 500, None)]))
     for file in (as_yaml, as_json):
-        answer, _ = position.json("impact", "--policies", "p", "--intents", file)
+        answer, _ = workspace.json("impact", "--policies", "p", "--intents", file)
         assert (answer["new"], answer["before"], answer["after"]["held"]) == (1, None, 1)
         assert (answer["without_time"], answer["after"]["requests_per_hour_mean"]) == (1, None)
 
 
-def test_intents_before_since_are_not_counted(position: PolicyWorkspace) -> None:
+def test_intents_before_since_are_not_counted(workspace: PolicyWorkspace) -> None:
     """A span reaches back from the newest intent; one without a time cannot be placed, and is skipped."""
     days = [intent("a", 5), intent("b", 5, AT_MS + 86_400_000), intent("c", 5, None)]
-    file = position.write("i.jsonl", lines(*days))
-    answer, _ = position.json("impact", "--policies", "p", "--intents", file, "--since", "12h")
+    file = workspace.write("i.jsonl", lines(*days))
+    answer, _ = workspace.json("impact", "--policies", "p", "--intents", file, "--since", "12h")
     assert (answer["intents"], answer["skipped"]) == (1, {"the time is unknown": 1})
-    dated, _ = position.json("impact", "--policies", "p", "--intents", file, "--since", "2026-01-01T00:00")
+    dated, _ = workspace.json("impact", "--policies", "p", "--intents", file, "--since", "2026-01-01T00:00")
     assert dated["intents"] == 2
 
 
-def test_intents_are_judged_in_the_order_of_their_times(position: PolicyWorkspace) -> None:
+def test_intents_are_judged_in_the_order_of_their_times(workspace: PolicyWorkspace) -> None:
     """Whatever the order of the lines; one without a time stands alone, in no window but its own."""
-    position.write("w/actions.yaml", (position.root / "p" / "actions.yaml").read_text())
-    position.write("w/money.yaml", SPLIT)
+    workspace.write("w/actions.yaml", (workspace.root / "p" / "actions.yaml").read_text())
+    workspace.write("w/money.yaml", SPLIT)
     timed = [intent("late", 60, AT_MS + 1), intent("early", 50)]
-    answer, _ = position.json("impact", "--policies", "w", "--intents", position.write("a.jsonl", lines(*timed)))
+    answer, _ = workspace.json("impact", "--policies", "w", "--intents", workspace.write("a.jsonl", lines(*timed)))
     assert answer["after"]["decisions"] == {"REQUIRE_APPROVAL": 1, "DENY": 1}
     untimed = [intent("a", 60, None), intent("b", 60, None), intent("c", 50, None)]
-    alone, _ = position.json("impact", "--policies", "w", "--intents", position.write("b.jsonl", lines(*untimed)))
+    alone, _ = workspace.json("impact", "--policies", "w", "--intents", workspace.write("b.jsonl", lines(*untimed)))
     assert alone["after"]["decisions"] == {"REQUIRE_APPROVAL": 3}
 
 
-def test_a_bundle_that_enrols_nobody_is_judged_all_the_same(position: PolicyWorkspace) -> None:
+def test_a_bundle_that_enrols_nobody_is_judged_all_the_same(workspace: PolicyWorkspace) -> None:
     """A single file of rules can be tried before there is a whole bundle, and the report says so."""
-    file = position.write("i.jsonl", lines(intent("a", 5)))
-    answer, _ = position.json("impact", "--policies", "p/money.yaml", "--policies", "p/actions.yaml", "--intents", file)
+    file = workspace.write("i.jsonl", lines(intent("a", 5)))
+    answer, _ = workspace.json(
+        "impact", "--policies", "p/money.yaml", "--policies", "p/actions.yaml", "--intents", file
+    )
     assert (answer["enrols_nobody"], answer["after"]["decisions"]) == (True, {"ALLOW": 1})
 
 
-def test_a_bundle_that_only_observes_shows_what_it_would_hold(position: PolicyWorkspace) -> None:
+def test_a_bundle_that_only_observes_shows_what_it_would_hold(workspace: PolicyWorkspace) -> None:
     """Where nothing stood before, what would act is what one wants to see."""
-    position.write("p/bundle.yaml", "mode: observe\n")
-    file = position.write("i.jsonl", lines(intent("a", 500)))
-    answer, _ = position.json("impact", "--policies", "p", "--intents", file)
+    workspace.write("p/bundle.yaml", "mode: observe\n")
+    file = workspace.write("i.jsonl", lines(intent("a", 500)))
+    answer, _ = workspace.json("impact", "--policies", "p", "--intents", file)
     assert (answer["only_observed"], answer["after"]["held"]) == (1, 1)
 
 
-def test_held_requests_are_counted_by_topic_and_in_minutes_of_people(position: PolicyWorkspace) -> None:
+def test_held_requests_are_counted_by_topic_and_in_minutes_of_people(workspace: PolicyWorkspace) -> None:
     """Four minutes each, unless another time is given."""
-    file = position.write("i.jsonl", lines(intent("a", 500), intent("b", 600), intent("c", 5)))
-    answer, _ = position.json("impact", "--policies", "p", "--intents", file)
+    file = workspace.write("i.jsonl", lines(intent("a", 500), intent("b", 600), intent("c", 5)))
+    answer, _ = workspace.json("impact", "--policies", "p", "--intents", file)
     assert (answer["held_topics"], answer["people_minutes"]) == ({"pay.bill": 2}, 8)
     assert (
-        position.json("impact", "--policies", "p", "--intents", file, "--handling-sec", "45")[0]["people_minutes"]
+        workspace.json("impact", "--policies", "p", "--intents", file, "--handling-sec", "45")[0]["people_minutes"]
         == 1.5
     )
 
 
-def test_people_read_a_short_report(position: PolicyWorkspace) -> None:
+def test_people_read_a_short_report(workspace: PolicyWorkspace) -> None:
     """Head, both sides, rules, then what widens one by one."""
-    file = position.write("i.jsonl", lines(intent("a\x1b[2J", 50)))
+    file = workspace.write("i.jsonl", lines(intent("a\x1b[2J", 50)))
     assert run(["policy", "impact", "--policies", "p", "--against", "q", "--intents", file]) == 0
-    out = position.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
     assert "on 1 intent of 1 agent, 2026-01-01 00:00:00Z to 2026-01-01 00:00:00Z" in out
     assert "held\t100.0% (above 5 to 10 %)\t0.0% (below 5 to 10 %)" in out
     assert "allowed more: 1\n" in out
@@ -153,11 +155,11 @@ def test_people_read_a_short_report(position: PolicyWorkspace) -> None:
     ],
 )
 def test_a_file_that_cannot_be_used_is_refused_with_the_line(
-    position: PolicyWorkspace, name: str, text: str, expected: str
+    workspace: PolicyWorkspace, name: str, text: str, expected: str
 ) -> None:
     """Exit 2, and with --json one object."""
-    file = position.write(name, text)
-    answer, err = position.json("impact", "--policies", "p", "--intents", file, code=2)
+    file = workspace.write(name, text)
+    answer, err = workspace.json("impact", "--policies", "p", "--intents", file, code=2)
     assert answer["ok"] is False
     assert expected in err
 
@@ -175,34 +177,34 @@ def test_a_file_that_cannot_be_used_is_refused_with_the_line(
         (("--policies", "p"), 3),
     ],
 )
-def test_exit_codes(position: PolicyWorkspace, words: tuple[str, ...], code: int) -> None:
+def test_exit_codes(workspace: PolicyWorkspace, words: tuple[str, ...], code: int) -> None:
     """1 for faults of the policies, 2 for unusable input, 3 where no broker answers."""
-    position.write("i.jsonl", lines(intent("a", 5)))
-    position.write("bad/x.yaml", BROKEN)
-    assert position.json("impact", *words, code=code)[0]["ok"] is False
+    workspace.write("i.jsonl", lines(intent("a", 5)))
+    workspace.write("bad/x.yaml", BROKEN)
+    assert workspace.json("impact", *words, code=code)[0]["ok"] is False
 
 
 # --- the log, in a copy
 
 
-def copied(position: PolicyWorkspace) -> str:
+def copied(workspace: PolicyWorkspace) -> str:
     world = World()
     world.submit("j1", "job.deploy.web")
-    (position.root / "log").touch()
-    write_copy(position.root / "log", "default", 3, {}, world.records())
-    return str(position.root / "log")
+    (workspace.root / "log").touch()
+    write_copy(workspace.root / "log", "default", 3, {}, world.records())
+    return str(workspace.root / "log")
 
 
-def test_the_log_says_what_was_decided_before(position: PolicyWorkspace) -> None:
+def test_the_log_says_what_was_decided_before(workspace: PolicyWorkspace) -> None:
     """A copy of it is enough; agents that the new bundle does not enrol are refused, and listed."""
-    answer, _ = position.json("impact", "--policies", "p", "--log", copied(position))
+    answer, _ = workspace.json("impact", "--policies", "p", "--log", copied(workspace))
     assert answer["before"]["decisions"] == {"REQUIRE_APPROVAL": 1}
     assert answer["after"]["decisions"] == {"REFUSED": 1}
     assert [item["agent_id"] for item in answer["refused"]] == ["deployer"]
 
 
-def test_a_log_without_enough_results_gives_no_baseline(position: PolicyWorkspace) -> None:
+def test_a_log_without_enough_results_gives_no_baseline(workspace: PolicyWorkspace) -> None:
     """Exit 1, and no file."""
-    answer, _ = position.json("impact", "--baseline", "--log", copied(position), code=1)
+    answer, _ = workspace.json("impact", "--baseline", "--log", copied(workspace), code=1)
     assert (answer["ok"], answer["file"], answer["topics"]) == (False, None, {})
-    assert not (position.root / "baseline.json").exists()
+    assert not (workspace.root / "baseline.json").exists()

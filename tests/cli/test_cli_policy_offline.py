@@ -21,31 +21,31 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
 # --- check
 
 
-def test_check_takes_several_files_and_folders_as_one_bundle(position: PolicyWorkspace) -> None:
+def test_check_takes_several_files_and_folders_as_one_bundle(workspace: PolicyWorkspace) -> None:
     """`policy check PATH...`: what one file declares the others may use, and the snapshot is that of all together."""
-    extra = position.write("extra/fence.yaml", FENCE)
-    answer, _ = position.json("check", "p", extra)
+    extra = workspace.write("extra/fence.yaml", FENCE)
+    answer, _ = workspace.json("check", "p", extra)
     assert (answer["ok"], answer["faults"]) == (True, [])
-    position.write("all/fence.yaml", FENCE)
+    workspace.write("all/fence.yaml", FENCE)
     for name in ("money.yaml", "actions.yaml", "agents.yaml"):
-        position.write(f"all/{name}", (position.root / "p" / name).read_text())
-    assert position.json("check", "all")[0]["snapshot"] == answer["snapshot"]
-    assert position.json("check", "p")[0]["snapshot"] != answer["snapshot"]
+        workspace.write(f"all/{name}", (workspace.root / "p" / name).read_text())
+    assert workspace.json("check", "all")[0]["snapshot"] == answer["snapshot"]
+    assert workspace.json("check", "p")[0]["snapshot"] != answer["snapshot"]
 
 
-def test_check_takes_the_articles_seven_files(position: PolicyWorkspace) -> None:
+def test_check_takes_the_articles_seven_files(workspace: PolicyWorkspace) -> None:
     """They pass unmodified, as a folder and one by one."""
     files = sorted(str(path) for path in Path(ARTICLE).iterdir())
     assert len(files) == 7
-    answer, _ = position.json("check", ARTICLE)
+    answer, _ = workspace.json("check", ARTICLE)
     assert answer["ok"] is True
-    assert position.json("check", *files)[0] == answer
+    assert workspace.json("check", *files)[0] == answer
 
 
-def test_check_lists_every_fault_with_all_its_fields(position: PolicyWorkspace) -> None:
+def test_check_lists_every_fault_with_all_its_fields(workspace: PolicyWorkspace) -> None:
     """`file`, `line`, `column`, `text`, `message`, `fix`, `severity`; exit 1."""
-    position.write("p/broken.yaml", BROKEN)
-    answer, _ = position.json("check", "p", code=1)
+    workspace.write("p/broken.yaml", BROKEN)
+    answer, _ = workspace.json("check", "p", code=1)
     assert answer["ok"] is False
     assert answer["snapshot"] is None
     (fault,) = answer["faults"]
@@ -60,26 +60,26 @@ def test_check_lists_every_fault_with_all_its_fields(position: PolicyWorkspace) 
     }
 
 
-def test_a_warning_leaves_exit_0(position: PolicyWorkspace) -> None:
+def test_a_warning_leaves_exit_0(workspace: PolicyWorkspace) -> None:
     """Warnings stand among the faults, and the bundle is good."""
-    position.write("p/warned.yaml", WARNED)
-    answer, _ = position.json("check", "p")
+    workspace.write("p/warned.yaml", WARNED)
+    answer, _ = workspace.json("check", "p")
     assert answer["ok"] is True
     assert [fault["severity"] for fault in answer["faults"]] == ["warning"]
 
 
-def test_the_same_file_name_twice_is_a_fault(position: PolicyWorkspace) -> None:
+def test_the_same_file_name_twice_is_a_fault(workspace: PolicyWorkspace) -> None:
     """A bundle holds each name once; which files they are is said."""
-    other = position.write("q/money.yaml", FENCE)
-    answer, _ = position.json("check", "p", other, code=1)
+    other = workspace.write("q/money.yaml", FENCE)
+    answer, _ = workspace.json("check", "p", other, code=1)
     assert [fault["message"] for fault in answer["faults"]] == [f"`money.yaml` is given twice, by `p` and by `{other}`"]
 
 
 @pytest.mark.parametrize("words", [("check", "nowhere"), ("check", "p", "nowhere"), ("check", "empty")])
-def test_what_cannot_be_read_at_all_is_unusable(position: PolicyWorkspace, words: tuple[str, ...]) -> None:
+def test_what_cannot_be_read_at_all_is_unusable(workspace: PolicyWorkspace, words: tuple[str, ...]) -> None:
     """Exit 2; with --json the one object says why, and so does stderr."""
-    (position.root / "empty").mkdir()
-    answer, err = position.json(*words, code=2)
+    (workspace.root / "empty").mkdir()
+    answer, err = workspace.json(*words, code=2)
     assert answer["ok"] is False
     assert words[-1] in answer["error"]
     assert err == f"error: {answer['error']}\n"
@@ -97,10 +97,10 @@ CASES = """cases:
 """
 
 
-def test_cases_beside_a_bundle_pass(position: PolicyWorkspace) -> None:
+def test_cases_beside_a_bundle_pass(workspace: PolicyWorkspace) -> None:
     """PASS, the case and the time for each; exit 0."""
-    position.write("p/cases/bills.yaml", CASES)
-    answer, _ = position.json("test", "p")
+    workspace.write("p/cases/bills.yaml", CASES)
+    answer, _ = workspace.json("test", "p")
     assert (answer["ok"], answer["passed"], answer["failed"]) == (True, 2, 0)
     assert [(case["file"], case["name"], case["ok"], case["reason"]) for case in answer["cases"]] == [
         ("bills.yaml", "a small bill is paid", True, None),
@@ -108,70 +108,70 @@ def test_cases_beside_a_bundle_pass(position: PolicyWorkspace) -> None:
     ]
     assert all(case["duration_ms"] > 0 for case in answer["cases"])
     assert run(["policy", "test", "p"]) == 0
-    out = position.capsys.readouterr().out.splitlines()
+    out = workspace.capsys.readouterr().out.splitlines()
     assert out[0].startswith("PASS bills.yaml: a small bill is paid (")
     assert out[0].endswith(" ms)")
     assert out[-1].startswith("2 passed, 0 failed in ")
 
 
-def test_a_case_that_fails_is_told_with_its_reason(position: PolicyWorkspace) -> None:
+def test_a_case_that_fails_is_told_with_its_reason(workspace: PolicyWorkspace) -> None:
     """FAIL, what was expected, what came and why; exit 1."""
-    position.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50").replace("a large", "a \u202elarge"))
-    answer, _ = position.json("test", "p", code=1)
+    workspace.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50").replace("a large", "a \u202elarge"))
+    answer, _ = workspace.json("test", "p", code=1)
     assert (answer["ok"], answer["passed"], answer["failed"]) == (False, 1, 1)
     assert answer["cases"][1]["reason"].startswith("expected REQUIRE_APPROVAL, got ALLOW; ")
     assert run(["policy", "test", "p"]) == 1
-    out = position.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
     assert "FAIL bills.yaml: a \\u202elarge bill waits (" in out
     assert "     expected REQUIRE_APPROVAL, got ALLOW" in out
     assert "1 passed, 1 failed" in out
 
 
-def test_cases_are_no_part_of_the_bundle(position: PolicyWorkspace) -> None:
+def test_cases_are_no_part_of_the_bundle(workspace: PolicyWorkspace) -> None:
     """The snapshot is the same with and without them."""
-    before = position.json("check", "p")[0]
-    position.write("p/cases/bills.yaml", CASES)
-    assert position.json("check", "p")[0]["snapshot"] == before["snapshot"]
-    assert position.json("test", "p")[0]["policy_snapshot"] == before["snapshot"]
+    before = workspace.json("check", "p")[0]
+    workspace.write("p/cases/bills.yaml", CASES)
+    assert workspace.json("check", "p")[0]["snapshot"] == before["snapshot"]
+    assert workspace.json("test", "p")[0]["policy_snapshot"] == before["snapshot"]
 
 
-def test_check_runs_the_cases(position: PolicyWorkspace) -> None:
+def test_check_runs_the_cases(workspace: PolicyWorkspace) -> None:
     """Exit 1 when one fails, with its reason; a file of cases that cannot be used is a fault."""
-    position.write("p/cases/bills.yaml", CASES)
-    assert [case["ok"] for case in position.json("check", "p")[0]["cases"]] == [True, True]
+    workspace.write("p/cases/bills.yaml", CASES)
+    assert [case["ok"] for case in workspace.json("check", "p")[0]["cases"]] == [True, True]
     assert run(["policy", "check", "p"]) == 0
-    assert position.capsys.readouterr().out.endswith(", layers money, 2 cases passed\n")
-    position.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50"))
-    answer, _ = position.json("check", "p", code=1)
+    assert workspace.capsys.readouterr().out.endswith(", layers money, 2 cases passed\n")
+    workspace.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50"))
+    answer, _ = workspace.json("check", "p", code=1)
     assert (answer["ok"], [case["ok"] for case in answer["cases"]]) == (False, [True, False])
     assert run(["policy", "check", "p"]) == 1
-    out = position.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
     assert "FAIL bills.yaml: a large bill waits" in out
     assert out.endswith("1 failed case in p\n")
-    position.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
-    answer, _ = position.json("check", "p", code=1)
+    workspace.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
+    answer, _ = workspace.json("check", "p", code=1)
     assert (answer["ok"], answer["faults"][0]["file"]) == (False, "bills.yaml")
 
 
-def test_a_bundle_without_cases_is_unusable(position: PolicyWorkspace) -> None:
+def test_a_bundle_without_cases_is_unusable(workspace: PolicyWorkspace) -> None:
     """No folder, an empty one, a file that holds none or a wrong one: exit 2, since nothing was tested."""
-    _, err = position.json("test", "p", code=2)
+    _, err = workspace.json("test", "p", code=2)
     assert "put cases there" in err
-    (position.root / "p" / "cases").mkdir()
-    position.json("test", "p", code=2)
-    position.write("p/cases/bills.yaml", "cases: []\n")
-    position.json("test", "p", code=2)
-    position.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
-    answer, err = position.json("test", "p", code=2)
+    (workspace.root / "p" / "cases").mkdir()
+    workspace.json("test", "p", code=2)
+    workspace.write("p/cases/bills.yaml", "cases: []\n")
+    workspace.json("test", "p", code=2)
+    workspace.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
+    answer, err = workspace.json("test", "p", code=2)
     assert "bills.yaml:4:5: error: unknown key `expects`; did you mean `expect`?" in err
     assert len(answer["faults"]) == 4
 
 
-def test_a_broken_bundle_is_not_tested(position: PolicyWorkspace) -> None:
+def test_a_broken_bundle_is_not_tested(workspace: PolicyWorkspace) -> None:
     """Faults, exit 1, no case runs."""
-    position.write("p/cases/bills.yaml", CASES)
-    position.write("p/broken.yaml", BROKEN)
-    answer, err = position.json("test", "p", code=1)
+    workspace.write("p/cases/bills.yaml", CASES)
+    workspace.write("p/broken.yaml", BROKEN)
+    answer, err = workspace.json("test", "p", code=1)
     assert answer["ok"] is False
     assert "cases" not in answer
     assert "broken.yaml:2:41" in err
@@ -180,30 +180,30 @@ def test_a_broken_bundle_is_not_tested(position: PolicyWorkspace) -> None:
 # --- differences
 
 
-def test_check_says_in_words_what_changes(position: PolicyWorkspace) -> None:
+def test_check_says_in_words_what_changes(workspace: PolicyWorkspace) -> None:
     """`--against OLD`: exit 0 whatever changes; the same policies have no difference."""
-    position.write("q/money.yaml", RULES.replace("amount_usd_above: 100", "amount_usd_above: 900"))
-    position.write("q/actions.yaml", ACTIONS)
-    position.write("q/agents.yaml", AGENTS)
-    answer, err = position.json("check", "q", "--against", "p")
+    workspace.write("q/money.yaml", RULES.replace("amount_usd_above: 100", "amount_usd_above: 900"))
+    workspace.write("q/actions.yaml", ACTIONS)
+    workspace.write("q/agents.yaml", AGENTS)
+    answer, err = workspace.json("check", "q", "--against", "p")
     assert err == ""
-    assert answer["before"] == position.json("check", "p")[0]["snapshot"]
-    assert answer["snapshot"] == position.json("check", "q")[0]["snapshot"]
+    assert answer["before"] == workspace.json("check", "p")[0]["snapshot"]
+    assert answer["snapshot"] == workspace.json("check", "q")[0]["snapshot"]
     (sentence,) = answer["differences"]
     assert "large" in sentence
     assert "900" in sentence
     assert run(["policy", "check", "q", "--against", "p"]) == 0
-    assert position.capsys.readouterr().out.startswith(sentence + "\n")
-    assert position.json("check", "p", "--against", "p")[0]["differences"] == []
+    assert workspace.capsys.readouterr().out.startswith(sentence + "\n")
+    assert workspace.json("check", "p", "--against", "p")[0]["differences"] == []
     assert run(["policy", "check", "p", "--against", "p"]) == 0
-    assert position.capsys.readouterr().out.startswith("nothing changes\n")
+    assert workspace.capsys.readouterr().out.startswith("nothing changes\n")
 
 
-def test_broken_policies_have_no_difference(position: PolicyWorkspace) -> None:
+def test_broken_policies_have_no_difference(workspace: PolicyWorkspace) -> None:
     """Faults, exit 1; what cannot be read is exit 2."""
-    position.write("q/broken.yaml", BROKEN)
+    workspace.write("q/broken.yaml", BROKEN)
     for new, old in (("p", "q"), ("q", "p")):
-        answer, _ = position.json("check", new, "--against", old, code=1)
+        answer, _ = workspace.json("check", new, "--against", old, code=1)
         assert answer["faults"][0]["file"] == "broken.yaml"
         assert "differences" not in answer
-    position.json("check", "p", "--against", "nowhere", code=2)
+    workspace.json("check", "p", "--against", "nowhere", code=2)

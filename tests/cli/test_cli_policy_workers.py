@@ -25,17 +25,17 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
     return make_workspace(tmp_path, capsys, monkeypatch)
 
 
-def faults(position: PolicyWorkspace, workers: str, code: int) -> list[tuple[str, int, str, str]]:
+def faults(workspace: PolicyWorkspace, workers: str, code: int) -> list[tuple[str, int, str, str]]:
     """(file, line, severity, message) of each fault."""
-    position.write("workers.yaml", workers)
-    answer, _ = position.json("check", "p", "--workers", "workers.yaml", code=code)
+    workspace.write("workers.yaml", workers)
+    answer, _ = workspace.json("check", "p", "--workers", "workers.yaml", code=code)
     assert answer["ok"] is (code == 0)
     return [(fault["file"], fault["line"], fault["severity"], fault["message"]) for fault in answer["faults"]]
 
 
-def ruled(position: PolicyWorkspace, constraints: str, topics: str = "pay.*", more: str = "") -> None:
+def ruled(workspace: PolicyWorkspace, constraints: str, topics: str = "pay.*", more: str = "") -> None:
     """One rule, with its constraints in line 5."""
-    position.write(
+    workspace.write(
         "p/money.yaml",
         f"rules:\n  - id: one\n    match: {{ topics: ['{topics}'] {more} }}\n    decision: allow_with_constraints\n"
         f"    constraints: {constraints}\n",
@@ -49,18 +49,18 @@ def worker(topics: str, constraints: str = "{}", pool: str = "default", credenti
     )
 
 
-def test_workers_that_enforce_all_are_fine(position: PolicyWorkspace) -> None:
+def test_workers_that_enforce_all_are_fine(workspace: PolicyWorkspace) -> None:
     """Runtime by the worker, `read_only` by a credential set: no fault."""
-    assert faults(position, WORKERS, 0) == []
+    assert faults(workspace, WORKERS, 0) == []
 
 
-def test_what_no_worker_enforces_is_an_error_at_the_constraint(position: PolicyWorkspace) -> None:
+def test_what_no_worker_enforces_is_an_error_at_the_constraint(workspace: PolicyWorkspace) -> None:
     """File and line of the constraint, its name, rule and handler, what to do; exit 1; printed like other faults."""
     workers = WORKERS.replace(", read_only", "")
     message = "no worker enforces `read_only` of `large` for `pay.*` in pool `default`"
-    assert faults(position, workers, 1) == [("money.yaml", 6, "error", message)]
+    assert faults(workspace, workers, 1) == [("money.yaml", 6, "error", message)]
     assert run(["policy", "check", "p", "--workers", "workers.yaml"]) == 1
-    out = position.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
     assert (
         f"money.yaml:6:41: error: {message}\n    read_only\n    fix: give the worker the credential set `read_only`"
         in out
@@ -68,64 +68,64 @@ def test_what_no_worker_enforces_is_an_error_at_the_constraint(position: PolicyW
 
 
 @pytest.mark.parametrize("word", ["argument", "budget", "handler"])
-def test_a_typed_limit_needs_a_word_of_who_enforces_it(position: PolicyWorkspace, word: str) -> None:
+def test_a_typed_limit_needs_a_word_of_who_enforces_it(workspace: PolicyWorkspace, word: str) -> None:
     """`max_amount_usd` is enforced where the handler's registration says how, and nowhere else."""
-    ruled(position, "{ max_amount_usd: 10 }")
-    assert faults(position, worker("pay.*", f"{{ max_amount_usd: {word} }}"), 0) == []
-    assert len(faults(position, worker("pay.*", SHORT), 1)) == 1
+    ruled(workspace, "{ max_amount_usd: 10 }")
+    assert faults(workspace, worker("pay.*", f"{{ max_amount_usd: {word} }}"), 0) == []
+    assert len(faults(workspace, worker("pay.*", SHORT), 1)) == 1
 
 
-def test_another_worker_of_the_pool_is_enough(position: PolicyWorkspace) -> None:
+def test_another_worker_of_the_pool_is_enough(workspace: PolicyWorkspace) -> None:
     """No worker: one that enforces it in the same pool, on the same topics, suffices; in another pool it does not."""
-    ruled(position, "{ max_amount_usd: 10 }")
+    ruled(workspace, "{ max_amount_usd: 10 }")
     lacking, able = worker("pay.*", SHORT), worker("pay.bill", "{ max_amount_usd: budget }")
-    assert faults(position, lacking + able, 0) == []
+    assert faults(workspace, lacking + able, 0) == []
     other = worker("pay.*", "{ max_amount_usd: budget }", pool="other")
-    assert len(faults(position, lacking + other, 1)) == 1
+    assert len(faults(workspace, lacking + other, 1)) == 1
 
 
-def test_the_first_handler_that_takes_a_topic_is_asked(position: PolicyWorkspace) -> None:
+def test_the_first_handler_that_takes_a_topic_is_asked(workspace: PolicyWorkspace) -> None:
     """A handler behind a wider one never gets a job: what it enforces has no effect, nor does what it lacks."""
-    ruled(position, "{ max_amount_usd: 10 }", topics="pay.bill")
+    ruled(workspace, "{ max_amount_usd: 10 }", topics="pay.bill")
     able, wide = "{ topics: pay.bill, constraints: { max_amount_usd: budget } }", '{ topics: "*" }'
     head = "- pool: default\n  handles:\n"
-    assert faults(position, f"{head}    - {able}\n    - {wide}\n", 0) == []
-    assert len(faults(position, f"{head}    - {wide}\n    - {able}\n", 1)) == 1
+    assert faults(workspace, f"{head}    - {able}\n    - {wide}\n", 0) == []
+    assert len(faults(workspace, f"{head}    - {wide}\n    - {able}\n", 1)) == 1
 
 
-def test_default_constraints_and_levels_are_checked(position: PolicyWorkspace) -> None:
+def test_default_constraints_and_levels_are_checked(workspace: PolicyWorkspace) -> None:
     """`default_constraints` where a rule names none, and the rules of autonomy levels: each at its own line."""
-    position.write("p/bundle.yaml", "default_constraints:\n  max_affected_rows: 5\n")
-    position.write("p/money.yaml", "rules:\n  - { match: { topics: ['pay.*'] }, decision: allow_with_constraints }\n")
-    position.write(
+    workspace.write("p/bundle.yaml", "default_constraints:\n  max_affected_rows: 5\n")
+    workspace.write("p/money.yaml", "rules:\n  - { match: { topics: ['pay.*'] }, decision: allow_with_constraints }\n")
+    workspace.write(
         "p/levels.yaml",
         "autonomy_levels:\n  level_0:\n    name: new\n    rules:\n      - match: { topics: ['pay.*'] }\n"
         "        decision: require_approval\n        constraints: { max_affected_users: 3 }\n",
     )
-    actual = faults(position, worker("pay.*", SHORT), 1)
+    actual = faults(workspace, worker("pay.*", SHORT), 1)
     assert [(file, line) for file, line, _, _ in actual] == [("bundle.yaml", 2), ("levels.yaml", 7)]
 
 
-def test_a_topic_that_no_handler_takes_is_a_warning(position: PolicyWorkspace) -> None:
+def test_a_topic_that_no_handler_takes_is_a_warning(workspace: PolicyWorkspace) -> None:
     """At the action's topic; nothing is refused for it."""
-    position.write("p/actions.yaml", ACTIONS + '  - { topics: ["drop.*"], pool: heavy }\n')
-    assert faults(position, WORKERS, 0) == [
+    workspace.write("p/actions.yaml", ACTIONS + '  - { topics: ["drop.*"], pool: heavy }\n')
+    assert faults(workspace, WORKERS, 0) == [
         ("actions.yaml", 3, "warning", "no handler in pool `heavy` handles `drop.*`")
     ]
 
 
-def test_the_pool_of_the_action_counts(position: PolicyWorkspace) -> None:
+def test_the_pool_of_the_action_counts(workspace: PolicyWorkspace) -> None:
     """A worker of another pool enforces nothing for it."""
-    position.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], pool: heavy"))
-    ruled(position, "{ max_amount_usd: 10 }")
+    workspace.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], pool: heavy"))
+    ruled(workspace, "{ max_amount_usd: 10 }")
     able, lacking = worker("pay.*", "{ max_amount_usd: budget }"), worker("pay.*", SHORT, pool="heavy")
-    assert len(faults(position, able + lacking, 1)) == 1
+    assert len(faults(workspace, able + lacking, 1)) == 1
 
 
-def test_an_allowlist_that_no_worker_can_read_is_an_error(position: PolicyWorkspace) -> None:
+def test_an_allowlist_that_no_worker_can_read_is_an_error(workspace: PolicyWorkspace) -> None:
     """A `network_allowlist` entry that is no host, address or block would refuse every grant."""
-    ruled(position, '{ network_allowlist: ["https://api.example.com/"] }')
-    ((file, line, severity, message),) = faults(position, WORKERS, 1)
+    ruled(workspace, '{ network_allowlist: ["https://api.example.com/"] }')
+    ((file, line, severity, message),) = faults(workspace, WORKERS, 1)
     assert (file, line, severity) == ("money.yaml", 5, "error")
     assert message.startswith("`https://api.example.com/` in the allowlist is not a host, address or block")
 
@@ -143,21 +143,21 @@ def test_an_allowlist_that_no_worker_can_read_is_an_error(position: PolicyWorksp
     ],
 )
 def test_words_count_only_for_what_they_can_enforce(
-    position: PolicyWorkspace, constraints: str, by: str, fine: bool
+    workspace: PolicyWorkspace, constraints: str, by: str, fine: bool
 ) -> None:
     """A worker checks upper limits of numbers, and `false` asks for something but with `read_only` and `dry_run`."""
     types = "{ floor: { type: number, merge: max }, may_write: { type: boolean, merge: and } }"
-    position.write("p/bundle.yaml", f"constraint_types: {types}\n")
-    ruled(position, constraints)
+    workspace.write("p/bundle.yaml", f"constraint_types: {types}\n")
+    ruled(workspace, constraints)
     name = constraints.split()[1].rstrip(":")
-    assert len(faults(position, worker("pay.*", f"{{ {name}: {by} }}"), 0 if fine else 1)) == (0 if fine else 1)
+    assert len(faults(workspace, worker("pay.*", f"{{ {name}: {by} }}"), 0 if fine else 1)) == (0 if fine else 1)
 
 
-def test_several_true_constraints_need_one_set_together(position: PolicyWorkspace) -> None:
+def test_several_true_constraints_need_one_set_together(workspace: PolicyWorkspace) -> None:
     """`dry_run+read_only` is a set of its own; two sets are not it."""
-    ruled(position, "{ read_only: true, dry_run: true }")
-    assert faults(position, worker("pay.*", credentials="[dry_run+read_only]"), 0) == []
-    assert len(faults(position, worker("pay.*", credentials="[dry_run, read_only]"), 1)) == 2
+    ruled(workspace, "{ read_only: true, dry_run: true }")
+    assert faults(workspace, worker("pay.*", credentials="[dry_run+read_only]"), 0) == []
+    assert len(faults(workspace, worker("pay.*", credentials="[dry_run, read_only]"), 1)) == 2
 
 
 @pytest.mark.parametrize(
@@ -175,30 +175,30 @@ def test_several_true_constraints_need_one_set_together(position: PolicyWorkspac
     ],
 )
 def test_a_broken_manifest_is_a_fault_with_its_line(
-    position: PolicyWorkspace, workers: str, line: int, message: str
+    workspace: PolicyWorkspace, workers: str, line: int, message: str
 ) -> None:
     """Manifests are read as strictly as policies."""
-    actual = faults(position, workers, 1)
+    actual = faults(workspace, workers, 1)
     assert any(
         (file, at, severity) == ("workers.yaml", line, "error") and expected.startswith(message)
         for file, at, severity, expected in actual
     ), actual
 
 
-def test_a_manifest_that_is_not_there_is_unusable(position: PolicyWorkspace) -> None:
+def test_a_manifest_that_is_not_there_is_unusable(workspace: PolicyWorkspace) -> None:
     """Exit 2, and the one object says why."""
-    answer, _ = position.json("check", "p", "--workers", "nowhere.yaml", code=2)
+    answer, _ = workspace.json("check", "p", "--workers", "nowhere.yaml", code=2)
     assert "cannot read `nowhere.yaml`" in answer["error"]
 
 
-def test_a_workers_own_manifest_is_read(position: PolicyWorkspace) -> None:
+def test_a_workers_own_manifest_is_read(workspace: PolicyWorkspace) -> None:
     """What `build_manifest` gives, in JSON, is what the check reads."""
     handlers = [build_capability("pay.*", limits={"max_amount_usd": "order.total"}, enforces=("path_allowlist",))]
     made_by: list[dict[str, Any]] = [build_manifest("default", handlers, {"", "read_only"})]
-    position.write("p/money.yaml", RULES)
-    position.write("p/agents.yaml", AGENTS)
+    workspace.write("p/money.yaml", RULES)
+    workspace.write("p/agents.yaml", AGENTS)
     import json
 
-    (position.root / "workers.json").write_text(json.dumps(made_by))
-    answer, _ = position.json("check", "p", "--workers", "workers.json")
+    (workspace.root / "workers.json").write_text(json.dumps(made_by))
+    answer, _ = workspace.json("check", "p", "--workers", "workers.json")
     assert (answer["ok"], answer["faults"]) == (True, [])

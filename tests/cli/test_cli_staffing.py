@@ -28,52 +28,52 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
     return policy_workspace
 
 
-def check_staffing(position: PolicyWorkspace, *args: str, code: int = 0) -> tuple[str, str]:
+def check_staffing(workspace: PolicyWorkspace, *args: str, code: int = 0) -> tuple[str, str]:
     assert run(["reviewers", "list", "--check", "--policies", "p", *args]) == code
-    out, err = position.capsys.readouterr()
+    out, err = workspace.capsys.readouterr()
     return out, err
 
 
-def test_it_works_without_a_broker(position: PolicyWorkspace) -> None:
+def test_it_works_without_a_broker(workspace: PolicyWorkspace) -> None:
     """It says so, and judges by what it is told: four people keep up with forty an hour, in 45 s each."""
-    out, err = check_staffing(position, "--arrivals-per-hour", "40", "--handling-sec", "45")
+    out, err = check_staffing(workspace, "--arrivals-per-hour", "40", "--handling-sec", "45")
     assert "no measurements" in err
     assert "targets: half of the requests within 15 min, 95 % within 30 min" in out
     assert "\nops\tyes\t4\t40 (given)\t45 s (given)\tnot at all\t" in out
     assert "too many" not in out
 
 
-def test_a_target_that_cannot_hold_is_exit_1_with_what_would_make_it(position: PolicyWorkspace) -> None:
+def test_a_target_that_cannot_hold_is_exit_1_with_what_would_make_it(workspace: PolicyWorkspace) -> None:
     """The limit of the article's contract, and a queue with too much work."""
-    out, _ = check_staffing(position, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
+    out, _ = check_staffing(workspace, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
     assert "a reviewer with 40 requests has 45 s for each" in out
     assert "set `max_open_requests_per_reviewer` to 7 at most" in out
     assert "\nops\tNO\t4\t80 (given)\t4 min (given)\tever longer\tever longer\t" in out
     assert "\t6\n" in out
 
 
-def answer_of(position: PolicyWorkspace, *args: str, code: int) -> dict[str, Any]:
-    out, _ = check_staffing(position, *args, "--json", code=code)
+def answer_of(workspace: PolicyWorkspace, *args: str, code: int) -> dict[str, Any]:
+    out, _ = check_staffing(workspace, *args, "--json", code=code)
     assert out.count("\n") == 1
     document = json.loads(out)
     assert isinstance(document, dict)
     return document
 
 
-def test_a_copy_of_the_log_says_what_came_and_what_is_held(position: PolicyWorkspace) -> None:
+def test_a_copy_of_the_log_says_what_came_and_what_is_held(workspace: PolicyWorkspace) -> None:
     """One job of one was held, for a person who then approved it."""
     world = World()
     world.submit("j1", "job.deploy.web")
     world.decide("j1", "approve")
-    log = position.root / "log"
+    log = workspace.root / "log"
     log.touch()
     write_copy(log, "default", 3, {}, world.records())
-    answer = answer_of(position, "--log", str(log), code=1)
+    answer = answer_of(workspace, "--log", str(log), code=1)
     assert (answer["ok"], answer["work"]["held_share"], answer["work"]["held_place"]) == (False, 1.0, "above")
     (rule,) = answer["work"]["rules"]
     assert (rule["held"], rule["decided"], rule["approved"], rule["always_approved"]) == (1, 1, 1, False)
     assert sum(queue["requests"] for queue in answer["work"]["queues"].values()) == 1
-    out, _ = check_staffing(position, "--log", str(log), code=1)
+    out, _ = check_staffing(workspace, "--log", str(log), code=1)
     assert "held 100.0 % of 1 job (above 5 to 10 %)" in out
     assert f"{rule['rule']}\t1\t100.0 %\t1 of 1\t" in out
 
@@ -82,12 +82,12 @@ def test_a_copy_of_the_log_says_what_came_and_what_is_held(position: PolicyWorks
     "words",
     [("--since", "yesterday"), ("--log", "p/money.yaml"), ("--handling-sec", "0"), ("--arrivals-per-hour", "nan")],
 )
-def test_what_cannot_be_used_is_exit_2(position: PolicyWorkspace, words: tuple[str, ...]) -> None:
+def test_what_cannot_be_used_is_exit_2(workspace: PolicyWorkspace, words: tuple[str, ...]) -> None:
     """A text that is no time, a file that is no copy, no time at all for a decision, no number."""
-    check_staffing(position, *words, code=2)
+    check_staffing(workspace, *words, code=2)
 
 
-def test_a_bundle_with_a_fault_is_exit_1(position: PolicyWorkspace) -> None:
+def test_a_bundle_with_a_fault_is_exit_1(workspace: PolicyWorkspace) -> None:
     """And one object for machines all the same."""
-    position.write("p/broken.yaml", BROKEN)
-    assert answer_of(position, code=1)["ok"] is False
+    workspace.write("p/broken.yaml", BROKEN)
+    assert answer_of(workspace, code=1)["ok"] is False

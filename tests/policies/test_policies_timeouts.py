@@ -47,7 +47,7 @@ def test_a_rule_whose_silence_approves_is_warned_of(rule: str, expected: str | N
     assert expected is None or faults[0].message.startswith(expected)
 
 
-def test_explain_says_what_becomes_of_a_request(position: PolicyWorkspace) -> None:
+def test_explain_says_what_becomes_of_a_request(workspace: PolicyWorkspace) -> None:
     """Queue, tier, silence, people, time and permit, as the gate will write them."""
     rule = {
         "id": "r",
@@ -57,9 +57,9 @@ def test_explain_says_what_becomes_of_a_request(position: PolicyWorkspace) -> No
         "timeout_sec": 7200,
         "permit": {"uses_max": 3, "lasts_sec": 600, "budget_usd": 50},
     }
-    position.write("p/money.yaml", {"rules": [rule]})
-    position.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], reversible: false"))
-    answer, _ = position.explain({**INTENT, "payload": {"order": {"total": 5}}})
+    workspace.write("p/money.yaml", {"rules": [rule]})
+    workspace.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], reversible: false"))
+    answer, _ = workspace.explain({**INTENT, "payload": {"order": {"total": 5}}})
     assert answer["request"] == {
         "queue": "default",
         "tier": "high",
@@ -72,7 +72,7 @@ def test_explain_says_what_becomes_of_a_request(position: PolicyWorkspace) -> No
         "editable": [],
     }
     assert run(["policy", "explain", "--policies", "p", "--intent", "intent.json"]) == 0
-    out = position.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
     for words in (
         "asked in queue default, tier high, for 2 h",
         "silence expires it, and nothing runs",
@@ -82,6 +82,6 @@ def test_explain_says_what_becomes_of_a_request(position: PolicyWorkspace) -> No
         assert words in out
 
 
-def test_what_asks_nobody_has_no_request(position: PolicyWorkspace) -> None:
+def test_what_asks_nobody_has_no_request(workspace: PolicyWorkspace) -> None:
     """Nothing is said of what does not happen."""
-    assert position.explain({**INTENT, "topic": "drop.it"})[0]["request"] is None
+    assert workspace.explain({**INTENT, "topic": "drop.it"})[0]["request"] is None

@@ -97,21 +97,21 @@ def checkpoint_world(tenant: TenantFactory, kafka_dir: Path, tmp_path: Path) -> 
     "read", [lambda checkpoint_world: checkpoint_world.folding().read_current(), CheckpointWorld.read_as_process]
 )
 def test_a_restart_folds_only_what_is_new(
-    site: CheckpointWorld, read: Callable[[CheckpointWorld], ControlState]
+    checkpoint_world: CheckpointWorld, read: Callable[[CheckpointWorld], ControlState]
 ) -> None:
     """It has the same state as without a checkpoint, also after a rollback to a policy that it no longer holds."""
-    read(site)
-    assert set(site.compiled) == set("abc")
-    site.operator.command("pause", "tag:prod", None)
-    state = read(site)
-    assert (state.pauses, set(site.compiled)) == (("tag:prod",), {"c"})
+    read(checkpoint_world)
+    assert set(checkpoint_world.compiled) == set("abc")
+    checkpoint_world.operator.command("pause", "tag:prod", None)
+    state = read(checkpoint_world)
+    assert (state.pauses, set(checkpoint_world.compiled)) == (("tag:prod",), {"c"})
     assert [entry.documents for entry in state.snapshots.values()] == [None, None, documents_of("c")]
-    site.activate("a")
-    state = read(site)
+    checkpoint_world.activate("a")
+    state = read(checkpoint_world)
     assert state.active is not None
     assert state.active.documents == documents_of("a")
-    site.folding().path.unlink()
-    assert read(site).without_earlier_documents() == state
+    checkpoint_world.folding().path.unlink()
+    assert read(checkpoint_world).without_earlier_documents() == state
 
 
 def test_a_checkpoint_in_doubt_is_ignored(checkpoint_world: CheckpointWorld, monkeypatch: pytest.MonkeyPatch) -> None:
