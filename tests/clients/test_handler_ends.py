@@ -168,7 +168,7 @@ def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_pat
     """The end of the worker's zygote is the end of whatever it had begun."""
     file = tmp_path / "ticks"
     world = World(True, run_dir)
-    process = world.process("ticks_and_notes", str(file), note=lambda _: world.zygote.close())
+    process = world.process("ticks_and_notes", str(file), on_note=lambda _: world.zygote.close())
     process.start()
     assert process.wait().result is None
     until = time.monotonic() + 5  # here nobody waits for the kernel

@@ -188,7 +188,7 @@ def test_another_process_cannot_speak_for_an_attempt(sandboxed: World) -> None:
             tried.append(outside.connect_ex(("127.0.0.1", int(port))))
         process.request_stop("enough")
 
-    process = sandboxed.process("tells_its_proxy", terms=CLOSED, note=knock)
+    process = sandboxed.process("tells_its_proxy", terms=CLOSED, on_note=knock)
     process.start()
     process.wait()
     assert tried == [errno.ECONNREFUSED]

@@ -107,7 +107,7 @@ class World:
             if during is not None:
                 during(handler_process[0])
 
-        process = self.process(name, payload, terms=terms, note=note, **overrides)
+        process = self.process(name, payload, terms=terms, on_note=note, **overrides)
         handler_process.append(process)
         began = time.monotonic()
         process.start()

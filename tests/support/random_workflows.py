@@ -155,7 +155,7 @@ class Journal:
         if word == "completed":
             self.results.add(given[0])
         course = RunStateMachine(self.definition, self.run, self.values.build_names)
-        options = {"again": True} if word == "failed" and given[2] == "failed" else {}
+        options = {"can_retry": True} if word == "failed" and given[2] == "failed" else {}
         taken = getattr(course, word)(*given, **options)
         self.run = msgspec.msgpack.decode(msgspec.msgpack.encode(course.run), type=Run)
         self.effects += course.effects
