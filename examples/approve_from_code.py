@@ -1,4 +1,4 @@
-"""Approve from code: a program reads what waits for a person, and approves or denies it in that person's name.
+"""Approve from code: a program reads the open approval requests, and approves or denies them as a reviewer.
 
 `.venv/bin/python examples/approve_from_code.py` uses your `sluicegate up`, or starts a temporary one.
 """
@@ -9,7 +9,7 @@ from sluicegate import Agent, Reviewer
 from sluicegate.clients.jobs.outcomes import Handle
 
 LOST_PARCELS = {"order-17"}
-"""What your program knows and the gate does not."""
+"""Data that your program has and the gate does not."""
 
 
 def main() -> None:
@@ -26,7 +26,7 @@ def main() -> None:
                 answer = mei.approve(request.request_id, "the parcel was lost", constraints={"max_amount_usd": 300})
             else:
                 answer = mei.deny(request.request_id, "the parcel was delivered")
-            # The desk may refuse a verdict, for example of somebody who owns the agent; `message` then says why.
+            # The desk may refuse a verdict, for example from the agent's owner; `message` then says why.
             job.result(timeout_sec=5)
             print(f"  verdict {answer.status} {answer.message or ''}; the job is {job.state}")
 

@@ -122,7 +122,7 @@ class JobSubmitter:
         )
 
     def submit_initial(self, view: DeskView) -> None:
-        """Submit and approve what was approved earlier, then submit the twelve. Raises Unavailable."""
+        """Submit and approve `APPROVED_JOBS`, then submit `WAITING_JOBS`. Raises Unavailable."""
         for person, job in APPROVED_JOBS:
             decision = self.submit(job).decision(WAIT_SEC_MAX)
             with Reviewer(self._settings, person, view=view) as reviewer:

@@ -314,7 +314,7 @@ def find_durability_drift(
 
 
 def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
-    """Raises Drift if any topic differs from the table, because retention and clock are part of the evidence."""
+    """Raise TopicDrift if any topic differs from the table: audits rely on retention and timestamp type."""
     if differences := find_drift(settings, client):
         lines = "; ".join(map(str, differences[:6])) + (
             f"; and {len(differences) - 6} more" if len(differences) > 6 else ""

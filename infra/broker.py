@@ -142,7 +142,7 @@ class EmbeddedBroker:
             if is_plain_path(get_cache_folder()):
                 self._archive = ClassArchive(java, jars, get_cache_folder().absolute())
             else:
-                jars = self._link_jars(jars)  # without the archives, which only save a second
+                jars = self._link_jars(jars)  # skips the class archives, which save only a second
             if self.log_path.exists() and self.log_path.stat().st_size > LOG_BYTES_MAX:
                 self.log_path.replace(self.log_path.with_suffix(".log.1"))
             self._format_storage(java, jars)
@@ -298,7 +298,7 @@ class EmbeddedBroker:
     def _fence_killed_broker(self, java: Java, jars: list[Path], lock_fd: int) -> None:
         """Run only a controller until it has fenced the killed broker. Call this before starting the broker again.
 
-        This avoids an error of Kafka 4.3.1: a restarted broker completes open transactions. If it is fenced
+        This avoids a bug in Kafka 4.3.1: a restarted broker completes open transactions. If it is fenced
         meanwhile, it treats their partitions as deleted and writes no marker there. Then committed records, and all
         later ones, stay invisible.
         """

@@ -27,7 +27,7 @@ def ensure_embedded(settings: Settings, agents: Iterable[str] = ()) -> EmbeddedB
     """Start the embedded Kafka of the run folder and set up the tenant; the caller stops it.
 
     Passwords of an earlier start are kept. Afterwards the address is in the run folder, so `build_kafka_config` works.
-    Raises BadInput, Unavailable, Drift; then nothing is left running.
+    Raises BadInput, Unavailable, TopicDrift; then nothing is left running.
     """
     if not settings.embedded:
         raise BadInput(

@@ -1,1 +1,1 @@
-"""Where policies and streams meet: the pure steps, the human-speed applications, the projector and verify."""
+"""The services that apply policies to the event streams: the pure steps, the other services, and `verify`."""

@@ -124,7 +124,7 @@ def _announce(stack: ExitStack, status: Callable[[], Any], has_kafka: Callable[[
 
 
 def _announce_faust(name: str, settings: Settings, stack: ExitStack, running: Any) -> None:
-    kafka = stack.enter_context(closing(Probe(make_ping(build_kafka_config(settings, name)))))  # Faust does not say
+    kafka = stack.enter_context(closing(Probe(make_ping(build_kafka_config(settings, name)))))  # Faust has no check
     _announce(stack, running.status, lambda: kafka.is_healthy)
 
 
@@ -161,7 +161,7 @@ def start_projector(name: str, settings: Settings, instance: str, stack: ExitSta
         replicated=bool(settings.clickhouse_cluster),
         retention_days=settings.clickhouse_retention_days,
     )
-    check_log_format(settings, name)  # the steps learn it from their control state
+    check_log_format(settings, name)  # the steps get the format from their control state
     stack.enter_context(archiving_on_schedule(settings, name))
     stack.enter_context(run_telemetry(settings))
     service.serve(settings, tables, make_stop_event(), lambda projector: _announce(stack, projector.status))
@@ -190,13 +190,13 @@ def start_keys(name: str, settings: Settings, instance: str, stack: ExitStack) -
 
 
 def run_to_exit_code(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
-    """Do a process's work, with its log; the exit code that tells a supervisor whether to start it again."""
+    """Run ``work`` with logging, and return the exit code that tells a supervisor whether to restart."""
     from sluicegate.streams.process.logs import set_up_logs
 
     set_up_logs(name, instance)
     WATCHDOG.start()
     try:
-        read_password(settings, name)  # the file of another role would fail later, with a less helpful message
+        read_password(settings, name)  # another role's enrolment file would fail later, with a less helpful message
         with serve_health(name, settings, instance):
             work()
     except (BadInput, NewerVersion, LoginRefused) as error:
@@ -215,7 +215,7 @@ def run_to_exit_code(name: str, settings: Settings, instance: str, work: Callabl
 def serve_health(name: str, settings: Settings, instance: str) -> Iterator[None]:
     """Serve health and metrics, and keep the ready file.
 
-    Not ready before `set_health_check`, nor once it is told to stop.
+    The process is not ready before `set_health_check` is called, or after it is told to stop.
     """
     from sluicegate.streams.process.health import Health, HealthServer
 
@@ -232,29 +232,32 @@ def serve_health(name: str, settings: Settings, instance: str) -> Iterator[None]
 
 
 def set_health_check(health: Callable[[], Health]) -> Callable[[], None]:
-    """From now on ``health`` says whether this process is ready. Returns what ends that."""
+    """Register ``health`` as the readiness check of this process. Returns a function that unregisters it."""
     _REPORTS.append(health)
     return lambda: _REPORTS.remove(health)
 
 
 SEALING: Final = list_holders("payload_keys")
-"""The steps that open and seal envelopes."""
+"""The steps that encrypt and decrypt envelopes."""
 DRAWS: Final = list_holders("epoch_keys")
-"""Who draws samples, and so needs the keys of the epochs."""
+"""The services that draw samples, and so need the epoch keys."""
 AGENT_MASTER_HOLDERS: Final = list_holders("agent_master")
-"""Who checks what agents sign, and so derives their keys from the master secret."""
+"""The services that verify agents' signatures, and so derive their keys from the master secret."""
 LOGIN_READERS: Final = ("web", "keys", "oversight")
-"""Who learns from the desk which people have logged in."""
+"""The services that read the logins that the desk has accepted."""
 NAMES_KEY_HOLDERS: Final = list_holders("names_key")
-"""Who decrypts the names and addresses of those people."""
+"""The services that decrypt the names and addresses in logins."""
 SIGNERS: Final = list_holders("signing_key")
-"""What lets a job run is signed by its writer."""
+"""The services with a signing key. Every record that lets a job run is signed by its writer."""
 SUBMITTING_SERVICE: Final = "workflows"
-"""Who submits jobs of its own, and so creates new groups of encryption keys."""
+"""The service that submits its own jobs, and so creates new encryption keys."""
 
 
 def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
-    """The keys of the epochs of sampled audit. Raises BadInput without the master key, without which all is drawn."""
+    """Return the lookup for the keys of sampling epochs.
+
+    Raises BadInput if the master key is missing, because every job would then be sampled.
+    """
     master = load_audit_master(settings)
     return lambda number: derive_epoch_key(master, number)
 
@@ -308,14 +311,14 @@ class StepControl:
         self.reader.stop()
 
     def is_fresh(self) -> bool:
-        """Whether Kafka has lately said that there is no further command."""
+        """Whether Kafka has recently confirmed that there is no newer command."""
         return self.reader.age_ms <= CONTROL_AGE_MS_MAX
 
     def current(self) -> Control:
         return self._compiled(self.reader.current())
 
     def key(self, key_id: str) -> Verifier | None:
-        """The key of a person, agent or service; whoever is unknown may have been published a moment ago."""
+        """Return the key of a person, agent or service. For an unknown one, first read the latest control records."""
         return self.current().get_verifier(key_id) or self._compiled(self.reader.refresh()).get_verifier(key_id)
 
     def _compiled(self, state: ControlState) -> Control:
@@ -340,7 +343,7 @@ class StepControl:
         last = state.last_result if record.topic == COMMANDS else state.last_snapshot
         if last is None:
             return None
-        # What is active while a snapshot is folded depends on how this process read two topics: it is not said.
+        # For a snapshot the active policy is left out, because it depends on the order in which two topics were read.
         active = state.active if record.topic == COMMANDS else None
         event = Acknowledged(
             instance=self._instance,
@@ -359,7 +362,7 @@ class StepControl:
 
 
 def _start_control(name: str, settings: Settings, instance: str, stack: ExitStack) -> StepControl:
-    """A control that is kept up to date until ``stack`` ends it."""
+    """Start a `StepControl` that is kept up to date until ``stack`` closes."""
     control = StepControl(settings, name, instance, Codec(get_registry(settings.registry_url)))
     stack.callback(control.stop)
     control.start()
@@ -390,7 +393,7 @@ def _run_step(
         reaches_all = control.is_fresh() and control.key_probe.is_healthy
         return status if reaches_all else msgspec.structs.replace(status, ready=False)
 
-    control.current()  # it takes no partitions before it can decide, however long the control log is
+    control.current()  # read the whole control log before taking any partitions
     WATCHDOG.iteration_sec = lambda: engine.iteration_sec
     announce(status)
     engine.run()
@@ -410,7 +413,7 @@ def _make_health_check(status: Callable[[], Any], has_kafka: Callable[[], bool])
 
 
 def make_stop_event() -> threading.Event:
-    """What is set when this process is told to end."""
+    """Return an event that is set when this process is told to stop."""
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())

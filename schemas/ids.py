@@ -21,7 +21,7 @@ NOT_ENFORCED: Final = (
     "The agent runs this job itself. Sluicegate gives the permission and reviews what the agent reports. "
     "It cannot enforce limits, and an agent could act without asking."
 )
-"""What people are told wherever such a job is shown."""
+"""The notice that is displayed with every job that its agent runs itself."""
 BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
 

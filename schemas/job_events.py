@@ -60,7 +60,7 @@ from sluicegate.schemas.records import (
 )
 
 LATE_REPORT_MS_MAX = 70 * 3_600_000
-"""How long after its time an agent's report is still accepted: a weekend, and less than the agent API keeps a job."""
+"""How long after its deadline an agent's report is accepted: a weekend, but less than the agent API's job retention."""
 
 BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]

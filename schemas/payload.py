@@ -28,7 +28,7 @@ NONE: Final = "none"
 
 
 _LENGTHS: Final = tuple(size.to_bytes(4, "big") for size in range(2_048))
-"""Every record is framed several times, and most parts are short."""
+"""Precomputed length prefixes: every record is framed several times, and most parts are short."""
 
 
 def join_framed(*parts: bytes) -> bytes:
@@ -100,7 +100,7 @@ _DECODER: Final = json.JSONDecoder(
     parse_int=_parse_int,
 )
 _LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicates, parse_int=_parse_int)
-# Possessive, so that a string without an end is read once, too.
+# Possessive, so that even an unterminated string is scanned only once.
 _BRACKET: Final = re.compile(rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
 _ESCAPE: Final = re.compile(
     rb"\\(?:u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|(u[dD][89a-fA-F][0-9a-fA-F]{2})|.)", re.DOTALL

@@ -47,7 +47,7 @@ class Keyring(Protocol):
 
 
 class LeafKeyring:
-    """A keyring over `leaf`, which subclasses provide. It also opens envelopes without encryption."""
+    """A keyring over `leaf`, which subclasses provide. It also reads unencrypted envelopes."""
 
     def leaf(self, key_id: str) -> bytes:
         """As `Keyring.leaf`."""

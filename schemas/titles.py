@@ -1,7 +1,7 @@
 """The title of a job: a template from the policy, filled with values from the payload.
 
 A title is as secret as its payload. Its key is derived one-way from the key of the job: it is erased with the job, and
-who has it cannot read the payload.
+it cannot decrypt the payload.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, open_with, seal_with
 
 UNCONFIRMED_SEC_MAX: Final = 60.0
-"""How long decrypted titles may be kept while the key service does not say whether something was erased."""
+"""How long decrypted titles may be kept while the key service cannot be asked about erasures."""
 _TITLE_KEY_LABEL: Final = join_framed(b"sluicegate.title.v1")
 
 
@@ -57,7 +57,7 @@ class TitleReader(Protocol):
         ...
 
     def generation(self) -> str:
-        """Return a token that changes when keys are erased or restored. Cached titles must then be opened again."""
+        """Return a token that changes when keys are erased or restored. Cached titles are then stale."""
         ...
 
 
@@ -81,7 +81,7 @@ def open_title(sealed: Sealed, key: bytes | None) -> Title | None:
 
 
 class KeyringTitleReader:
-    """A `TitleReader` for those who have the keys of the jobs anyway, or need none."""
+    """A `TitleReader` for callers that already have the jobs' keys, or need none."""
 
     def __init__(self, keys: Keyring) -> None:
         self._keys = keys

@@ -31,8 +31,8 @@ PREFIX: Final = "SLUICEGATE_"
 TENANT_CHARS_MAX: Final = 20
 """The name of a changelog topic repeats the tenant for each input, and Kafka allows 249 characters."""
 PARKED_FOR_EACH_JOB: Final = 4
-"""Messages of workers that `outputs` may read before their grant after a crash. What does not fit is refused and lost,
-so this covers a start, heartbeats and an output for every open job of an agent."""
+"""Per open job, how many worker messages `outputs` can buffer if it reads them before their grant after a crash. The
+excess is refused and lost, so this covers a start, heartbeats and an output."""
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
 RESERVED: Final = frozenset(

@@ -56,7 +56,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="module", autouse=True)
 def _collected_garbage() -> Iterator[None]:
-    """Clients that a file left open go with it. What stays is modules and caches, which need no second look."""
+    """Collect the clients that a test file left open. Freeze the rest (modules, caches) so it is not scanned again."""
     yield
     gc.collect()
     gc.freeze()
@@ -65,7 +65,7 @@ def _collected_garbage() -> Iterator[None]:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave the long tests out unless they were asked for.
 
-    Tests with a broker wait much, those without calculate: run in turn, they keep all test processes busy.
+    Tests with a broker mostly wait and the others use the CPU, so interleaving them keeps all test processes busy.
     """
     if config.getoption("--clickhouse"):
         items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
@@ -83,7 +83,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def interleave_by_file(items: list[pytest.Item]) -> list[pytest.Item]:
     """All tests of a file together; after each file that needs Kafka some that do not.
 
-    Files with a `site` come late: it runs until the end, and costs a tenth of a core even while nobody uses it.
+    Files that use `api_tenant` come late: it runs until the end, and costs a tenth of a core even when idle.
     """
     files: dict[bool, list[list[pytest.Item]]] = {True: [], False: []}
     for _, group in itertools.groupby(items, lambda item: item.path):

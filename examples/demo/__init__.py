@@ -1,1 +1,1 @@
-"""What `make demo` plays: agents, reviewers and workers on a real Kafka; each line is read back from the log."""
+"""The scenes of `make demo`: agents, reviewers and workers on a real Kafka. Its output is read back from the log."""

@@ -35,9 +35,9 @@ from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
 
 DEMO_SETTINGS: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
-"""Settings with which nothing in the story takes longer than it must."""
+"""Short timeouts, to keep the demo fast."""
 SHORT_DEMO_PROCESSORS: Final = ("gate", "outputs", "desk", "keys")
-"""The processors that the six scenes need; the whole story needs all."""
+"""The processors that the six scenes need; the full demo needs all."""
 Scene = Callable[[DemoRunner], str | None]
 """One scenario of the demo. It returns the id of a job whose timeline is worth reading, or None."""
 SHORT_SCENES: Final[tuple[Scene, ...]] = (
@@ -81,7 +81,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--ready-sec", type=float, default=READY_SEC, help="how long to wait for the processors")
     parser.add_argument("--expect-sec", type=float, default=EXPECT_SEC, help="how long to wait for each event")
     options = parser.parse_args(arguments)
-    logging.getLogger("sluicegate").addHandler(logging.NullHandler())  # the story is in the log, not in these lines
+    logging.getLogger("sluicegate").addHandler(logging.NullHandler())  # the demo prints events, not log messages
     began = time.monotonic()
     try:
         missed = _play(options)

@@ -35,7 +35,7 @@ FORGED_JOB: Final = "nobody-asked"
 
 
 class Attacks:
-    """The demo's attacks. ``broker_log`` is the authorizer's log; ``worked`` is the job whose grant is copied."""
+    """The demo's attacks. ``broker_log`` is the authorizer's log; ``granted_job_id`` is the job to copy."""
 
     def __init__(self, demo: DemoRunner, broker_log: Path, granted_job_id: str) -> None:
         self._demo, self._settings, self._granted_job_id = demo, demo.settings, granted_job_id
@@ -45,7 +45,7 @@ class Attacks:
         self._grant = match[1]
 
     def _expect_acl_denial(self, description: str, login: str, topic: str, attempt: Callable[[], object]) -> None:
-        """Try it, and print the broker's own line about the refusal."""
+        """Make the attempt, and print the broker's log line about the denial."""
         try:
             attempt()
             self._demo.report_missing(f"the broker refuses it when {description}")
@@ -99,7 +99,7 @@ class Attacks:
         self._demo.expect(Refused, job_id="as-another", code="agent_mismatch")
 
     def use_an_id_again(self) -> None:
-        """An agent submits other content under an id that was judged."""
+        """An agent submits different content under a job id that was already judged."""
         agent = self._demo.agent(ATTACKER)
         agent.submit("job.crm.read", {"customer": "c-1042"}, job_id="read-customer")
         self._demo.expect(Repeated, job_id="read-customer")
@@ -154,7 +154,7 @@ class Attacks:
 
 
 def play_basic_attacks(demo: DemoRunner, broker_log: Path) -> None:
-    """Two attacks of an agent that has been taken over."""
+    """Play two attacks by a compromised agent."""
     demo.print_title(
         "An agent tries to write its own grant, and to act as another agent: both are refused, each by name"
     )

@@ -60,7 +60,7 @@ def _build_order(order_id: str, total_usd: float, age_days: int, prior_refunds: 
 
 
 def small_refund(demo: DemoRunner) -> str:
-    """Play a refund that needs nobody."""
+    """Play a refund that needs no approval."""
     demo.print_title("A small refund is routine and runs at once")
     pending = demo.agent("supporter").submit(
         REFUND, _build_order("o-7101", 45, 3, 0), job_id="refund-small", confidence=0.95
@@ -172,7 +172,7 @@ def letters(demo: DemoRunner) -> str:
     text = (demo.expect_result(written) or {}).get("text", "")
     if not text or SSN in text:
         demo.report_missing("the letter comes back without the social security number")
-    # The gate would deny a call that writes the mark of a redaction, so the agent leaves that sentence out.
+    # The gate would deny a call that contains a redaction marker, so the agent leaves that sentence out.
     text = ". ".join(sentence for sentence in text.split(". ") if "[REDACTED]" not in sentence)
     supporter.submit("job.mail.send", {"customer": ann, "text": text}, job_id="send-letter", confidence=0.9)
     demo.expect(Decision, job_id="send-letter", decision="ALLOW")

@@ -1,4 +1,4 @@
-"""What a handler may do and what may leave: outputs are redacted or held, handlers are stopped at their limits."""
+"""Scenes about outputs and limits: outputs are redacted or held, and handlers are stopped at their limits."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from sluicegate.schemas.events import AttemptEnded, Breached, Closed, Quarantine
 UNLISTED: Final = "https://paste.example/upload"
 SSN: Final = "536-90-4399"
 TOKEN: Final = "ghp_" + "R7tKq2LmZx0Pw9VbN4cYd8HsJf3GaUe1Xo5T"
-"""Made up; it only looks like one."""
+"""A fake token."""
 
 
 def register_handlers(worker: Worker) -> None:
-    """Register the handlers of these scenes; the last two do what they should not."""
+    """Register the handlers of these scenes; the last two violate their constraints."""
 
     @worker.handles("job.*.read")
     def read(call: Call) -> dict[str, Any]:

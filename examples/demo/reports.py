@@ -1,4 +1,4 @@
-"""What is asked of the log at the end of the demo: `verify`, the auditor's queries, two reports."""
+"""The checks at the end of the demo: `verify`, the auditor's queries and two reports."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ QUERIES: Final = {
 }
 TIMELINE_COLUMNS: Final = ("timestamp", "topic", "partition", "offset", "type", "outcome", "by", "reason")
 FORGED_FAULT: Final = ("foreign", "job.grants.default")
-"""The one fault in the log of the whole story: the grant that an attack altered."""
+"""The one fault in the log of the full demo: the grant that an attack altered."""
 
 
 def show_policy_impact(demo: DemoRunner, folder: Path) -> None:
-    """Judge the whole story again under a changed policy."""
+    """Judge all the demo's intents again under a changed policy."""
     demo.print_title("What a changed policy would have decided, before anyone publishes it (sluicegate policy impact)")
     files = read_folder(folder)
     active = parse_bundle(files)

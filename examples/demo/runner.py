@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class DemoRunner:
-    """Everything that was read back so far, and what was missed. Closes its clients at the end of a `with` block."""
+    """Holds the records read so far and the missing events. Closes its clients at the end of a `with` block."""
 
     def __init__(self, settings: Settings, expect_sec: float = EXPECT_SEC) -> None:
         self.settings, self.expect_sec = settings, expect_sec
@@ -65,15 +65,15 @@ class DemoRunner:
     # --- printing
 
     def print_title(self, text: str) -> None:
-        """A heading; the only text that was not read from somewhere."""
+        """Print a heading, the only text that does not come from a log."""
         print(f"\n{text}", flush=True)
 
     def print_line(self, source: str, text: str) -> None:
-        """One line of the story: where it was read, and what it says."""
+        """Print one line of output with its source."""
         print(f"  {time.monotonic() - self._started_at:6.1f} s  {source:<28} {text}", flush=True)
 
     def report_missing(self, description: str) -> None:
-        """Say that something did not happen; the demo fails for it."""
+        """Report that an expected event did not happen, which fails the demo."""
         self.failures.append(description)
         print(f"  {'':6}    DID NOT HAPPEN: {description}", flush=True)
 
@@ -121,7 +121,7 @@ class DemoRunner:
             except Undecodable:
                 continue
 
-    # --- what many scenes do
+    # --- helpers for scenes
 
     def expect_request(self, job_id: str, kind: str = "intent") -> str:
         """Wait for the approval request about this job and print it; its id, empty if it does not appear."""

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
 TOPIC: Final = "job.kb.publish"
 AGENT: Final = "apprentice"
 REVIEWED_ARTICLES: Final = 5
-"""Articles that a person reads before customers do: as many as the bundle asks for."""
+"""Articles that a person reads before customers do: as many as the policy requires for a promotion."""
 UNREVIEWED_ARTICLES: Final = 20
 SLOW_SEC: Final = 3.0
 
@@ -103,7 +103,7 @@ def demotion(demo: DemoRunner) -> str:
     demo.expect(LevelChanged, change="demoted", agent_id=AGENT)
     noted = demo.find(IncidentRecorded, agent_id=AGENT)
     job_id = "article-next"
-    for number in range(2):  # written to two topics at once: only the gate's own log says which came first
+    for number in range(2):  # written to two topics at once: only the gate's journal says which came first
         decision = demo.expect(Decision, job_id=job_id)
         if decision is None or noted is None:
             return job_id

@@ -38,7 +38,7 @@ def _expect_end(demo: DemoRunner, runs: Runs, run_id: str) -> None:
 
 
 def small_refund(demo: DemoRunner) -> str:
-    """Play the run that needs nobody."""
+    """Play the run that needs no approval."""
     demo.print_title(
         "A workflow pays a small refund: it looks the order up, decides, and pays; each step passes the gate"
     )

@@ -1,7 +1,7 @@
 """Checks a login's rights against a plan without admin access: it logs in and asks Kafka what it may do.
 
 Kafka answers for topics and groups (KIP-430), whatever rules lead to the answer. So this also finds a rule for
-`User:*`, and a cluster without an authorizer. A transactional id can only be tried.
+`User:*`, and a cluster without an authorizer. A transactional id can only be checked by using it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _COORDINATOR_ERRORS: Final = (
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
 )
-"""What a new or restarted broker answers for a moment; librdkafka does not ask again."""
+"""Transient errors of a new or restarted broker, which librdkafka does not retry."""
 _RETRY_SEC: Final = 0.1
 _HARMLESS_OPERATIONS: Final = frozenset({"DESCRIBE", "DESCRIBE_CONFIGS"})
 

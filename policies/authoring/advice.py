@@ -3,7 +3,7 @@
 The questions are here; the documents are Jinja templates in the folder `advice` beside this module. They are YAML files
 in which lines with `#:` are Jinja statements, so that parts can be left out. Empty documents are not written.
 
-With five times "no", harmless work runs without approval: people who are always asked soon approve without reading.
+If all answers are no, harmless work runs without approval: people who are always asked soon approve without reading.
 """
 
 from __future__ import annotations

@@ -52,7 +52,10 @@ class FactView(msgspec.Struct, frozen=True):
 
 
 class RuleStep(msgspec.Struct, frozen=True):
-    """The result of one rule. ``effect`` is what an open rule did; None for other rules."""
+    """The result of one rule.
+
+    A rule is `open` if a missing fact leaves its match unknown. ``effect`` is what an open rule did; None for others.
+    """
 
     id: str
     decision: DecisionKind

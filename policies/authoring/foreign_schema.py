@@ -59,7 +59,7 @@ def _resolve_reference(root: Any, reference: str) -> Any:
 
 
 def _is_loadable(part: dict[str, Any]) -> bool:
-    """Return whether it is valid, small and flat, and means the same when its JSON is read as strict YAML."""
+    """Return whether a schema part is valid, small and flat, and its JSON means the same as strict YAML."""
     text = json.dumps(part)
     if len(text) > VALUE_CHARS_MAX or text.count("[") + text.count("{") > DEPTH_MAX or any(find_schema_problems(part)):
         return False

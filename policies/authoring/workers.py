@@ -8,9 +8,9 @@ A worker's manifest is what `Worker.manifest()` gives; a file of them is a list:
         - topics: job.support.refund
           constraints: { max_amount_usd: argument, max_runtime_sec: worker, path_allowlist: handler }
 
-A job goes to the pool of its action and there to the first handler of a worker that takes its topic. For each rule and
-each such handler every constraint must be enforced, by it or by another worker of the pool that takes the same topics;
-else a grant would be refused, and that is an error here. Rules that need a tag are checked only against actions that
+A job goes to the pool of its action, where a worker runs the first handler that matches its topic. That handler, or
+another worker of the pool with the same topics, must enforce every constraint of the rule. Otherwise the grant would be
+refused, so this check reports an error. Rules that need a tag are checked only against actions that
 carry it, if there are any: an agent that adds the tag to another job only restricts its own job.
 """
 

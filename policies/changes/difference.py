@@ -253,7 +253,7 @@ def _diff_whole_layer(
             LAYERS, f"{label} was removed, with {count} rule{'s' * (count != 1)}", is_enforced and removing_widens
         )
     elif modes[0] != modes[1]:
-        if modes[1] == "enforce":  # its topics had the default, or ran freely
+        if modes[1] == "enforce":  # before, its topics got the default decision or were unrestricted
             wider = adding_widens and not old.get("observed_topics")
         else:
             wider = removing_widens or bool(new.get("observed_topics"))

@@ -1,7 +1,7 @@
 """Compare two plain documents key by key, and decide whether a change may allow more.
 
-A change counts as wider unless the key is known to be harmless in that direction, because one mark too many is better
-than one too few.
+A change counts as wider unless the key is known to be harmless in that direction, because a false positive is better
+than a missed change.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Widening = Literal["higher", "lower", "shorter", "gained", "lost", "any", "none"
 `shorter` is like `lower`, but for keys with a default: an added value may be lower than the default.
 """
 Widenings = Sequence[tuple[Glob, Widening]]
-"""By key path, the first match; `any` without a match."""
+"""The `Widening` for each pattern of key paths. The first match applies; the default is `any`."""
 
 E = TypeVar("E")
 

@@ -32,7 +32,7 @@ class PromotionCriteria(StrictModel):
 
 
 class Drift(StrictModel):
-    """The usual error rate and the feared one that the test must detect. The threshold is in nats."""
+    """A drift test: the usual error rate and the higher one that it must detect. The threshold is in nats."""
 
     usual_error_rate: OpenRate
     feared_error_rate: OpenRate

@@ -1,4 +1,4 @@
-"""The parts of `reviewers.yaml` about logging in: the enrolled web UIs, the OIDC provider, and what its groups give."""
+"""The login settings in `reviewers.yaml`: the enrolled web UIs, the OIDC provider, and the rights of its groups."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ Claim = Annotated[ProviderString, AfterValidator(_check_claim)]
 
 
 class PageEntry(StrictModel):
-    """What one enrolled web UI may do."""
+    """The permissions of one enrolled web UI host: an entry of `pages` in `reviewers.yaml`."""
 
     people: list[PersonId] | Literal["all"] = []
-    """Whom it may log in by link or token, and sign for; never somebody with an account at the provider."""
+    """The people it may log in by link or token, and sign for. This never covers a person with an OIDC account."""
     oidc: bool = False
-    """Whether it may report logins at the provider, and sign for those people."""
+    """Whether it may report OIDC logins, and sign for those people."""
     may_pause: bool = False
     """Whether it may pause, resume, stop and revoke jobs; `streams/control/web_commands.py` reads this."""
 
@@ -78,7 +78,7 @@ class OidcEntry(StrictModel):
     groups_claim: Claim = "groups"
     groups: Annotated[dict[ProviderString, GroupEntry], Field(max_length=GROUPS_MAX)] = {}
     recheck_sec: Annotated[int, Field(ge=1, le=3_600)] = 300
-    """How old the provider's last answer may be when the web UI serves a person."""
+    """The maximum age of the provider's last response when the web UI serves a person."""
     valid_sec: Annotated[int, Field(ge=60, le=86_400)] = 28_800
     """How long the desk accepts a login that is recorded in the log.
 

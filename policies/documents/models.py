@@ -142,7 +142,7 @@ class Sampling(StrictModel):
 
 
 class Mandatory(StrictModel):
-    """Actions that people always review."""
+    """Actions that are always audited."""
 
     match: Match
 
@@ -156,7 +156,7 @@ class Audit(StrictModel):
     due_sec: Seconds = 86_400
     """After how many seconds a sample without a review moves to another queue, and again after the same time."""
     escalation: Name | None = None
-    """That queue; by default the default queue."""
+    """The queue for overdue samples; the default queue if unset."""
 
 
 class AuditDocument(StrictModel):

@@ -1,7 +1,7 @@
 """Title templates such as `Deploy {service} to {environment}`, and how a payload fills them. Pure.
 
-`verify` makes each title again, so the same payload must always give the same title. That is why characters are listed
-here: the categories of `unicodedata` change with the version of Python.
+`verify` renders each title again, so the same payload must always give the same title. That is why characters are
+listed here: the categories of `unicodedata` change with the version of Python.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class TitleTemplate:
         self._stakes = [compile_path(path) for path in stakes]
 
     def render(self, payload: Any) -> Title | None:
-        """Render the title for a payload; None if it has none of the values, because then the topic says more."""
+        """Render the title for a payload; None if it has none of the values, because the topic is then more useful."""
         pieces = [part if isinstance(part, TitlePart) else _to_piece(read_path(payload, part)) for part in self._parts]
         stakes = [piece.text for steps in self._stakes if (piece := _to_piece(read_path(payload, steps))).quoted]
         if self._has_values and not stakes and not any(piece.quoted for piece in pieces):

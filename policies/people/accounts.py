@@ -54,7 +54,7 @@ def merge_accounts(reviewers: ReviewersDocument, accounts: Mapping[str, Account]
     members = {name: list(queue.members) for name, queue in reviewers.queues.items()}
     for person_id, account in accounts.items():
         groups = [reviewers.oidc.groups[name] for name in account.groups if name in reviewers.oidc.groups]
-        # People choose their names, so a name alone must not pass for that of somebody else.
+        # People choose their names, so a name alone must not let them impersonate somebody else.
         name = f"{account.name} ({person_id[-6:]})" if account.name else person_id
         person = people.get(person_id) or ReviewerEntry.model_construct(id=person_id, name=name)
         changes = {

@@ -172,7 +172,7 @@ def list_claimable(
         return (due_ms - at_ms) / TIER_WEIGHTS[request.tier] if due_ms > at_ms else 0.0
 
     claimable = [request for request in requests if is_claimable(request)]
-    # Two stable sorts: a tuple for each request would start the garbage collector, which then stalls a web UI.
+    # Two stable sorts: a tuple for each request would trigger the garbage collector, which then stalls a web UI.
     claimable.sort(key=attrgetter("created_at_ms"))
     return sorted(claimable, key=weighted_time_left)
 

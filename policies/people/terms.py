@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 AUDITOR: Final = "auditor"
 """The role of people who check decisions. They may not decide anything themselves."""
 LEAD: Final = "lead"
-"""The role of people who may return or reassign requests that others hold, and tell others to rest."""
+"""The role of people who may return or reassign requests that others hold, and order others to take a break."""
 ESCALATION_CHAIN_MAX: Final = 8
 """How many queues a request may pass through, including the first one."""
 REST_GAP_MS: Final = 30 * 60 * 1000
@@ -51,7 +51,7 @@ class DeskTerms:
         self._documents = contract, reviewers
         self.oidc = reviewers.oidc
         self.accounts: Mapping[str, Account] = map_accounts_to_people(reviewers, accounts)
-        """Those who have logged in at the provider, by person id."""
+        """The accounts of people who have logged in with OIDC, by person id."""
         reviewers = merge_accounts(reviewers, self.accounts)
         policy = None if contract is None else contract.approval_queue_policy
         fatigue = None if contract is None else contract.fatigue_controls
@@ -119,7 +119,7 @@ class DeskTerms:
     def can_serve(self, person: str, queue: str, skills_of: str | None = None) -> bool:
         """Return whether a person may decide requests in a queue, not counting deputies.
 
-        Everybody may decide in a queue without a description. ``skills_of`` names the queue whose skills are needed
+        Everybody may decide in an undefined queue. ``skills_of`` names the queue whose skills are needed
         when the request came from another one.
         """
         queue_entry, reviewer = self._queues.get(queue), self._people.get(person)
@@ -166,12 +166,12 @@ class DeskTerms:
 
     @property
     def people(self) -> Iterable[ReviewerEntry]:
-        """Everybody with a key."""
+        """All people who have a signing key."""
         return [person for person in self._people.values() if person.public_key is not None]
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The described queues, sorted."""
+        """The defined queues, sorted."""
         return tuple(sorted(self._queues))
 
     def list_members(self, queue: str) -> tuple[str, ...]:

@@ -47,8 +47,8 @@ class Action(msgspec.Struct, frozen=True):
     window_groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
-    """Who reads the output. For a tool that the agent runs itself, the default is the agent's model, which cannot
-    answer a mail or pay a bill without the address or the account."""
+    """Who reads the output. For a tool that the agent runs itself, the default is the agent's model, which needs
+    unredacted addresses and account numbers to answer a mail or pay a bill."""
     phrases: bool = False
     """Whether phrases found in a payload add risk tags."""
     payload_schema: PayloadSchema | None = None

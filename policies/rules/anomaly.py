@@ -39,7 +39,7 @@ COLD_START_EVENTS: Final = 300
 ScoreSource = Literal["own", "pooled", "cold_start"]
 
 FORMAT_VERSION: Final = 1
-"""The version of the bytes and of the bins. Sketches of different versions cannot be mixed."""
+"""The version of the binary format and of the bins. Sketches of different versions cannot be mixed."""
 
 _EVENT_WEIGHT: Final = 16
 """What one event adds to a count. It is more than 1, so that old events decay gradually when counts are halved."""
@@ -48,7 +48,7 @@ _FEATURE_EVENTS_MAX: Final = 2_000
 _SCORE_EVENTS_MAX: Final = 2_000
 """The same for the counts of past strangeness. Half of it is still enough for a p-value of 0.1 %."""
 _PRIOR: Final = 2
-"""What every bin counts before the first event (additive smoothing): an eighth of an event, so that a bin without
+"""The initial count of every bin (additive smoothing): an eighth of an event, so that a bin without
 events stands out from a rare one.
 """
 

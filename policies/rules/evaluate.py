@@ -159,7 +159,7 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
         if rule.tests:
             try:
                 missing = find_missing_facts(rule.tests, facts)
-            except Exception as error:  # noqa: BLE001 (whatever a rule does, a judgement must come out)
+            except Exception as error:  # noqa: BLE001 (a failing rule must not prevent a judgement)
                 _count_error(rule, error, tally)
                 continue
             if missing is None:

@@ -53,9 +53,9 @@ _TARGET_CHARS_MAX: Final = 4_096
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """The raw values that the features are computed from. They come from trusted data only.
 
-    ``recent_count`` are the agent's intents within the last 10 minutes, this one included. ``amount_usd`` and
+    ``recent_count`` counts the agent's intents in the last 10 minutes, this one included. ``amount_usd`` and
     ``affected_users`` are facts of the platform team's mapping, None where the payload has none. ``shape`` is
-    ``shape_of(payload)``, ``target`` is ``target_of(value)``, None where the mapping names no target.
+    ``hash_shape(payload)``, ``target`` is ``hash_target(value)``, None where the mapping names no target.
     """
 
     at_ms: int

@@ -50,7 +50,7 @@ _FIX_INLINE: Final = "put the schema under `$defs` at the top, and write `$ref: 
 _NO_CHECK: Final = (_TEXT | _FLAG | {"$defs", "$schema", "default", "examples"}) - {PATTERN, "uniqueItems"}
 INLINED_PARTS_MAX: Final = 10_000
 INLINED_DEPTH_MAX: Final = 40
-"""How many schemas the references of one payload schema may stand for, and how deep these may lie."""
+"""The maximum number and nesting depth of subschemas after the references of a payload schema are inlined."""
 _FIX_REMOVE: Final = "remove it; it has no effect"
 UNSUPPORTED_KEYWORDS: Final = {
     **dict.fromkeys(("$ref", "$dynamicRef", "$recursiveRef"), _FIX_INLINE),

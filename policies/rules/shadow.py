@@ -174,7 +174,7 @@ class _RuleGroup:
         self._globs = [Glob(pattern) for pattern in sorted(space.patterns - self._literals)]
         self._interval_fact = next(iter(space.intervals)) if len(space.intervals) == 1 and not space.flags else None
         self._members: list[tuple[int, _MatchSpace]] = []
-        # For each fact, the ranges that lie in no other range, by their lower end. Their upper ends rise too.
+        # For each fact, the ranges not contained in another, sorted by lower bound and so also by upper bound.
         self._lows: list[float] = []
         self._highs: list[float] = []
 

@@ -248,7 +248,7 @@ class CompiledPolicy:
     def get_web_entry(self, member_id: str, name: str) -> PageEntry:
         """Return what an enrolled web UI may do; nothing if `reviewers.yaml` does not list it.
 
-        An operator can give its name to a new key. So where policies need a sign-off, only its member id counts.
+        An operator can enrol a new key under the same name. So if policies need a sign-off, only the member id counts.
         """
         by_name = self._web_entries.get(name) if self.sign_off is None else None
         return self._web_entries.get(member_id) or by_name or PageEntry()
@@ -448,7 +448,7 @@ def _match_built_in_rules(subject: Subject, action: Action) -> Iterator[tuple[Ru
     if subject.changed_tool is not None:
         reason = "The tool's definition has changed since it was allowed; `tool_changed` in the context shows how"
         rule = _make_built_in_rule(ACTIONS_LAYER, TOOL_CHANGED, "REQUIRE_APPROVAL", reason)
-        # With the hash, an approval that also covers later calls ends at the next change.
+        # The rule includes the hash, so a permit for later calls ends when the tool changes again.
         rule.content_hash = subject.changed_tool
         yield rule, "tool_definition" in action.observed_fields
     if subject.writes_mark:

@@ -1,4 +1,4 @@
-"""Validate `pages` and `oidc` in `reviewers.yaml`, above all that one human cannot act under two reviewer ids."""
+"""Validate `pages` (the web UI hosts) and `oidc` in `reviewers.yaml`, so that nobody has two reviewer ids."""
 
 from __future__ import annotations
 

@@ -329,7 +329,7 @@ def _iter_ids(list_name: str, entries: Any) -> Iterator[tuple[Path, str]]:
 
 
 def _check_unique(source: Source, names: Iterable[tuple[Path, str]]) -> None:
-    """Check that no two names are the same, or differ only in capitals: people would take them for the same."""
+    """Check that no two names are the same, or differ only in case, because people would confuse them."""
     seen: dict[str, str] = {}
     for path, name in names:
         first = seen.get(name.casefold())

@@ -91,7 +91,7 @@ _REFERENCES: Final[NameLocations] = {
         "audit.routing.~": "category",
     },
     ContractDocument: {**_list_match_locations("routes.*"), "routes.*.agents.*": "agent", "routing.~": "category"},
-    docs.ActionsDocument: {"actions.*.topics.*": "topic"},  # an entry that only gives a title declares nothing
+    docs.ActionsDocument: {"actions.*.topics.*": "topic"},  # a title-only entry declares no topic
     docs.AgentsDocument: {
         "agents.*.id": "workflow",
         "agents.*.owner": "person",

@@ -45,7 +45,7 @@ VIOLATION_EVENTS: Final = ("policy_violation", "safety_incident")
 FINISHED_MIN: Final = 20
 """How many jobs must be finished before an error rate can demote."""
 SLICES_MAX: Final = 168
-"""How many slices a review period has: one per hour for the week in the article."""
+"""How many slices a review period has: one per hour for a period of a week."""
 DAY_MICROS: Final = 86_400_000_000
 _CONFIDENCE: Final = Fraction(95, 100)
 _EXACT: Final = Context(prec=50)
@@ -69,7 +69,7 @@ class ScoredJob(msgspec.Struct, omit_defaults=True):
     success_period: int = 0
     """The counting period (`TrustScore.period_number`) in which it was a success."""
     labelled_at_change: int = -1
-    """The level (`TrustScore.level_changes`) at which it was found correct; -1 if it was not."""
+    """The value of `TrustScore.level_changes` when it was found correct; -1 if it was not."""
 
 
 class TrustCounts(msgspec.Struct, frozen=True):
@@ -108,7 +108,7 @@ class TrustScore(msgspec.Struct, omit_defaults=True):
     drift: int = 0
     """The sum of a sequential test for drift, in millionths of a nat."""
     period_number: int = 0
-    """How often counting has started again."""
+    """How many times the counts were reset."""
     level_changes: int = 0
     """How often the level has changed."""
 
@@ -138,7 +138,7 @@ class EProcess:
         """Return whether there is enough evidence."""
         return right >= self.count_required_labels(wrong)
 
-    @lru_cache(maxsize=1_024)  # noqa: B019  # as many as there are documents that name evidence
+    @lru_cache(maxsize=1_024)  # noqa: B019  # there is only one instance per document with `evidence`
     def count_required_labels(self, wrong: int) -> int:
         """Return how many actions must be labelled correct with this many errors."""
         missing = _EXACT.subtract(self._log_threshold, _EXACT.multiply(self._log_ratio_wrong, wrong))
@@ -382,7 +382,7 @@ def _change_level(score: TrustScore, change: LevelChangeKind, level: int, reason
 
 
 def set_score_level(score: TrustScore, level: int) -> TrustCounts:
-    """Set the level, and start all counts again. Returns the old counts."""
+    """Set the level and reset all counts. Returns the old counts."""
     before = get_counts(score)
     _reset_counts(score)
     score.level, score.requested_level, score.labelled_correct, score.level_errors = level, None, 0, 0

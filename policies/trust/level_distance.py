@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from sluicegate.policies.trust.autonomy import AutonomyTerms, TrustEvent, TrustEventKind, TrustScore
 
 JOBS_MAX: Final = 10**9
-"""More jobs than this count as never."""
+"""A level that needs more jobs than this counts as unreachable."""
 
 
 class LevelDistance(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,7 +32,7 @@ class LevelDistance(msgspec.Struct, frozen=True, kw_only=True):
     after_errors: int | None
     after_violation: int | None
     after_incident: int | None
-    """The level after each of these; None if it stays."""
+    """The level after those errors, after a violation and after an incident; None if it does not change."""
 
 
 def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:

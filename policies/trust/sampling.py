@@ -102,7 +102,7 @@ class AuditTerms:
         return _ONE
 
     def _find_stratum(self, tags: frozenset[str]) -> tuple[str, Decimal]:
-        """Return the heaviest tag and its weight; of equal ones the first, which in a snapshot is by name."""
+        """Return the tag with the highest weight, and that weight. On a tie the first wins; snapshots sort by name."""
         heaviest: tuple[str, Decimal] | None = None
         for tag, weight in self.weights.items():
             if tag in tags and (heaviest is None or weight > heaviest[1]):

@@ -57,7 +57,7 @@ def find_coverage_gaps(branches: Mapping[str, When | None]) -> tuple[Gap, ...]:
         assignment = dict(zip(usages, values, strict=True))
         matching = _find_matching_branches(conditions, assignment)
         if matching is None:
-            never_matched.clear()  # where one branch is unclear, nothing is known about the others
+            never_matched.clear()  # if one branch cannot be evaluated, the others are unknown too
             continue
         for name in matching:
             never_matched.pop(name, None)
@@ -67,7 +67,7 @@ def find_coverage_gaps(branches: Mapping[str, When | None]) -> tuple[Gap, ...]:
 
 
 def _find_matching_branches(conditions: Mapping[str, When], assignment: Mapping[Path, Any]) -> tuple[str, ...] | None:
-    """Return the branches that match these values; None when one is unclear, because then people are asked."""
+    """Return the branches that match these values; None if one cannot be evaluated, as people then decide."""
     try:
         values = {name: when.evaluate_with(assignment.__getitem__) for name, when in conditions.items()}
     except ExpressionError:
@@ -137,7 +137,7 @@ def _normalize_paths(first: Path, second: Path) -> tuple[Path, Path]:
 
 
 def _pick_test_values(path: Path, usage: _PathUsage) -> list[Any]:
-    """Pick one value from each region; none if constants of different types are compared, which is always unclear."""
+    """Pick one value from each region; none if constants of different types are compared, which always fails."""
     scalars = [constant for constant in usage.constants if constant is not None]
     kinds = {type(scalar) for scalar in scalars}
     if len(kinds) > 1:

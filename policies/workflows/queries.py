@@ -87,7 +87,7 @@ class RunQueries:
                 } - visited
                 visited |= before
                 stack += before
-        if is_final:  # nothing before these steps was refused or will be, so a long chain is followed once
+        if is_final:  # cache it: no earlier step was or will be refused, so a long chain is walked once
             self._blocked_cache |= dict.fromkeys(visited, False)
         return False
 
@@ -133,7 +133,7 @@ class RunQueries:
     def _is_waiting(self, *, to_undo: bool = True) -> bool:
         """Whether the run waits for anything.
 
-        Steps that it went on without matter only if everything must be undone.
+        Steps that the run no longer waits for count only if everything must be undone.
         """
         states = self.run.steps.values()
         return any(

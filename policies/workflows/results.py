@@ -23,7 +23,7 @@ INTEGER_MAX: Final = 10**34
 class LazyMapping(Mapping[str, Any]):
     """A mapping whose values are computed on access.
 
-    A value that raises ExpressionError is missing; Lost is passed on.
+    A value that raises ExpressionError is missing; ValueLostError propagates.
     """
 
     def __init__(self, factories: Mapping[str, Callable[[], Any]]) -> None:
@@ -45,7 +45,7 @@ class LazyMapping(Mapping[str, Any]):
 
 
 class RunValues:
-    """The values of one run. ``trigger`` and ``result`` (of an action, by name) raise Unclear without a value."""
+    """The values of one run. ``trigger`` and ``result`` (of an action, by name) may raise ExpressionError."""
 
     def __init__(self, definition: Definition, trigger: Callable[[], Any], result: Callable[[str], Any]) -> None:
         self._definition = definition
@@ -98,7 +98,7 @@ class RunValues:
             return {name: _to_plain_json(expression.value(names)) for name, expression in step.input.items()}
         merged = _to_mapping("trigger", self._get_start_payload(run, step.parent))
         for name in self._find_input_steps(run, step):
-            with suppress(ValueAbsentError):  # other cases are faults: changed data must not silently be the old data
+            with suppress(ValueAbsentError):  # other errors propagate, so stale data is never used silently
                 merged |= _to_mapping(
                     name,
                     _to_plain_json(self._get_compensated_result(run, step))

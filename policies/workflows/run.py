@@ -10,8 +10,8 @@ from sluicegate.policies.documents.definition import Definition
 from sluicegate.schemas.records import RunOutcome, StepEventKind
 
 Phase = Literal["waiting", "running", "asked", "held", "again", "leaving", "over"]
-"""``held``: a condition whose approval has control. ``again``: failed, and will be retried. ``leaving``: withdrawn; if
-it still takes effect, it is undone.
+"""``asked``: waits for people. ``held``: a condition that waits for an approval step. ``again``: failed, and will be
+retried. ``leaving``: withdrawn; if it still takes effect, it is undone.
 """
 StepOutcome = Literal["done", "skipped", "failed", "denied", "expired", "withdrawn"]
 TimerKind = Literal["timeout", "again", "wait"]
@@ -48,7 +48,7 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     may_finish_late: bool = False
     """For an action after its timeout that can be undone: it may still take effect."""
     review_step: str | None = None
-    """For a condition that is held: the approval that has control."""
+    """For a condition that is ``held``: the approval step that it waits for."""
 
 
 class Run(msgspec.Struct, kw_only=True, omit_defaults=True):

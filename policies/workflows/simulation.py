@@ -161,7 +161,7 @@ class _Simulation:
         self._last_answers: dict[str, Answer] = {}
         self._events: list[SimulatedEvent] = []
         self._scheduled: list[tuple[float, int, Callable[[], None], bool]] = []
-        """Future events: the time, the order, what happens, and whether it only extends the time of the run."""
+        """Scheduled events: time, order, callback, and whether it only extends the run's timeout."""
         self._sequence = itertools.count()
         self._now = 0.0
         values = RunValues(definition, self._get_trigger, self._get_result)
@@ -178,7 +178,7 @@ class _Simulation:
         return SimulationResult(self._machine.run.outcome or "waiting", self._events)
 
     def _is_idle(self) -> bool:
-        """Whether nothing can happen any more, except that people extend the time of the run again and again."""
+        """Whether no event is left except repeated extensions of the run's timeout."""
         name = _get_run_name(self._definition)
         return (
             self._answer_counts[name] > 0

@@ -52,8 +52,8 @@ class RunStateMachine(StepScheduler):
                 self.advance()
                 state = self.run.steps[name]
                 if state.phase != "asked":
-                    return True  # withdrawn because of what happened since
-            else:  # they had approved, and were asked again for one more attempt
+                    return True  # the step was withdrawn in the meantime
+            else:  # reviewers approved it earlier, and were asked again for this attempt
                 self._record(approval, "approved")
             state.phase, state.is_approved = "running", True
             self._record(name, "started")

@@ -3,8 +3,8 @@
 - A step starts when all steps that it depends on have finished and not all of them were skipped. If something leads to
   it (a branch, a ``next``, a parallel step), that must have happened too. Steps that nothing can lead to any more are
   skipped.
-- A condition takes the one branch that matches. If none or several match, or one is unclear, people decide: through the
-  branch to an approval, else under the name of the condition. A missing value is never false.
+- A condition takes the one branch that matches. If none or several match, or one raises an error, people decide:
+  through the branch to an approval, else under the name of the condition. A missing value is never false.
 - If exactly one action starts after an approval, its intent asks for the approval: one request at the gate, together
   with the rules of the gate. An approval without ``next`` returns control to the condition that led to it.
 - A step that is denied, expired or failed ends the run, unless a parallel step around it can still succeed. Then the

@@ -2,7 +2,7 @@
 
 They always end: the only function is `has`, there are no loops, and length, depth and digits are limited. A missing
 value or a value of a wrong type raises `ExpressionError` and is never false. AND is false when one side is false, and
-OR is true when one side is true, even if the other side is unclear. So `has(x) AND x > 3` works, and the order of the
+OR is true when one side is true, even if the other side raises. So `has(x) AND x > 3` works, and the order of the
 sides does not matter.
 """
 
@@ -56,7 +56,7 @@ GRAMMAR: Final = r"""
 ?test: sum
     | sum COMPARE sum -> compared
     | sum _IN sum -> contained
-    | sum _NOT _IN sum -> left_out
+    | sum _NOT _IN sum -> not_in
 ?sum: product (SIGN product)* -> computed
 ?product: signed (FACTOR signed)* -> computed
 ?signed: SIGN signed -> signed
@@ -239,7 +239,7 @@ class _TermBuilder(Transformer_NonRecursive[Token, Term]):
     def compared(self, meta: Meta, parts: list[Any]) -> Term:
         return self._build_term("compared", meta, (parts[0], parts[2]), str(parts[1]))
 
-    def left_out(self, meta: Meta, parts: list[Term]) -> Term:
+    def not_in(self, meta: Meta, parts: list[Term]) -> Term:
         return self._build_term("negated", meta, [self._build_term("contained", meta, parts)])
 
     def bracketed(self, meta: Meta, parts: list[Term]) -> Term:
@@ -341,7 +341,7 @@ def _evaluate(term: Term, text: str, lookup: PathLookup) -> Any:
 
 
 def _evaluate_and_or(term: Term, text: str, lookup: PathLookup) -> bool:
-    """Evaluate OR (true if one part is) or AND (false if one is); otherwise one unclear part makes it unclear."""
+    """Evaluate OR (true if one part is) or AND (false if one is); otherwise an error in any part is raised."""
     decisive = term.kind == "either"
     first_error: ExpressionError | None = None
     for part in term.parts:

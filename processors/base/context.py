@@ -113,7 +113,7 @@ class WriteBuffer:
         self._writes[name] = None
 
     def get_change(self, name: str) -> tuple[bytes | None, bytes | None]:
-        """The value before and after this step's writes; twice None if there is none."""
+        """The value before and after this step's writes; (None, None) if it was not written."""
         return (self._store.get(name), self._writes[name]) if name in self._writes else (None, None)
 
     def flush(self) -> None:
@@ -182,7 +182,7 @@ class StepContext(Generic[C_co]):
         return None if raw is None else get_decoder(cls).decode(raw)
 
     def get_change(self, name: str, cls: type[S]) -> tuple[S | None, S | None]:
-        """An entry as it was before this step, and as it is now; twice None if this step has not written it."""
+        """Return an entry before and after this step's writes; (None, None) if this step has not written it."""
         before, after = (None if raw is None else get_decoder(cls).decode(raw) for raw in self._store.get_change(name))
         return before, after
 
@@ -425,7 +425,7 @@ class ProcessorStep:
             raise  # the input is read again
         except (OutputTooLarge, RecordTooLarge) as error:
             return self._dead_letter(store, record, control, key, event, "oversize", str(error))
-        except Exception as error:  # noqa: BLE001  # a bug in a step: refuse, keep the input, name the bug
+        except Exception as error:  # noqa: BLE001  # a bug in a step: dead-letter the input with the error
             return self._dead_letter(store, record, control, key, event, "step_failed", _describe_error(error))
 
     def _choose_journal_key(self, record: Record) -> tuple[str, str | None]:

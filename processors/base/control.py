@@ -40,7 +40,7 @@ from sluicegate.streams.keys.members import Member, find_signing_member, has_con
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 RESOLUTIONS_TOPIC = "approval.resolutions"
-"""The desk signs them, because they let jobs run."""
+"""The desk signs resolutions, because they let jobs run."""
 INTENTS_TOPIC = "job.intents"
 COMPILE_CACHE_SIZE = 16
 """How many compiled snapshots are kept, so that a rollback needs no compiling."""
@@ -57,7 +57,7 @@ def _compile_snapshot(digest: str, documents: str) -> CompiledPolicy:
 def load_snapshot_terms(snapshot: Snapshot) -> SnapshotTerms | None:
     """Return a snapshot's control settings, or None if it does not compile or does not match its digest.
 
-    The activation of such a snapshot is refused. Every process folds what a publisher wrote, so this never raises.
+    The activation of such a snapshot is refused. This never raises, because every process reads every snapshot.
     """
     return _load_terms(snapshot.digest, snapshot.documents)
 
@@ -107,9 +107,9 @@ class Control:
         self.signer = signer
         """Signs grants, resolutions or logins; only gate and desk have one."""
         self.keys: Keyring = NoKeyring() if keys is None else keys
-        """Opens and seals envelopes. Raises KeyErased for an erased key."""
+        """Encrypts and decrypts envelopes. Raises KeyErased for an erased key."""
         self.names_key = names_key
-        """Opens the names in logins. Without it, people are known by their ids only."""
+        """Decrypts the names in logins. Without it, people are known by their ids only."""
         self._desk_by_logins: dict[bytes, DeskTerms] = {}
         self._epoch_keys = epoch_keys
         self._epoch_key_cache: dict[int, bytes | None] = {}
@@ -145,7 +145,7 @@ class Control:
         return self._desk_terms(self.state.logins.values())
 
     def with_logins(self, digest: bytes, read_logins: Callable[[], Iterable[LoginAccepted]]) -> Control:
-        """This control with the logins of the desk's own state. They are read only if their ``digest`` is new."""
+        """Return a copy that includes the logins in the desk's state. They are read only if ``digest`` is new."""
         if digest not in self._desk_by_logins:
             self._desk_by_logins.clear()
             self._desk_by_logins[digest] = self._desk_terms(read_logins())
@@ -154,20 +154,23 @@ class Control:
         return control
 
     def _desk_terms(self, logins: Iterable[LoginAccepted]) -> DeskTerms:
-        """What a web UI has reported stops counting when it is revoked, or taken out of the policy."""
+        """Build the desk's terms with these logins.
+
+        Logins from a web UI that is revoked or not in the policy are ignored.
+        """
         accounts = []
         for login in sorted(logins, key=lambda login: login.subject):
-            page = self.state.members.get(login.member_id)
+            web_host = self.state.members.get(login.member_id)
             if (
-                page
-                and page.is_valid_at(None)
-                and self.policy.can_report_logins(login.member_id, page.name, login.issuer)
+                web_host
+                and web_host.is_valid_at(None)
+                and self.policy.can_report_logins(login.member_id, web_host.name, login.issuer)
             ):
                 names = open_names(self.names_key, login.names) or Names()
                 account = Account(
                     subject=login.subject,
                     groups=login.groups,
-                    web_public_key=page.public_key,
+                    web_public_key=web_host.public_key,
                     name=names.name,
                     aliases=names.aliases,
                     at_ms=login.valid_from_ms,
@@ -275,5 +278,5 @@ class Control:
             return None
         if agent.key.kind == "ed25519":
             return parse_public_key(agent.key.public_key) if agent.key.public_key else None
-        # The desk and `outputs` do not have the master key. For them, what an agent's derived key signs has no signer.
+        # The desk and `outputs` do not have the master key. So they cannot verify an agent's derived key.
         return None if self._master is None else HmacKey(key_id, derive_agent_secret(self._master, name))

@@ -2,7 +2,7 @@
 
 Only the workflow engine signs as ``workflow/<name>``, so the run id in such a job can be trusted. Pure.
 
-The events are copied, because runs have another key than agents.
+The events are copied, because runs are keyed by run id and jobs by agent id.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The lease that lets one projector at a time write to a database on a ClickHouse server.
 
 The projectors of a database form a Kafka consumer group on a topic with one partition. Whoever is assigned that
-partition has the lease. It passes on when its holder ends, or is silent for the group's session timeout. Kafka accepts
-a commit only from a current member, so a commit proves that the lease is still held, and renews it.
+partition has the lease. It passes on when its holder exits, or sends no heartbeat for the session timeout. Kafka
+accepts a commit only from a current member, so a commit proves that the lease is still held, and renews it.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Lease:
             {
                 **connection,
                 "group.id": to_kafka_name(tenant, f"{USER}.lease.{store_id}"),
-                "partition.assignment.strategy": "cooperative-sticky",  # a newcomer takes nothing from the holder
+                "partition.assignment.strategy": "cooperative-sticky",  # a new member leaves the holder its partition
                 "session.timeout.ms": timeout_ms,
                 "heartbeat.interval.ms": 1_000,
                 "enable.auto.commit": False,
@@ -89,7 +89,7 @@ class Lease:
         raise Unavailable("another projector has the lease, or Kafka does not answer; restart this one, and it waits")
 
     def close(self) -> None:
-        """Give the lease up at once."""
+        """Release the lease at once."""
         self._consumer.close()
 
 

@@ -64,7 +64,7 @@ STARTS_THAT_RAN: Final = """(
 )"""
 
 # The job's outcome is in the gate's journal; a denial by policy alone closes it without an event of its own.
-# Only a start under a grant of the gate says that it ran: one with a made-up grant would hide it here.
+# Only a start under a real grant counts as a run; otherwise a start with a forged grant would hide the job here.
 APPROVED_NEVER_RUN: Final = f"""
 WITH approvals AS (
     SELECT agent_id, job_id, log_timestamp AS at, arrayFilter(

@@ -50,7 +50,7 @@ _LOG: Final = logging.getLogger("sluicegate.projector")
 class ProjectorStatus(msgspec.Struct, frozen=True):
     """The projector's progress since it was started.
 
-    ``ready``: it reads, and the broker answers. ``behind`` counts offsets not yet projected; ``expired`` those gone
+    ``ready``: it reads, and the broker answers. ``behind`` is the lag in offsets; ``expired`` counts those deleted
     before they were read. All that was in the log at ``complete_at_ms`` is projected; None until that is known.
     """
 
@@ -215,7 +215,7 @@ class Projector:
                 continue
             topic_partition = (to_logical_name(self._tenant, str(message.topic())), int(message.partition() or 0))
             offset = int(message.offset() or 0)
-            if error is not None:  # the end of a partition lies behind the last record and its transaction's marker
+            if error is not None:  # a partition's end offset is after its last record and transaction marker
                 self._read_offsets[topic_partition] = max(self._read_offsets[topic_partition], offset)
                 continue
             record = Record(
@@ -260,7 +260,7 @@ class Projector:
                 self._complete_at_ms, self._completion_target = self._completion_target[0], None
 
     def _record_ends(self) -> None:
-        """Ask where the log ends, and record it beside how far the projection is."""
+        """Fetch the log's end offsets, and store them with the projected offsets."""
         now = time.monotonic()
         if now >= self._due_at["ends"]:
             self._due_at["ends"] = now + WRITE_EVERY_SEC

@@ -1,7 +1,7 @@
 """The audit service: it answers the `audit` commands and the web UI.
 
 It runs in the projector's process, because only one process can open the embedded ClickHouse. Every request needs the
-token from the run folder (mode 0600, new at each start), or the permanent one of other hosts. Auditors' SQL is
+token from the run folder (mode 0600, new at each start), or the permanent token for other hosts. Auditors' SQL is
 checked by `query` and uses a read-only connection. ClickHouse's own clients are answered at `/`, by `http`.
 """
 

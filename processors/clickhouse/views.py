@@ -210,7 +210,7 @@ LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job
 WHERE d.drawn
 ORDER BY drawn_at, job_id"""
 
-# Jobs of one probability that were drawn are a plain sample of them all, so within a row the rate needs no weights.
+# The drawn jobs of one probability are a simple random sample, so the rate in a row needs no weights.
 _ERROR_RATES: Final = """
 SELECT
     toDate(d.log_timestamp) AS day, d.agent_id AS agent_id, d.stratum AS stratum, d.probability AS probability,
@@ -222,9 +222,9 @@ LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job
 GROUP BY day, agent_id, stratum, probability
 ORDER BY day, agent_id, stratum, probability"""
 
-# A policy that waits for people, or was refused, changed nothing: the gates' answers tell. A gate that begins answers
-# the last command only, and `up` activates before one runs: what has no answer counts if its policy is known to have
-# been in force.
+# The gates' acknowledgements show whether an activation was refused or still waits for a sign-off; those are left out.
+# A gate that starts acknowledges only the last command, and `up` activates before any gate runs. So an activation
+# without an acknowledgement counts if its policy is known to have been active.
 _POLICY_CHANGES: Final = """
 WITH heard AS (
     SELECT c.*, multiIf(a.answers = 0, 'unheard', NOT a.ok, 'refused', a.waits, 'waits', 'taken') AS answer

@@ -1,7 +1,7 @@
 """State across all agents' jobs: duplicate actions and sums over time windows. Pure.
 
 The gate's state is per agent. All its questions about other agents come here in one order, so of two equal jobs
-the second always learns of the first, even if both are submitted at the same moment.
+the second is always detected as a duplicate, even if both are submitted at the same moment.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from sluicegate.schemas.ids import derive_id
 ACTION_RETENTION_MS: Final = 90 * 86_400_000
 """How long an action counts as done before."""
 RUNNING_MAX: Final = 100
-"""How many equal jobs are remembered at once. All further ones learn of the first."""
+"""How many running jobs with the same action are stored. Further ones are still reported as duplicates of the first."""
 _DONE_OUTCOMES: Final = ("succeeded", "unknown")
 
 

@@ -93,7 +93,7 @@ def _run_action(
         if event.whole and entry is not None and entry.outcome is None and actor not in entry.shown_to:
             entry.shown_to = [*entry.shown_to, actor]
             ctx.put(entry_name(event.request_id), entry)
-        return ActionResult()  # a request can still be read when it has ended, and when the desk has forgotten it
+        return ActionResult()  # a request can still be read when it has ended, and when its entry was deleted
     if entry is None:
         return "unknown_request", f"there is no request `{event.request_id}`; list the open requests"
     if entry.outcome is not None:

@@ -1,7 +1,7 @@
 """Who has logged in at the OIDC provider, as enrolled web UIs report it. Pure.
 
 Logins and verdicts come on one topic, so the log says which groups a person had for each verdict. The desk copies each
-accepted login to `approval.logins`, signed, for the web UI, the key service and oversight. Those may not read verdicts.
+accepted login to `approval.logins`, signed, for the web UI, the key service and oversight. They may not read verdicts.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from sluicegate.streams.control.logins import open_names, select_recent_logins
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, KEY_ID, MEMBER_SEPARATOR
 
 LOGINS_MAX: Final = 10_000
-"""Those of revoked web UIs do not count: a thief may have made them up."""
+"""The limit on stored logins. Logins from revoked web UIs do not count, because an attacker may have forged them."""
 LOGIN_BYTES_MAX: Final = 8_192
 BUCKETS: Final = 256
-"""The state cannot list its entries, and one entry would be too large. So logins are spread over this many."""
+"""How many state entries hold the logins. The store cannot list its entries, and a single one would be too large."""
 
 
 class Bucket(msgspec.Struct):
-    """The last login of each subject whose hash leads here."""
+    """The latest login of each OIDC subject that hashes to this bucket."""
 
     logins: dict[str, LoginAccepted] = {}
 
 
 def apply_logins(ctx: DeskContext) -> None:
-    """Tell the step about the people who have logged in, besides those of the policy."""
+    """Add the stored OIDC logins to ``ctx.control``, so that the step also knows people not listed in the policy."""
     if ctx.state.logins_digest:
         ctx.control = ctx.control.with_logins(ctx.state.logins_digest, lambda: _read_logins(ctx).values())
 
@@ -78,16 +78,16 @@ def _find_fault(
 ) -> Fault | None:
     """Why a login that a web UI has signed does not count, or None."""
     members = ctx.control.state.members
-    page, known = members.get(member_id), logins.get(event.subject)
-    if page is None or not ctx.control.policy.can_report_logins(member_id, page.name, event.issuer):
+    web_host, known = members.get(member_id), logins.get(event.subject)
+    if web_host is None or not ctx.control.policy.can_report_logins(member_id, web_host.name, event.issuer):
         return "wrong_signer", "this web UI may not report logins at this provider; list it in `reviewers.yaml`"
     if len(ctx.record.value) > LOGIN_BYTES_MAX or not event.subject:
         return "malformed", f"a login needs a subject, and has at most {LOGIN_BYTES_MAX} bytes"
-    if open_names(ctx.control.names_key, event.names) is None:  # the person could approve their own jobs
+    if open_names(ctx.control.names_key, event.names) is None:  # without aliases, self-approval goes undetected
         return "malformed", "the names in this login cannot be decrypted; enrol the web UI again"
     if event.checked_at_ms > ctx.record.timestamp_ms + AHEAD_MAX_MS:
         return "ahead", "this login is from the future; correct the clock of the web UI's host"
-    if known is not None and event.checked_at_ms <= known.checked_at_ms:  # a copy must not bring a group back
+    if known is not None and event.checked_at_ms <= known.checked_at_ms:  # a replay must not restore a lost group
         return "repeated", "this login is not newer than the last one of this person"
     revoked = {key for key, member in members.items() if not member.is_valid_at(None)}
     if known is None and sum(login.member_id not in revoked for login in logins.values()) >= LOGINS_MAX:

@@ -219,7 +219,7 @@ def resolve(
         queue=entry.queue,
         tier=request.tier,
         waited_ms=ctx.at_ms - request.created_at_ms,
-        open_since_ms=ctx.state.open_since_ms(),  # with this request, because its second review may open next
+        open_since_ms=ctx.state.open_since_ms(),  # counts this request, as its second review may open next
     )
     resolution = Resolution(
         request_id=request.request_id,

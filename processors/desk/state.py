@@ -32,7 +32,7 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     queues: list[str]
     """The queues it has been in; the last one is the current one. People of all of them may decide."""
     has_known_queue: bool = False
-    """Whether `reviewers.yaml` had its first queue when it came."""
+    """Whether its first queue was in `reviewers.yaml` when the request arrived."""
     expires_at_ms: int
     asked_on_day: int = 0
     """The day since the epoch on which the request was appended; for a second review, the first request."""
@@ -44,7 +44,7 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     claims: dict[str, int] = {}
     """Who holds it, and until when."""
     shown_to: list[str] = []
-    """Who was given all its texts while it was open."""
+    """The people who were shown the whole request while it was open."""
     votes: list[Vote] = []
     in_second_review: bool = False
     """Whether enough people have approved it, and a second reviewer must decide now."""
@@ -132,7 +132,7 @@ class DeskState(ProcessorState, kw_only=True):
         self.duties_by_day[day] = max(self.duties_by_day.get(day, 0), until_ms)
 
     def open_since_ms(self) -> int:
-        """From when on a reader needs the log to know all that is open now, or opens later."""
+        """Return the time from which a reader must read the log to see everything that is open now or opens later."""
         duties = [day for day, until_ms in self.duties_by_day.items() if until_ms > self.at_ms]
         return min([self.last_asked_on_day, *self.open_by_day, *duties]) * DAY_MS
 

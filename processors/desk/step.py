@@ -6,7 +6,7 @@ two people decide at once, the second is told who was first.
 A verdict counts if an enrolled person signed it (`resolve`), its evidence is complete and matches the request
 (`verdict_checks`), the person may decide (`eligibility`), and it came in time. Everything else that people do with
 requests is in `handling`, breaks and delegations in `duty`, second reviews in `second_review`. Gate queries about the
-jobs of all agents is in `others`, and who has logged in is in `logins`.
+jobs of all agents are in `cross_agent`, and OIDC logins in `logins`.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
         return
     if entry is not None:
         _drop_removed_approvals(ctx, entry)
-        if verdict.shown_whole and person not in entry.shown_to:  # no look at the whole request is on record
+        if verdict.shown_whole and person not in entry.shown_to:  # no full view of the request was recorded
             verdict = msgspec.structs.replace(verdict, shown_whole=None)
     duty = load_duty(ctx, person)
     code, message = check_verdict(ctx, verdict, person, entry, request)
@@ -231,7 +231,7 @@ def _get_verdicts(entry: RequestEntry, kind: str) -> list[VerdictRef]:
 
 
 def _count_approval_streak(ctx: DeskContext, person: str, duty: ReviewerDuty) -> None:
-    """Count consecutive approvals. After the number in `reviewers.yaml` the person must take a rest."""
+    """Count consecutive approvals. After the number in `reviewers.yaml` the person must take a break."""
     terms = ctx.control.desk
     rested = ctx.at_ms - duty.approved_at_ms >= REST_GAP_MS
     duty.approvals_in_a_row = 1 if rested else duty.approvals_in_a_row + 1

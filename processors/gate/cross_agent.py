@@ -2,7 +2,7 @@
 
 The gate's state is per agent, so it asks the desk, which sees all agents. It asks only if a rule of the topic needs
 such a fact. The job waits for the answer, which takes one round trip to the desk and back. The desk answers in one
-order, so of two equal jobs the second learns of the first.
+order, so of two equal jobs the second is detected as a duplicate.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ def get_edited_intent(ctx: GateContext, intent: Intent, event: Resolution) -> In
 def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
     """Apply edits to the payload of an intent."""
     try:
-        if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # a gate would wait for it forever
+        if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # the gate never gets this key
             return "the approved edits are encrypted with the key of a held output"
         values = parse_strict(ctx.control.keys.open(edits)[0])
     except KeyErased:

@@ -138,7 +138,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
             computed=computed,
         )
         action = self.policy.get_action(intent.topic)
-        # A workflow passes on what its author chose, and has no model that could edit around a mark.
+        # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
         may_write = not action.only_reads and not intent.agent_id.startswith(WORKFLOW)
         writes_mark = may_write and has_mark(payload, self.get_mark_contexts)
         recorded, current = action.tool_definition, intent.tool_hash

@@ -299,7 +299,7 @@ def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
 
 
 def _is_readable(ctx: GateContext, intent: Intent) -> bool:
-    """Return whether the payload can still be opened. If not, no worker could run the job."""
+    """Return whether the payload can still be decrypted. If not, no worker could run the job."""
     try:
         ctx.control.read_sealed(open_payload, ctx, intent)
     except KeyErased:

@@ -1,7 +1,8 @@
 """Permits: an approval may cover later jobs of the same kind, up to a number, a time and an amount. Pure.
 
 An agent's permits are one entry of its state, of bounded size. Each names the rules that were met, the topic, the
-payload's form and the tags. A later job needs no approval only if one permit covers every rule that asks for one.
+payload's structure (its form) and the tags. A later job needs no approval only if one permit covers every rule that
+asks for one.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ PERMITS_ENTRY: Final = "permits"
 PERMITS_MAX: Final = 50
 """How many permits an agent holds at most. A further one replaces the one that ends first."""
 ERASED_FORM: Final = ""
-"""The form of an erased payload. No later payload has it."""
+"""The structure hash of an erased payload. It matches no later payload."""
 
 
 class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -45,7 +46,7 @@ class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
     rules: list[tuple[str, str, str]]
     constraints: str
     control_offset: int
-    """The control offset when the approved job came. A later revocation ends the permit."""
+    """The control offset when the approved job arrived. A later revocation ends the permit."""
     until_ms: int
     uses: int
     budget: int | None = None

@@ -44,7 +44,7 @@ LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is un
 
 
 class MissingReport(msgspec.Struct, array_like=True):
-    """A job whose agent took the permission and has not reported in time."""
+    """A job that its agent runs itself: the agent fetched the permission, but has not reported an output in time."""
 
     job_id: str
     granted_at_ms: int
@@ -112,7 +112,7 @@ class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
     retry_key: str = ""
     features: list[int] = []
     cross_agent_answer: CrossAgentAnswer | None = None
-    """What the desk said about other jobs, until the job is judged by it."""
+    """The desk's answer about other jobs, kept until the job is judged."""
 
 
 class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
@@ -156,7 +156,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     glass_until_ms: int = 0
     """The end of the emergency access that lets it run without approval; 0 for none."""
     review_id: str | None = None
-    """The request in which people review that afterwards."""
+    """The request for the later review of its run under emergency access."""
     found_wrong: bool = False
     """Whether reviewers said that it should not have run. Then it always needs an approval."""
 
@@ -165,7 +165,7 @@ class ComparisonFields(ApprovalFields, kw_only=True, omit_defaults=True):
     """Job fields for the query to the desk about other agents' jobs."""
 
     compared_seq: int = 0
-    """The number of the question that waits for an answer; 0 for none."""
+    """The sequence number of the pending query to the desk; 0 for none."""
     action: str = ""
     """The hash of the job's action at the desk, until the desk is told that the job is over."""
     again_after: str | None = None
@@ -206,17 +206,17 @@ class Job(AttemptFields, kw_only=True, omit_defaults=True):
     submission_seq: int = 0
     """The number of its first event. It distinguishes this job from earlier ones with the same id."""
     intent: bytes = b""
-    """The intent, exactly as it came, until the job is closed. So what is judged later is what was signed."""
+    """The intent exactly as received, kept until the job is closed. So what is judged later is what was signed."""
     title: Sealed | None = None
     """For events and requests about the job, until it is closed."""
     control_offset: int = -1
-    """The control offset when it came. A later revocation ends what was permitted."""
+    """The control offset when it arrived. A later revocation cancels its permission."""
     scored: Scored = msgspec.field(default_factory=Scored)
     """How it counts in its agent's trust."""
     domain: str | None = None
     """The domain in which it counts; None if it does not count."""
     inclusion: Inclusion | None = None
-    """The probability of an audit when it is over; None if the policy has no audits."""
+    """The probability that it is audited when it ends; None if the policy has no audits."""
     audit_id: str | None = None
     """The request for its audit."""
     outcome: JobOutcome | None = None

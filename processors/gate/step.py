@@ -83,7 +83,7 @@ CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
 
 
 def accepts(topic: str, event: Event) -> bool:
-    """Accept only the gate's own resolutions, and the results that end an attempt, report a breach or want a title."""
+    """Accept the gate's own resolutions, and the results that end or reopen an attempt or report a breach."""
     if topic == "approval.resolutions":
         return getattr(event, "origin", "gate") == "gate"
     if topic == "job.results":
@@ -110,7 +110,7 @@ def _refuse_intent(ctx: GateContext, intent: Intent, code: str, message: str) ->
 
 
 def on_intent(ctx: GateContext, intent: Intent) -> None:
-    """Refuse, repeat, hold or judge an intent."""
+    """Refuse, hold or judge an intent, or answer a duplicate."""
     if refuse_if_bad_sender(ctx, intent.job_id, intent.agent_id, "intent", intent.run_id):
         return
     fault = check_rate_limit(ctx)
@@ -461,7 +461,7 @@ def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str
 
 
 def finish(ctx: GateContext) -> None:
-    """End a step: say how the agent's score has changed, and tell a workflow run about its job."""
+    """End a step: journal changes of the agent's score, and forward events about a workflow's job to its run."""
     trust.journal_scores(ctx)
     forward_to_run(ctx)
 

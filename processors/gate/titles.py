@@ -1,4 +1,4 @@
-"""The title of a job: made when the job comes or is edited. It is a field of decisions, grants and requests. Pure.
+"""The title of a job, rendered when it arrives or is edited. It is a field of decisions, grants and requests. Pure.
 
 The gate makes it, because only the gate sees every payload. With the title in each request, reviewers and `notify` need
 not read the journal of all jobs.
@@ -27,7 +27,7 @@ def set_title(ctx: GateContext, intent: Intent, job: Job, payload: Any = None) -
 
 
 def sealed_title(ctx: GateContext, intent: Intent, payload: Any) -> Sealed | None:
-    """The encrypted title by the active policy, if there is one. Raises KeyErased."""
+    """Return the title, rendered by the active policy and encrypted; None if there is none. Raises KeyErased."""
     template = ctx.control.policy.get_action(intent.topic).title
     title = None if template is None else template.render(open_payload(ctx, intent) if payload is None else payload)
     if title is None:

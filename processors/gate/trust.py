@@ -98,7 +98,7 @@ def get_level(ctx: GateContext, topic: str) -> int | None:
 def record_violation(ctx: GateContext, kind: TrustEventKind, job_id: str | None, by: str | None = None) -> None:
     """Count a violation or an incident, which lowers the level in every domain.
 
-    Where an agent went wrong once says little about where it will next.
+    The domain of one violation does not predict the domain of the next.
     """
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
@@ -190,12 +190,12 @@ def journal_scores(ctx: GateContext) -> None:
         closed = next((event for _, _, event, _ in ctx.outputs if isinstance(event, Closed) and not event.score), None)
         if closed is None:
             ctx.journal(ScoreChanged, agent_id=ctx.key, score=score)
-        else:  # most changes: they cost no record of their own
+        else:  # the usual case, which needs no extra record
             closed.score = score
 
 
 def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
-    """A score as the journal has it: all sums, but only the slices that have changed."""
+    """Return a score in its journal form: all sums, but only the slices that have changed."""
     old, new = set(before.slices), set(after.slices)
     counts = {start: (0, 0) for start, _, _ in old - new} | {start: (good, bad) for start, good, bad in new - old}
     return TrustScore(

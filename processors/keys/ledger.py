@@ -36,9 +36,9 @@ BUSY_SEC_MAX: Final = 10.0
 MISSING_LISTED_MAX: Final = 100
 """How many missing units a status names."""
 AHEAD_DAYS: Final = 28
-"""A backup holds the keys that today's agents will use for at least so long."""
+"""A backup contains the current agents' keys for at least this many days ahead."""
 ISSUED_MAX: Final = 100_000
-"""How many recorded keys are remembered. One that is forgotten is only recorded again."""
+"""The size of the cache of logged key issues. After an eviction, an issue is just logged again."""
 KeyEvent = KeysMade | KeysErased
 Unit = tuple[str, str]
 """Agent and month."""
@@ -127,7 +127,7 @@ class KeyManager:
         return (key_id.agent_id, key_id.month) in self._missing
 
     def erase(self, erasure: Erasure, by: str) -> tuple[ErasedUnit, ...]:
-        """Erase keys and record that in the log. A missing month is abandoned for good. Raises BadInput."""
+        """Erase keys and record that in the log. Missing keys of a month are given up permanently. Raises BadInput."""
         check_erasure(erasure.reason, erasure.months)
         if not erasure.agent_id and not erasure.job_id:
             raise BadInput("name an agent or a job, to say whose data is erased")

@@ -67,7 +67,7 @@ class RequestIndex:
         return self._wait_for(request_id, lambda state: person_id in state.viewers) is not None
 
     def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
-        """The request once it meets a condition; None if it does not after all that is in the log now."""
+        """Return the request once it meets a condition; None if it does not at the current end of the log."""
 
         def matching() -> RequestState | None:
             state = self._view.get(request_id)
@@ -79,7 +79,7 @@ class RequestIndex:
             return matching()
 
     def run(self, stop: threading.Event) -> None:
-        """Wait until asked to stop. Raises LoginRefused or NotPermitted, which no retry mends."""
+        """Wait until asked to stop. Raises LoginRefused or NotPermitted, which a retry cannot fix."""
         while not stop.wait(POLL_INTERVAL_SEC):
             failure = self._follower.failure
             if failure is not None and not isinstance(failure, Unavailable):

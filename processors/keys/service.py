@@ -3,8 +3,8 @@
 Agents get the keys of their own jobs, and can create the key of the current month. Worker pools get the keys of jobs.
 Reviewers get the keys for the texts of an approval request, and the key of a held output only after the desk has
 recorded that they viewed it. The steps and the auditor get seeds, and only `outputs` and the auditor those of held
-outputs. Reviewers, the UI and notify get the keys of all titles, which open nothing else. Operators erase, and get no
-key. A request is valid once and for 60 s.
+outputs. Reviewers, the UI and notify get the keys of all titles, which decrypt nothing else. Operators can erase, but
+get no key. A request is valid once and for 60 s.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class KeyResponder:
     def answer(self, body: bytes, on_authenticated: Callable[[str], None]) -> msgspec.Struct:
         """Answer a signed request. ``on_authenticated`` is called with the caller's id once it is authenticated.
 
-        Raises KeyRefused, saying why; KeyErased; NoSuchKey; BadInput; Unavailable if the store cannot say.
+        Raises KeyRefused, saying why; KeyErased; NoSuchKey; BadInput; Unavailable if the store cannot answer.
         """
         signed, request = parse_request(body)
         kind, name = parse_principal(signed.by)
@@ -118,7 +118,7 @@ class KeyResponder:
         if request.verb == "status":
             self._manager.sync_if_changed()
             status = self._manager.status()
-            return status if kind == "operator" else StoreStatus(0, 0, [])  # it names agents
+            return status if kind == "operator" else StoreStatus(0, 0, [])  # the full status names agents
         if request.verb not in VERBS[kind]:
             raise KeyRefused("not_yours", f"`{signed.by}` may not ask for `{request.verb}`")
         if request.verb == "backup":
@@ -127,7 +127,7 @@ class KeyResponder:
             return self._collect_title_keys(request.key_ids)
         if request.verb != "erase":
             return self._issue_key(kind, name, request)
-        if MEMBER_SEPARATOR in signed.by:  # neither `revoke` nor a backup undoes what a thief has erased
+        if MEMBER_SEPARATOR in signed.by:  # neither `revoke` nor a backup can undo an erasure with a stolen key
             raise KeyRefused("not_yours", "an enrolled operator may not erase; do it on the host that enrolled you")
         if request.erasure is None:
             raise KeyRefused("malformed", "the request does not say what to erase")
@@ -182,7 +182,7 @@ class KeyResponder:
                 f"the request's time differs by more than {WINDOW_MS // 1000} s; check the clock, and try again",
             )
         if request.issued_at_ms < self._began_ms:
-            # This process does not know earlier requests, so one of them could be a repetition.
+            # This process does not know earlier requests, so this one could be a replay.
             raise KeyRefused("stale", "the request is older than this service process; try again")
         self._nonces.use(by, request.nonce, now)
 

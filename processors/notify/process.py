@@ -1,6 +1,6 @@
 """Notify: sends notifications about requests to Slack, mail and webhooks, each at most once.
 
-Nobody can know for sure whether another system got a message. So notify writes an intention to the log before each
+Nobody can know for sure whether another system got a message. So notify writes a record to the log before each
 send, and the outcome after it. If it crashes in between, the outcome is recorded as `unknown` at the next start, and
 the message is not sent again.
 
@@ -117,7 +117,7 @@ class ChannelOutbox:
         self.name, self.channel, self._entry, self._retry = name, channel, entry, retry
         self.queue: asyncio.Queue[tuple[Notification, str, PendingAck | None]] = asyncio.Queue(WAITING_MAX)
         self.send_lock = asyncio.Lock()
-        """Held from writing an intention to writing its outcome."""
+        """Held from logging the start of a send until its outcome is logged."""
         self.wants_titles = entry.titles
         self.failures = 0
         self.trouble = ""
@@ -151,7 +151,7 @@ class ChannelOutbox:
 class NotifyService:
     """One instance, on a Faust application that is not started yet.
 
-    ``read`` restores the state; see `restore_state`.
+    ``restore`` restores the state; see `restore_state`.
     """
 
     name = "notify"
@@ -430,7 +430,7 @@ def restore_state(
     Raises Unavailable if they cannot be read completely, because notifications could then be sent twice.
     """
     recent_ms = wall_clock.now_ms() - LOOK_BACK_DAYS * DAY_MS
-    # Not only what is open now: the end of a request may still have to be told.
+    # Resolved requests are needed too, because their outcome may not have been sent yet.
     since_ms = min(recent_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK, recent_ms))
 
     def fold_notice(record: Record) -> None:

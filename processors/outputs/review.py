@@ -1,4 +1,4 @@
-"""Take an output, review it, and release or hold it. Pure.
+"""Review an output, and release or hold it. Pure.
 
 An output that review allows or redacts becomes a result at once. One in quarantine is held until people decide. Until
 then the raw output is only in the state and in the approval request, encrypted.
@@ -280,7 +280,7 @@ def release_output(
     if choice == RELEASE:
         content, salt = keys.open(raw)
         return "ALLOW", keys.seal(content, salt, get_release_key_id(raw), event.request_id), ""
-    # The redaction from the time of the hold, even if the policy has changed: people decided about what they saw.
+    # Use the redaction made when the output was held, even if the policy has changed: the reviewers saw that one.
     if choice == RELEASE_REDACTED and redacted is not None:
         return "REDACT", redacted, hashlib.sha256(keys.open(redacted)[0]).hexdigest()
     return "QUARANTINE", None, ""

@@ -72,7 +72,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     """The control offset of the grant. A later revocation ends it."""
     judged_tags: list[str] = []
     breached: list[str] = []
-    """Constraints that the worker broke or tried to break, as it says."""
+    """Constraints that the worker reports as broken, or as attempted breaches."""
     overdue: bool = False
     """Whether it has ended only because the agent's report is missing."""
     forget_at_ms: int = 0

@@ -82,7 +82,7 @@ OVERDUE: Final = "overdue"
 REVOKED: Final = "revoked"
 """The reason to refuse a grant that an operator has revoked. Nothing ran, and nothing may run under it.
 
-Only the worker says so. But a worker that lies only ends an attempt that it could also have let lapse.
+This is only the worker's claim. A false one just ends an attempt that the worker could have let lapse anyway.
 """
 
 
@@ -137,7 +137,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         granted_under=event.control_offset,
         judged_tags=event.judged_tags,
     )
-    if event.pool == AGENT_POOL:  # no worker will say that the grant has lapsed, or that the job still runs
+    if event.pool == AGENT_POOL:  # no worker will report a lapsed grant or send heartbeats
         runtime_sec = min(msgspec.json.decode(event.constraints).get("max_runtime_sec", REPORT_SEC), REPORT_SEC_MAX)
         attempt.report_within_ms = int((runtime_sec + ctx.control.settings.attempt_lease_sec) * 1000)
         attempt.lease_until_ms = event.start_by_ms
@@ -249,7 +249,7 @@ def _park(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str =
 
 def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
     if attempt.report_within_ms and attempt.phase != "open" and isinstance(event, (Started, GrantRefused)):
-        # API instances share no lock. Each asks here, and hands the permission out only if it was the first.
+        # Agent API instances share no lock. Each writes a start, and gives the permission only if its start was first.
         refuse(ctx, event, "taken", "this permission was taken or has ended, so it is not handed out", incident=False)
     elif isinstance(event, Started):
         _handle_started(ctx, event, attempt, appended_ms)
@@ -390,7 +390,7 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
 def _track_lease(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
     """Make sure that a timer fires when the lease ends. Jobs share a timer, because one per job is too costly."""
     state = ctx.state
-    untrack_lease(ctx, job_id)  # it is watched already if its agent runs it
+    untrack_lease(ctx, job_id)  # already tracked if its agent runs it
     if len(state.leases) >= LEASES_MAX:
         ctx.set_timer(f"lease/{job_id}/{attempt.attempt}", attempt.lease_until_ms)
         return

@@ -16,7 +16,7 @@ AGES_SEC: Final = {"0-5m": 300, "5m-30m": 1_800, "30m-4h": 14_400, "4h+": math.i
 
 
 class QueueMetrics:
-    """Looks at ``levels`` at each scrape, from any thread. It reports nothing until ``complete`` is set."""
+    """Reads ``levels`` at each scrape, from any thread. It reports nothing until ``complete`` is set."""
 
     def __init__(self, levels: ServiceLevels, now_ms: Callable[[], int]) -> None:
         self._levels, self._now_ms = levels, now_ms

@@ -92,13 +92,13 @@ class ServiceLevels:
 
     def __init__(self) -> None:
         self.waits: dict[str, WaitWindow] = {ALL: WaitWindow()}
-        """By queue; `ALL` for all of them."""
+        """The waiting times by queue; `ALL` for all queues together."""
         self._requests = RequestsView("journal", closed_cached_max=0)
         self.people = self._requests.people
         self.open = self._requests.open_requests
         """By request id, the oldest first."""
         self.disagreements: OrderedDict[str, Disagreement] = OrderedDict()
-        """Those of the last day, by request id."""
+        """The disagreements of the last day, by request id."""
         self.alarmed: OrderedDict[tuple[str, str], int] = OrderedDict()
         """When each alarm was last raised, by `make_alarm_subject`."""
         self.refused_moves: OrderedDict[str, int] = OrderedDict()

@@ -21,7 +21,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier
 
 
 class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """An emergency access command. ``counted``: the gates accepted it. The times are None if they are unknown."""
+    """An emergency access command. ``counted`` is True if the gates accepted it. Unknown times are None."""
 
     command_id: str
     by: str
@@ -33,7 +33,11 @@ class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EpochSummary(msgspec.Struct, kw_only=True):
-    """A sampling epoch; ``ended_at_ms`` is None while it lasts, ``revealed`` until its key is revealed."""
+    """A sampling epoch: the period in which one secret key decides the audit draws.
+
+    ``ended_at_ms`` is None until the epoch ends. ``revealed`` is the key; it and ``revealed_at_ms`` are None until the
+    key is published.
+    """
 
     number: int
     commitment: str
@@ -45,10 +49,13 @@ class EpochSummary(msgspec.Struct, kw_only=True):
 
 
 class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of the control topics; ``terms`` and names are those at the end of the period."""
+    """A summary of the control topics.
+
+    ``snapshot``, ``digest``, ``scale`` and ``terms`` are the values at the end of the report's period.
+    """
 
     offset: int
-    """Of the last command; -1 if there is none."""
+    """The offset of the last command; -1 if there is none."""
     commands: int
     refused: int
     break_glass_commands: dict[str, BreakGlassCommand]

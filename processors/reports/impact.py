@@ -158,7 +158,7 @@ class ImpactReport(msgspec.Struct, frozen=True, kw_only=True):
     listed_max: int = LISTED_MAX
     tightened_count: int
     tightened: dict[str, int]
-    """By the rule that now decides."""
+    """The number of stricter decisions, by the rule that now decides."""
     newly_spared: dict[str, int]
     """Intents that would no longer need approval, by how people had decided."""
     newly_asked: dict[str, int]

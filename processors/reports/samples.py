@@ -95,10 +95,10 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     """The data for a report."""
 
     drawn: list[FinishedJob]
-    """In the order in which they ended."""
+    """The finished jobs, in the order in which they ended."""
     timed_out: list[TimeoutApproval]
     break_glass_jobs: dict[str, list[BreakGlassJob]]
-    """By emergency access command."""
+    """The jobs that ran under each emergency access command."""
     records: int
     newest_ms: int
     ends: dict[str, int]

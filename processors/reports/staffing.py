@@ -54,19 +54,30 @@ class Assumptions(msgspec.Struct, frozen=True):
     routed: frozenset[str] = frozenset()
 
 
-class ClaimLimitCheck(msgspec.Struct, frozen=True):
+_JSON_NAMES: Final = {
+    "claim_limit": "held_max",
+    "feasible_claim_limit": "held_that_holds",
+    "unserved_arrivals": "came_unserved",
+    "is_unserved_too_often": "empty_too_often",
+    "lacks_escalation": "no_way_up",
+    "meets_targets": "holds",
+}
+"""The keys that `reviewers list --check --json` has always had, and that scripts may read."""
+
+
+class ClaimLimitCheck(msgspec.Struct, frozen=True, rename=_JSON_NAMES):
     """How many requests one person may claim, compared with the target for the 95th percentile."""
 
-    held_max: int
+    claim_limit: int
     within_sec: float
     sec_each: float
     handling_sec: float
     handling_from: Source
-    holds: bool
-    held_that_holds: int
+    meets_targets: bool
+    feasible_claim_limit: int
 
 
-class QueueStaff(msgspec.Struct, frozen=True, kw_only=True):
+class QueueStaff(msgspec.Struct, frozen=True, kw_only=True, rename=_JSON_NAMES):
     """One queue. None means unknown: without requests per hour there are no waiting times."""
 
     queue: str
@@ -81,30 +92,30 @@ class QueueStaff(msgspec.Struct, frozen=True, kw_only=True):
     handling_from: Source
     median_wait_sec: float | None
     p95_wait_sec: float | None
-    holds: bool | None
+    meets_targets: bool | None
     people_needed: int | None
     handling_sec_max: float | None
     per_hour_max: float
     unserved_hours: float
     """Hours per week without a reviewer at work."""
     unserved: list[str]
-    came_unserved: int
-    """Requests that came in these hours."""
-    empty_too_often: bool
-    """Whether so many came in these hours that the 95th percentile target cannot be met with any number of people."""
-    no_way_up: bool
+    unserved_arrivals: int
+    """Requests that arrived in the hours without a reviewer."""
+    is_unserved_too_often: bool
+    """Whether so many arrived in those hours that no number of people can meet the 95th percentile target."""
+    lacks_escalation: bool
 
 
-class StaffReport(msgspec.Struct, frozen=True, kw_only=True):
-    """All queues of a policy. ``holds``: every target can be met, as far as known."""
+class StaffReport(msgspec.Struct, frozen=True, kw_only=True, rename=_JSON_NAMES):
+    """All queues of a policy. ``meets_targets``: every target can be met, as far as known."""
 
-    holds: bool
+    meets_targets: bool
     people: int
     targets: WaitTargets
     limit: ClaimLimitCheck | None
     queues: list[QueueStaff]
     unknown_zones: dict[str, str]
-    """By person."""
+    """The unknown time zones, by person."""
     hours_known: bool
     """Whether any working hours are given; without them everybody counts as always at work."""
 
@@ -134,8 +145,8 @@ def build_staff_report(terms: DeskTerms, assumptions: Assumptions, work: Workloa
     queues = [_assess_queue(name, week, targets, terms, flows.get(name)) for name in names]
     limit = _check_claim_limit(terms, targets, *_choose_handling_time(assumptions, overall, None))
     return StaffReport(
-        holds=(limit is None or limit.holds)
-        and not any(queue.holds is False or queue.empty_too_often for queue in queues),
+        meets_targets=(limit is None or limit.meets_targets)
+        and not any(queue.meets_targets is False or queue.is_unserved_too_often for queue in queues),
         targets=targets,
         limit=limit,
         queues=queues,
@@ -223,7 +234,7 @@ def _assess_queue(
         handling_from=load.handling_from,
         median_wait_sec=None if total_work is None else _round_sec(compute_wait_quantile(people, total_work, MEDIAN)),
         p95_wait_sec=None if total_work is None else _round_sec(compute_wait_quantile(people, total_work, P95)),
-        holds=meets_targets,
+        meets_targets=meets_targets,
         people_needed=find_min_reviewers(total_work, targets) if fails and total_work is not None else None,
         handling_sec_max=int(find_max_handling_sec(people, load.per_hour, targets, shared_work))
         if fails and people and load.per_hour
@@ -233,9 +244,9 @@ def _assess_queue(
         else 0.0,
         unserved_hours=len(unserved) / 2,
         unserved=format_spans(unserved),
-        came_unserved=missed,
-        empty_too_often=targets.p95_sec is not None and missed > (1 - P95) * len(arrivals),
-        no_way_up=name in terms.queues
+        unserved_arrivals=missed,
+        is_unserved_too_often=targets.p95_sec is not None and missed > (1 - P95) * len(arrivals),
+        lacks_escalation=name in terms.queues
         and terms.get_escalation_queue(name) is None
         and not _is_escalation_target(terms, name),
     )

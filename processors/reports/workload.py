@@ -37,7 +37,7 @@ class QueueFlow(msgspec.Struct, frozen=True):
     decisions: int = 0
     handling_sec: float | None = None
     came: tuple[int, ...] = ()
-    """When they came, in half hours since 1970."""
+    """When the requests arrived, in half hours since 1970."""
 
     @property
     def per_hour(self) -> float:

@@ -1,1 +1,1 @@
-"""Metrics, traces and log lines about jobs. They are made from the log, so steps stay pure and pay nothing."""
+"""Metrics, traces and log lines about jobs. They are made from the log, so steps stay pure and fast."""

@@ -1,6 +1,6 @@
-"""Follows each open job through the journals: when it came, and the stages that it went through.
+"""Follows each open job through the journals: when it arrived, and the stages that it went through.
 
-It keeps only words that are ours or that the gate has checked: no payload, output, reason or name of a person.
+It keeps only fixed strings and values that the gate has validated: no payload, output, reason or name of a person.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Job(msgspec.Struct):
     current_stage: Stage | None = None
     judged: Cause | None = None
     parked_ms: dict[str, int] = {}
-    """When a worker's events were appended that output review read too early, by their class."""
+    """The append times of the worker events that `outputs` parked, by event class."""
 
     def enter(self, name: str, at_ms: int, **attributes: Value) -> None:
         """End the current stage and begin the next. Time never goes back, though the clocks of brokers differ."""
@@ -94,7 +94,7 @@ class Jobs:
         """The jobs that the store has to write or delete. The store empties this."""
 
     def apply(self, seen: JournalEntry) -> Job | None:
-        """The job after this event; None if it is about no job whose beginning was read."""
+        """Return the job after this event; None if the event has no job, or the job's first event was not read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
         if isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq:

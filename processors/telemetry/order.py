@@ -19,7 +19,7 @@ JOURNALS: Final = {
 }
 """The processor that writes each journal."""
 INPUTS: Final = (INTENTS, "job.starts", "job.outputs", "approval.resolutions")
-"""Only the times of these are used. A journal's `at_ms` never goes back, so it hides how long a backlog has waited."""
+"""Topics read only for their append times. A journal's `at_ms` never goes back, so it hides the wait in a backlog."""
 TIMES_MAX: Final = 200_000
 HELD_MAX: Final = 20_000
 """How many events may wait for their causes. Beyond that they are released unordered."""

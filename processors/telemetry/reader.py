@@ -1,7 +1,7 @@
-"""Reads the log for metrics and traces, in a thread of the projector: that runs once, and may read every topic.
+"""Reads the log for metrics and traces, in a thread of the projector: it is a singleton and may read every topic.
 
-It reads committed records only, and stores the open jobs in the run folder. At its start it reads what has happened to
-them since, but counts none of that. Whatever goes wrong here, the copy to ClickHouse goes on.
+It reads committed records only, and stores the open jobs in the run folder. At startup it catches up on their
+events without counting them in metrics. A failure here never stops the copy to ClickHouse.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         yield
     finally:
         stop.set()
-        thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not hold up the end
+        thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not block shutdown
 
 
 def _read_until_stopped(
@@ -160,7 +160,7 @@ def _read_until_stopped(
                 reader.feed(records := tail.poll(POLL_SEC))
                 if tail.is_at_end():
                     reader.read_to_ms = time.time() * 1000
-                    stop.wait(POLL_SEC)  # many records at once cost less than each alone
+                    stop.wait(POLL_SEC)  # larger batches are cheaper
                 elif records:
                     reader.read_to_ms = records[-1].timestamp_ms
             except Exception:

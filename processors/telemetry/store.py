@@ -32,7 +32,7 @@ class JobsStore:
         self._saved_offsets: Offsets = {}
 
     def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
-        """Fill the jobs. Arguments as `SqliteStore.resume`; returns where to go on, or nothing for a new store."""
+        """Fill the jobs. Arguments as `SqliteStore.resume`; returns the offsets to resume at, if any."""
         layout = (get_log_format(), *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
         try:
             self._store = store = SqliteStore(self._folder, _TABLES, layout)
@@ -63,7 +63,7 @@ class JobsStore:
         self._saved_offsets = offsets
 
     def close(self) -> None:
-        """Give the file up, so that the next process goes on with it."""
+        """Release the file, so that the next process can continue with it."""
         if self._store is not None:
             self._store.close()
         self._store = None

@@ -17,7 +17,7 @@ from sluicegate.processors.telemetry.jobs import Job, Value
 
 NS_PER_MS: Final = 1_000_000
 ERRORS: Final = ("failed", "lapsed", "unknown")
-"""A denial is not an error: the gate did what it is for."""
+"""The outcomes that mark a trace as an error. A denial is normal behaviour."""
 
 
 class TraceExporter:

@@ -1,6 +1,6 @@
 """Follows `control.commands` for the timers of paused jobs, which wait for a command and not for a time.
 
-No signature is checked: a forged command only makes the gate look again, and the gate checks it.
+No signature is checked: a forged command only wakes the gate, which verifies it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _PARTITION: Final = (COMMANDS, 0)
 
 
 class CommandsSink:
-    """The `Sink` that knows the last command that may end a pause."""
+    """The `Sink` that tracks the last command that may end a pause."""
 
     topics: Final = (COMMANDS,)
     key: Final = None
@@ -35,7 +35,7 @@ class CommandsSink:
         """As `Sink.resume`."""
         first, end = source.spans[_PARTITION]
         self._next_offset = max(first, end - LOOK_BACK)
-        self.wake_offset = max(self.wake_offset, self._next_offset - 1)  # any record that is skipped may be one
+        self.wake_offset = max(self.wake_offset, self._next_offset - 1)  # a skipped record may have ended a pause
         return {_PARTITION: self._next_offset}
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:

@@ -250,7 +250,7 @@ class TimerService:
                 self._schedules[timer.partition].reschedule(timer, wall_clock.now_ms() - late_ms)
                 continue
             self._counts["fired_total"] += 1
-            if timer.after_control_offset is None:  # a long pause is no delay of ours
+            if timer.after_control_offset is None:  # a pause does not count as lateness
                 self._counts["late_ms_last"] = late_ms
                 self._counts["late_ms_max"] = max(late_ms, self._counts["late_ms_max"])
             fired.setdefault(timer.partition, []).append(timer)

@@ -74,7 +74,7 @@ class TimerSchedule:
     def __init__(self, partition: int) -> None:
         self.partition = partition
         self.folded_offset = -1
-        """The highest offset folded here."""
+        """The highest request offset processed so far."""
         self._stored_mark = -1
         self._wake_offset = -1
         self._open: dict[TimerName, Timer] = {}
@@ -125,7 +125,7 @@ class TimerSchedule:
         return leftovers
 
     def wake(self, wake_offset: int) -> None:
-        """Let the timers come due that wait for the command at this offset of `control.commands`, or an earlier one."""
+        """Wake the timers that wait for the command at this offset of `control.commands`, or for an earlier one."""
         if wake_offset > self._wake_offset:
             asleep = [timer for timer in self._open.values() if not self._is_awake(timer)]
             self._wake_offset = wake_offset

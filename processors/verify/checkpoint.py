@@ -53,7 +53,7 @@ class HashChain(msgspec.Struct, array_like=True):
 
 
 class Checkpoint(msgspec.Struct):
-    """Where the next run goes on. ``ends`` are the offsets up to which everything was read."""
+    """Where the next run resumes. ``ends`` are the offsets up to which everything was read."""
 
     tenant: str
     partitions: int

@@ -38,7 +38,7 @@ class ControlHistory:
         keys: Keyring,
         epoch_keys: EpochKeys,
     ) -> None:
-        """``trusted`` are those who may command, and those who may report incidents."""
+        """``trusted`` has the keys that may sign commands, and those that may report incidents."""
         self._codec = codec
         self._tenant = tenant
         self._master = master

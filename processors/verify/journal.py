@@ -178,7 +178,7 @@ class _JournalReplay:
             seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
             if cause in self._answered:
                 self._report.add_fault("twice", group[0][0], f"input {cause} is answered twice")
-                continue  # a second run would only report what follows from this
+                continue  # a replay would only report follow-up faults
             self._answered[cause] = None
             answered[cause[:2]] = max(cause[2], answered.get(cause[:2], -1))
             self._replay_input(store, cause, group)
@@ -214,7 +214,7 @@ class _JournalReplay:
             rerun = log.replayer.run(step, store, source, control, group, self._tainted_facts)
         except (ScratchFailed, KeysUnavailable):
             raise
-        except Exception as error:  # noqa: BLE001  # whatever fails is the finding
+        except Exception as error:  # noqa: BLE001  # any exception is reported as a fault
             self._report.add_fault(
                 "step_failed", position, f"computing it again failed with {type(error).__name__}: {error}"
             )

@@ -1,9 +1,9 @@
 """Re-run the steps of a log, also where a payload was erased: then its facts are taken from the journal.
 
 A payload counts as erased only where the key store says so and the log has an accepted `erase` command for its agent
-or job. Then a step is run twice: as production would run it now, which refuses what it cannot open; and, where the log
-differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared byte for byte
-in either case.
+or job. Then a step is run twice: as production would run it now, which refuses what it cannot decrypt; and, where the
+log differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared byte for
+byte in either case.
 
 An output that the archive has removed is put back if the log has a copy. If not, it is treated like an erased one.
 """
@@ -60,7 +60,7 @@ _MISSING_KEY_ERROR: Final = re.compile(
     rb"a job in that month"
 )
 """The error of versions before 0.1.0 for an envelope whose key was never made. It names a path on the gate's host,
-so it is taken from the journal, if the envelope does not open now either."""
+so it is taken from the journal, if the envelope still cannot be decrypted."""
 EventGroup = Sequence[tuple[Record, Any]]
 """The journal events of one input, with their records."""
 

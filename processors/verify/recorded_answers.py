@@ -1,9 +1,9 @@
 """Re-run a step although its payload is erased: recorded facts take the place of the content.
 
-A step reads sealed content only through `Control.read`. Here is a control that has an answer from the journal for each
-function that a step reads with. The facts of a decision are in the journal, so the rules are evaluated again on them.
-What was made of the payload itself (an edit, a review, a fault of its content) is taken as recorded, and `taken` then
-says so. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. The same answers
+A step reads sealed content only through `Control.read_sealed`. `ReplayControl` answers each such call from the
+journal instead. The facts of a decision are in the journal, so the rules are evaluated again on them.
+Results derived from the payload itself (an edit, a review, a content fault) are taken as recorded, which sets
+`used_recorded`. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. The same answers
 serve for an output that the archive has removed. Pure.
 """
 
@@ -73,14 +73,14 @@ class _AcceptingVerifier:
 
 
 class ReplayControl(Control):
-    """The control of one re-run step. ``drawn`` returns the draw that the log has for it."""
+    """The control of one re-run step. ``get_draw`` returns the draw that the log has for it."""
 
     def __init__(self, control: Control, get_draw: Callable[[], RecordedDraw | None]) -> None:
         vars(self).update(vars(control))
         self.get_draw = get_draw
         self.answers: RecordedAnswers | None = None
         self.accepts_signature = False
-        """Whether the input's signature is taken as right, because the bytes that it covers were removed."""
+        """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
 
     def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """As `Control.get_verifier`. Who may sign is checked in any case."""
@@ -88,7 +88,7 @@ class ReplayControl(Control):
         return _AcceptingVerifier() if verifier is not None and self.accepts_signature else verifier
 
     def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
-        """As `Control.read`, but with the journal's answer, if there is one."""
+        """As `Control.read_sealed`, but with the journal's answer, if there is one."""
         if self.answers is None:
             return function(*args)
         result: T = self.answers.substitutes.get(function, function)(*args)
@@ -174,7 +174,10 @@ class RecordedAnswers:
             return ERASED_PAYLOAD
 
     def _seal_title(self, ctx: GateContext, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
-        """No decision depends on a title, so this does not set `used_recorded`."""
+        """Return the title; the recorded one if the key is erased.
+
+        No decision depends on a title, so this does not set `used_recorded`.
+        """
         try:
             return titles.sealed_title(ctx, intent, None if payload is ERASED_PAYLOAD else payload)
         except KeyErased:
@@ -281,7 +284,7 @@ class RecordedAnswers:
         recorded = next((result for result in results if result.request_id == event.request_id and result.output), None)
         if recorded is None:
             return review.release_output(ctx, event, choice, raw, redacted)
-        # A request that had no room for the redacted output has a stand-in, and then so has the replay.
+        # A request that had no room for the redacted output has a placeholder, so the replay uses one too.
         if not (self.is_output_removed and choice == content_review.RELEASE_REDACTED):
             with suppress(KeyErased):
                 return review.release_output(ctx, event, choice, raw, redacted)
@@ -342,7 +345,7 @@ class RecordedAnswers:
 
 
 class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
-    """An agent's past where payloads are erased."""
+    """An agent's history that takes recorded values in place of erased payloads."""
 
     answers: RecordedAnswers
 
@@ -358,7 +361,7 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
             return super().hash_shape_and_target(action, payload)
         decision = self.answers.decision
         features = [] if decision is None else decision.features
-        # These are bins already. The bin of a bin is the same.
+        # These values are already bins, and binning them again does not change them.
         return (features[SHAPE], features[TARGET] if features[TARGET_KNOWN] else None) if features else (0, None)
 
     def count_retry(self, intent: ev.Intent, job: FactFields, payload: Any, action: Action) -> int:

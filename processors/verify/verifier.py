@@ -2,8 +2,8 @@
 
 For each key of each processor, the journal is read in ``seq`` order. Each group of events names an input as its cause.
 The same step runs again on that input, with a fresh state and the control of the recorded offset. Its output must be in
-the log, byte for byte. Then the other way round: a record on a topic that only steps write, and that no step gives, was
-written by somebody else.
+the log, byte for byte. Then the other way round: a record on a topic that only steps write, and that no step produces,
+was written by somebody else.
 
 The log is kept in a temporary file. Both halves are split into tasks, which run on several cores.
 """
@@ -82,9 +82,9 @@ class _CheckResult(msgspec.Struct):
 class Verifier:
     """Verifies one tenant's log.
 
-    ``starts`` are the log start offsets of the partitions, where known; ``operators`` may command, ``monitors`` report
+    ``starts`` are the log start offsets of the partitions, where known; ``operators`` sign commands, ``monitors``
     incidents; ``master`` is the key from which the agents' keys derive; ``services`` are gates, desk and pools;
-    ``keys`` open what is sealed; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed.
+    ``keys`` decrypt envelopes; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed.
     """
 
     def __init__(
@@ -139,7 +139,7 @@ class Verifier:
         return report
 
     def checkpoint(self) -> Checkpoint:
-        """Return where the next run can continue, after a clean run with ``ends``."""
+        """Return where the next run can continue, after a clean run with ``end_offsets``."""
         return self._next_checkpoint
 
     def _prepare(self, end_offsets: Offsets | None, report: VerifyReport) -> ReplayInput:

@@ -249,7 +249,7 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
             seal_request_payload, loaded, ask.step, agent_id, topic, request_id
         )
     except KeyErased:
-        machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # nobody could see what to decide about
+        machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # reviewers could not read the request
         return
     rule = make_ask_rule(LAYER, ask.step or "run", ask.reason)
     action, subject = policy.get_action(topic), RequestedAction(agent_id, topic, frozenset(), {})

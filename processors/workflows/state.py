@@ -54,7 +54,7 @@ class StepResult(msgspec.Struct):
 
 
 class ExecutedCommand(msgspec.Struct):
-    """A command that a run has carried out, so that a copy of it has no effect."""
+    """A command that a run has carried out, so that a replay of it has no effect."""
 
     forget_at_ms: int
 

@@ -207,7 +207,7 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     if fault is not None:
         _refuse(ctx, event, "not_now", fault)
         return
-    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # later copies are refused as stale
+    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # later replays are refused as stale
     ctx.put(command_entry, ExecutedCommand(forget_at_ms))
     ctx.schedule_deletion(command_entry, forget_at_ms)
     ctx.journal(

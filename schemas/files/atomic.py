@@ -1,4 +1,4 @@
-"""Writes a file so that readers, and a crash, find the old content or the new one."""
+"""Write a file atomically: a reader sees the old or the new content, even after a crash."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ POLL_SEC: Final = 0.05
 
 
 def try_lock(file: int | IO[bytes], wait_sec: float = 0) -> bool:
-    """Take the exclusive lock of an open file. It ends when the file is closed, also by the end of the process.
+    """Take the exclusive lock of an open file. It is released when the file is closed or the process exits.
 
     Args:
         file: The file, or its descriptor.

@@ -45,7 +45,7 @@ def _compare(old: Any, new: Any, path: str) -> Iterator[tuple[str, dict[str, str
             yield from _compare(old.get(key), new.get(key), f"{path}.{key[:100]}".removeprefix("."))
     elif old != new:
         was, now = (side if isinstance(side, str) else json.dumps(side) for side in (old, new))
-        # From just before the first difference, so that none hides behind a long beginning.
+        # Start just before the first difference, so that a long common prefix does not hide it.
         first = next((index for index, pair in enumerate(zip(was, now, strict=False)) if len(set(pair)) > 1), None)
         start = max(0, (min(len(was), len(now)) if first is None else first) - SHOWN_CHARS_MAX // 4)
         yield path, {"was": _excerpt(was, start), "now": _excerpt(now, start)}

@@ -1,6 +1,6 @@
 """httpcore2's connection pool for asyncio, with a thread for each request.
 
-Its own pool for asyncio needs anyio, which would take the light install above its size. As with that pool, cancelling
+httpcore2's own async pool needs anyio, which would make the light install too large. As with that pool, cancelling
 a request closes its connection, so the server knows that nobody waits for the response.
 """
 
@@ -47,7 +47,7 @@ class _Transfer:
             self._put(None)
 
     def use(self, connection: socket.socket | None) -> None:
-        """In the thread: name the socket that `abort` closes. Raises ReadError if that has happened already."""
+        """In the thread: register the socket that `abort` closes. Raises ReadError if that has happened already."""
         with self._lock:
             if self._is_aborted:
                 raise httpcore2.ReadError("the request was cancelled")
@@ -59,7 +59,7 @@ class _Transfer:
             self._is_aborted = True
             self._free_slots.release(CHUNKS_AHEAD_MAX)
             if self._socket is not None:
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # not that of TLS, which another thread uses
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # bypass TLS, which another thread uses
 
     def _put(self, item: Any) -> None:
         try:

@@ -50,7 +50,7 @@ def build_hook(url: str, event: str, wait_sec: float, enforces: Sequence[str]) -
         },
         "allowedEnvVars": ["SLUICEGATE_TOKEN", "SLUICEGATE_DEFER", "CLAUDE_CODE_ENTRYPOINT"],
         "timeout": TIMEOUT_SEC,
-        # To block `Stop` would mean that the model must go on.
+        # Blocking `Stop` would force the model to continue.
         "onFailure": "continue" if event in ("Stop", "SessionEnd") else "block",
     }
 

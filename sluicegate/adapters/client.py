@@ -177,18 +177,18 @@ class _Operations(ABC, Generic[Answer, Output]):
             payload: Its arguments.
             run: Does the work. It gets the payload, which a reviewer may have edited.
             job_id: Random by default. With the same id and content you get the same job.
-            claim: Random by default. Never give one twice: the job could run twice.
-            wait_sec: How many seconds to wait in all; any number.
+            claim: Random by default. Never reuse one: the job could run twice.
+            wait_sec: The total time to wait, in seconds; no upper limit.
             work_sec: How many seconds to wait at least for a worker.
-            enforces: The constraints that `run` keeps. With any other one, it is not called.
+            enforces: The constraints that `run` enforces. If the job has any other, `run` is not called.
             **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
         Returns:
             The status of the job. If it is not `done`, call again with its `job_id`, or `resume`.
 
         Raises:
-            BadPayload: JSON cannot describe an object in the payload; the message names its place.
-            Unreported: The job has run, but the agent API was lost before it confirmed the output.
+            BadPayload: JSON cannot describe an object in the payload; the message gives its path.
+            Unreported: The job has run, but the agent API became unreachable before it confirmed the output.
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
@@ -215,16 +215,16 @@ class _Operations(ABC, Generic[Answer, Output]):
         Args:
             job_id: The id of the job.
             run: Does the work; it must be the function for the job's topic.
-            claim: Random by default. Never give one twice: the job could run twice.
-            wait_sec: How many seconds to wait in all; any number.
+            claim: Random by default. Never reuse one: the job could run twice.
+            wait_sec: The total time to wait, in seconds; no upper limit.
             work_sec: How many seconds to wait at least for a worker.
-            enforces: The constraints that `run` keeps. With any other one, it is not called.
+            enforces: The constraints that `run` enforces. If the job has any other, `run` is not called.
 
         Returns:
             The status of the job.
 
         Raises:
-            Unreported: The job has run, but the agent API was lost before it confirmed the output.
+            Unreported: The job has run, but the agent API became unreachable before it confirmed the output.
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
@@ -243,7 +243,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             payload: Its arguments.
             job_id: Your id for the job.
             claim: Identifies this caller as the one who may run the job.
-            wait_sec: How many seconds to wait; any number.
+            wait_sec: How many seconds to wait; no upper limit.
             **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
         Returns:
@@ -261,7 +261,7 @@ class _Operations(ABC, Generic[Answer, Output]):
 
         Args:
             job_id: The id of the job.
-            wait_sec: How many seconds to wait; any number.
+            wait_sec: How many seconds to wait; no upper limit.
 
         Returns:
             The status of the job.
@@ -499,7 +499,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
     async def _request_status(self, request: Request) -> Status:
         if request.retry_factor:
             return _parse_status(await self._send(request))
-        # A request without retries cleans up after a cancellation. That may come again, and a thread outlasts it.
+        # A request without retries is the cleanup after a cancellation. A thread lets it survive a second one.
         sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._build_exchange(request))
         anyio = sys.modules.get("anyio")  # if the program uses it, it repeats a cancellation at each `await`
         with anyio.CancelScope(shield=True) if anyio else nullcontext():

@@ -1,7 +1,7 @@
 """Draft the texts of a first policy from tool definitions, as in MCP's `tools/list`. Pure.
 
 A server's claims are untrusted. Its text appears only as quoted values, never in a comment or a reason, which people
-take for ours. `sluicegate/admin/draft_folder.py` puts these texts into a folder.
+would trust as Sluicegate's own. `sluicegate/admin/draft_folder.py` puts these texts into a folder.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
         """Continue a call that was not ``done``, in any process.
 
         Args:
-            job_id: That of the call's status.
+            job_id: The `job_id` of the call's status.
             wait_sec: How many seconds to wait.
 
         Returns:
@@ -77,7 +77,7 @@ def gated(
     Args:
         topic: The kind of action, such as `job.refund.pay`.
         wait_sec: How many seconds a call waits for a person.
-        enforces: The constraints that the function keeps. With any other one, it is not called.
+        enforces: The constraints that the function enforces. If a job has any other, the function is not called.
         client: The client of the agent API; by default the first call makes one from the environment.
         work_sec: How many seconds a call waits at least for a worker.
         door: The former name of `client`.

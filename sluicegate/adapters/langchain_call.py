@@ -22,7 +22,7 @@ from sluicegate.adapters.status import Failed, Status
 from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of
 
 ANSWERS: Final = "answers"
-"""The key by which a parked call keeps what the user has answered to the tool's own interrupts."""
+"""The key under which a parked call stores the user's answers to the tool's own interrupts."""
 _COUNTERS_KEY: Final = "__pregel_sluicegate_counters"
 _RESUME_MAP_KEY: Final = "__pregel_resume_map"
 _SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
@@ -65,7 +65,7 @@ class Call(Scope):
         self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
         self._configurable = config.get("configurable", {})
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
-        # A retry and a tool's loop make the same call again. Each is a job, with the same number after a resume.
+        # Retries and loops repeat a call. Each repetition is a separate job, and keeps its number after a resume.
         self.counters: Any = (
             outer.counters if outer else self._configurable.setdefault(_COUNTERS_KEY, defaultdict(count))
         )

@@ -34,7 +34,7 @@ def describe(value: Any) -> Any:
     name = next((name for name, kind in _CLASSES.items() if isinstance(value, kind)), None)
     if isinstance(value, _MODELS):
         fields = {key: part for key, part in value if key != "type" and (key.endswith("content") or _is_set(part))}
-        if isinstance(value, ToolMessage) and str(value.id).startswith("lc_"):  # LangChain makes another
+        if isinstance(value, ToolMessage) and str(value.id).startswith("lc_"):  # LangChain generates a new id
             del fields["id"]
     elif isinstance(value, Send):
         fields = {"node": value.node, "arg": value.arg}

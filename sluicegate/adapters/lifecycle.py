@@ -146,7 +146,7 @@ def obtain_permission(job_id: str, claim: str, submission: dict[str, Any] | None
 
 
 def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collection[str]) -> Lifecycle:
-    """Drive the whole lifecycle of a job, which begins with `permit`."""
+    """Drive the whole lifecycle of a job, which begins with the lifecycle ``permitting``."""
     status = yield from permitting
     is_permitted = status.state == "permitted"
     output: _Output | None = _HELD_OUTPUTS.pop(status.job_id)
@@ -157,14 +157,14 @@ def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collectio
         status = report_status = yield from _send_report(status.job_id, output.report)
     if output is None:
         return status
-    with suppress(SluicegateError):  # the last status says that it has run, which an error would hide
+    with suppress(SluicegateError):  # keep the last status: an error would hide that the job has run
         while wait_sec := budget.compute_wait_sec(status):
             status = yield build_job_request(status.job_id, "GET", wait_sec=wait_sec)
         if status is not report_status and status.is_released:
             status = yield output.report  # only the response to a report has the parts that are not in the log
     if not status.done:
         _HELD_OUTPUTS.put(status.job_id, output)
-    if output.is_lost and status.ok:  # it has succeeded, but no program may take the note for its output
+    if output.is_lost and status.ok:  # it succeeded, but callers must not mistake the note for output
         status = dataclasses.replace(status, review="withheld", message=str(status.output), output=None)
     sent = output.report.params["output"] if is_permitted else to_json(output.value)  # it may have changed since
     value = restore(status.output, sent, output.value, is_output=True)

@@ -127,7 +127,7 @@ class _Copier(NamedTuple):
         if id(agent) not in self.copies:
             gated: Any = copy.copy(agent)
             gated.tools, gated.handoffs = list(agent.tools), list(agent.handoffs)
-            # A class, because that is all that `clone` keeps beside the fields.
+            # Store the copier in a subclass, because `clone` keeps only the class and the fields.
             gated.__class__ = type(type(agent).__name__, (_GatedAgent, type(agent)), {"copier": self})
             self.copies[id(agent)] = agent, gated
             gated.gate_parts(self)
@@ -139,13 +139,13 @@ class _Copier(NamedTuple):
 
         gated = copy.copy(handoff)
         vars(gated).update(on_invoke_handoff=hand_off, _is_gated=True)
-        if handoff._agent_ref and (target := handoff._agent_ref()):  # by this a saved run finds its agent
+        if handoff._agent_ref and (target := handoff._agent_ref()):  # a saved run finds its agent by this
             gated._agent_ref = weakref.ref(self.copy_part(target))
         return gated
 
     def _copy_tool(self, original: FunctionTool) -> FunctionTool:
         tool, invoker = copy.copy(original), _GatedInvoker(self, original)
-        tool.on_invoke_tool, tool.timeout_seconds = invoker, None  # the time at the agent API does not count
+        tool.on_invoke_tool, tool.timeout_seconds = invoker, None  # waiting for the agent API must not time out
         if original._agent_instance is not None:
             tool._agent_instance = self.copy_part(original._agent_instance)
         if invoker.parks:
@@ -338,7 +338,7 @@ class _GatedInvoker(_Invoker):
                 call: Any = context.tool_call
                 adapter = self.tool._output_type_adapter
                 ItemHelpers.tool_call_output_item(call, output, output_json_schema=schema, output_type_adapter=adapter)
-            except UserError:  # what is left does not fit the tool's type
+            except UserError:  # the reviewed output does not fit the tool's type
                 return outcome._replace(output=to_text(output), is_sdk_text=True)
         return outcome._replace(output=output)
 
@@ -358,7 +358,7 @@ def _deliver(outcome: _Outcome, context: ToolContext[Any]) -> Any:
         raise outcome.output
     if outcome.log_error:
         outcome.log_error(outcome.output)
-    # With this mark a text need not fit the tool's type of output.
+    # With this flag the SDK does not check an error text against the tool's output type.
     setattr(context, sdk._DEFAULT_FAILURE_HANDLED_ATTR, outcome.is_sdk_text)
     return outcome.output
 

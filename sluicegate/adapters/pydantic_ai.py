@@ -150,7 +150,7 @@ def _wrap_agent_iter(start_run: Any) -> Any:
             agent._effective_root_capability().apply(present.append)  # noqa: SLF001
             if not any(isinstance(capability, Sluicegate) for capability in present):
                 inherited = copy.copy(gate)
-                inherited.parks = False  # the tool that runs this agent does not expect it
+                inherited.parks = False  # the tool that runs this agent cannot handle a parked run
                 options["capabilities"] = [*capabilities, inherited]
         return start_run(agent, *args, **options)
 
@@ -354,7 +354,7 @@ def _describe(value: Any) -> Any:
         return Described(value, parts, partial(_rebuild, value, parts))
     try:
         description = tool_return_ta.dump_python(value, mode="json", by_alias=True, fallback=to_json)
-    except ValueError:  # fine in metadata; elsewhere the framework says so itself
+    except ValueError:  # allowed in metadata; elsewhere the framework raises its own error
         description = str(value)
     return Described(value, description, lambda reviewed: rebuild_object(type(value), reviewed, _describe))
 

@@ -31,7 +31,7 @@ class Status:
         review: What the review did with the output.
         reviewer_question: A question that waits for `Client.answer`.
         interrupted: Whether the run was cancelled, deferred or paused.
-        payload_types: Says which types the payload's values had.
+        payload_types: The Python types of the payload's values.
         error: What the function raised in this process; for your logs, never for the model.
         permitted_here: Whether this call of the client took the permission.
         submission: What this process submitted.
@@ -72,7 +72,7 @@ class Status:
 
     @property
     def pending(self) -> bool:
-        """Whether it waits for a person, an operator or a worker. A run that can be parked should be."""
+        """Whether it waits for a person, an operator or a worker. If so, park the run where possible."""
         is_agents_turn = self.state in ("ready", "permitted") or (self.state == "running" and self.run_by == "agent")
         return not self.done and not is_agents_turn
 
@@ -90,7 +90,7 @@ class Refused(BadInput):
 
     Args:
         detail: The message.
-        code: Why, in one word; also an attribute.
+        code: The error code; also an attribute.
         status: The HTTP status; also an attribute.
 
     Example:
@@ -142,7 +142,7 @@ class Failed(Exception):
 def message_of(error: SluicegateError) -> str:
     """Return the text that the model reads instead of a client error, which may name hosts and limits.
 
-    Only a fault of the arguments is quoted, so that the model can correct it.
+    Only an error in the arguments is quoted, so that the model can correct it.
     """
     if isinstance(error, BadPayload) or (isinstance(error, Refused) and error.code in _BAD_ARGUMENT_CODES):
         return f"This call has not run, because of its arguments: {error}"

@@ -34,7 +34,7 @@ def describe_table(table: Any) -> Any:
 
 
 def get_printed_form(description: Any) -> Any:
-    """Return the printed form from what `describe_table` gave, also after review."""
+    """Return the printed form from a result of `describe_table`, before or after review."""
     return description.get("text", "") if isinstance(description, dict) else description
 
 

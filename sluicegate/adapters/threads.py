@@ -51,7 +51,7 @@ def _wrap_threads() -> None:
     def submit_task(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         if (bound := _bind(function)) is None:
             return submit(pool, function, *args, **kwargs)
-        # In an empty context: a worker that starts now also runs the later tasks of others.
+        # Use an empty context: a pool thread that starts now will also run other callers' tasks.
         return Context().run(submit, pool, bound, *args, **kwargs)
 
     for owner, name, wrapper in (threading.Thread, "start", start_thread), (ThreadPoolExecutor, "submit", submit_task):

@@ -16,7 +16,7 @@ from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.names import tool_topic
 
 JOB_ID_KEY: Final = "sluicegate_job_id"
-"""The key by which a parked call names its job."""
+"""The key under which a parked call stores its job id."""
 
 TRIES_MAX: Final = 100
 
@@ -60,7 +60,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
     An error of the agent API during a call goes to the logger `sluicegate.adapters`, and the model reads a fixed text.
 
     Args:
-        group: Names the topics: a tool is `job.GROUP.TOOL`.
+        group: The middle part of each tool's topic, `job.GROUP.TOOL`.
         topics: Other topics, by name of the tool.
         ungated: The names of tools to leave out.
         enforces: By name of the tool, the constraints that it obeys.
@@ -68,7 +68,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
         token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
         ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
-        retry_sec: For how many seconds a failed request is repeated.
+        retry_sec: For how many seconds a failed request is retried.
 
     Raises:
         BadInput: The URL or the token is missing, or `ungated` is not a list.

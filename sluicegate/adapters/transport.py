@@ -1,6 +1,6 @@
 """HTTP for the adapters, on httpcore2: addresses, proxies, requests and event streams.
 
-httpx2 is built on the same library. It is not used here because it would take the light install above its size.
+httpx2 is built on the same library. It is not used here because the light install would exceed its size limit.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def build_pool_options(address: SplitResult, idle_max: int, context: ssl.SSLCont
 
     The usual variables name the proxy. Loopback never goes to one, which would get its credentials.
     """
-    options: dict[str, Any] = {"ssl_context": context, "max_connections": None}  # calls that wait block no other
+    options: dict[str, Any] = {"ssl_context": context, "max_connections": None}  # waiting calls must not block others
     options |= {"max_keepalive_connections": idle_max, "keepalive_expiry": IDLE_SEC_MAX}
     proxies, host = getproxies(), address.hostname or ""
     kind = address.scheme if proxies.get(address.scheme) else "all"
@@ -108,7 +108,7 @@ async def read_events(response: httpcore2.Response, bytes_max: int) -> AsyncIter
     event_id, data, rest, size = "", list[bytes](), bytearray(), 0
     ends_with_return = False
     async for received in response.aiter_stream():
-        chunk = received.removeprefix(b"\n") if ends_with_return else received  # one end of line in two chunks
+        chunk = received.removeprefix(b"\n") if ends_with_return else received  # a CRLF split across two chunks
         ends_with_return, size = received.endswith(b"\r"), size + len(chunk)
         *line_ends, beginning = re.split(rb"\r\n|\r|\n", chunk)
         for line_end in line_ends:

@@ -29,7 +29,7 @@ from sluicegate.adapters.tables import describe_table, get_printed_form, is_tabl
 from sluicegate.schemas.errors import BadPayload
 
 DEPTH_MAX: Final = 60
-"""The agent API's limit, less the levels of a request."""
+"""The agent API's nesting limit, minus the levels that the request itself adds."""
 OBJECT_DEPTH_MAX: Final = 4
 INT_BITS_MAX: Final = 2_000
 OPAQUE: Final = {"type": "opaque"}
@@ -41,7 +41,10 @@ _HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_cor
 
 @dataclasses.dataclass(frozen=True)
 class Described:
-    """An output that review sees as ``description``. It comes back as ``value``, or as ``rebuild(changed)``."""
+    """An output with a custom description for review.
+
+    The caller gets ``value``, or ``rebuild(changed)`` if review has changed ``description``.
+    """
 
     value: Any
     description: Any
@@ -59,7 +62,7 @@ def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
 
 def _text_to_bytes(text: str) -> bytes:
     content = text.removeprefix(_BINARY)
-    is_base64 = text.startswith(_BINARY) and not content.startswith("[")  # else review has replaced it with a mark
+    is_base64 = text.startswith(_BINARY) and not content.startswith("[")  # "[" starts a redaction marker
     return base64.b64decode(content) if is_base64 else content.encode()
 
 
@@ -153,7 +156,7 @@ def _encode(
         return encode_part(content, "")[0], OPAQUE
     if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
         parts = [encode_part(part, f"[{index}]") for index, part in enumerate(value)]
-        if isinstance(value, set | frozenset):  # in the same order in every process
+        if isinstance(value, set | frozenset):  # sorted, so every process gets the same order
             parts.sort(key=json.dumps)
         items = {str(index): types for index, (_, types) in enumerate(parts) if types}
         types = {"type": kind.__name__, "of": items} if items or kind is not list else None

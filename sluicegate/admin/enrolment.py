@@ -42,7 +42,7 @@ from sluicegate.streams.settings import Settings
 NAME_CHARS_MAX: Final = 64
 ALL_ROLES: Final = tuple(PRINCIPALS_BY_ROLE)
 AUDIT_CLIENT_ROLES: Final = ("web", "operator")
-"""The roles that ask the audit service."""
+"""The roles that query the audit service."""
 ROLES_BY_FILE: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(keys.TRUST_FILES, ALL_ROLES),
     keys.MASTER: AGENT_MASTER_HOLDERS,
@@ -95,7 +95,7 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
     if any(
         (member.role, member.name) == (role, name) for member in find_revoked_logins(settings, state.members).values()
     ):
-        # After this enrolment, that command would revoke the new host and leave the old login.
+        # After this enrolment, `sluicegate revoke` would revoke the new host and leave the old login.
         raise BadInput(f"the revoked `{name}` still has its Kafka login; run `sluicegate revoke {role} {name}` first")
     # The random suffix gives a new login, too: open connections of a revoked host must not get their rights back.
     member_id, seed = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}", secrets.token_bytes(keys.KEY_BYTES)

@@ -1,4 +1,4 @@
-"""What a run folder remembers of its policy folder: where it is, and what it held when it was last published."""
+"""The run folder's record of its policy folder: its path, and its content when it was last published."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ class FolderRecord:
     """The content of `policy-folder.json`. It only helps to compare: the log alone says which policy is active."""
 
     path: str | None = None
-    """Relative to the parent of the run folder if it lies in there, so that a project can be moved or copied."""
+    """Relative to the run folder's parent if the folder is inside it, so that a project can be moved or copied."""
     setting: str = ""
-    """The setting `policies` at that time. If it changes, the user has chosen another folder."""
+    """The setting `policies` when ``path`` was recorded. If it changes, the user has chosen another folder."""
     base: Documents | None = None
     """The common ancestor of the folder and the active policy."""
     history: list[str] | None = None

@@ -73,7 +73,7 @@ class FolderSync:
         self.proposed = add_public_keys(settings, json.loads(self.pending.snapshot.documents)) if self.pending else None
         self.base = None if record.base is None else add_public_keys(settings, record.base)
         if self.base is None and self._digest in state.activated:
-            self.base = record.base = self.written  # the record was lost, and the log knows this content
+            self.base = record.base = self.written  # the record was lost, but this content is in the log
         self.has_own_policy = state.active is not None and state.active.digest not in record.built_in
         self._log_changed = self.has_own_policy and self.active != self.base and record.history != list(state.activated)
 
@@ -109,7 +109,7 @@ class FolderSync:
         return f"the files of the active policy are in `{target}`, so that you can copy from them"
 
     def record_published(self, *, adopt: bool = False) -> None:
-        """Note that the folder was published. It becomes the policy folder with ``adopt``, or if there is none."""
+        """Record that the folder was published. It becomes the policy folder with ``adopt``, or if there is none."""
         record, current = self._record, resolve_policy_folder(self.settings)
         if is_built_in(self.folder) and self._digest not in record.built_in:
             record.built_in.append(self._digest)
@@ -120,13 +120,13 @@ class FolderSync:
         self._save()
 
     def record_kept(self) -> None:
-        """Note that this is the policy folder, although it was not published."""
+        """Record that this is the policy folder, although it was not published."""
         if not is_built_in(self.folder):
             self._record.set_folder(self.settings, self.folder)
             self._save()
 
     def record_edit(self, edit: Edit, digest: str) -> None:
-        """Note that folder and active policy both got one change, which gave the snapshot ``digest``."""
+        """Record that ``edit`` was applied to the folder and the active policy, giving the snapshot ``digest``."""
         if not self.has_own_policy:
             self._record.built_in.append(digest)
         if self.base is not None and is_policy_folder(self.settings, self.folder):

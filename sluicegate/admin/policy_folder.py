@@ -1,4 +1,4 @@
-"""Which folder of policies is meant when a command names none."""
+"""Resolves the policy folder that a command uses by default."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def resolve_policy_folder(settings: Settings, named: str = "") -> Path:
 
 
 def is_policy_folder(settings: Settings, folder: Path) -> bool:
-    """Whether commands take this folder when none is named."""
+    """Whether commands use this folder by default."""
     return folder.resolve() == resolve_policy_folder(settings).resolve()
 
 
 def quote_path(path: Path) -> str:
-    """A path as one word of a printed command, which a shell reads back unchanged."""
+    """Shell-quote a path for a printed command."""
     text = f"./{path}" if str(path).startswith("-") else str(path)
     if text.isprintable():
         return shlex.quote(text)
@@ -59,7 +59,7 @@ def quote_path(path: Path) -> str:
 
 
 def format_folder_argument(settings: Settings, folder: Path, *option: str) -> str:
-    """What to append to a printed command so that it takes this folder: nothing for the user's policy folder."""
+    """Return the argument that selects this folder in a printed command; empty for the default policy folder."""
     is_default = is_policy_folder(settings, folder) and not is_built_in(folder)
     return "" if is_default else " ".join(("", *option, quote_path(folder)))
 

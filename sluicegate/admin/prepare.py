@@ -1,6 +1,6 @@
 """Prepares a tenant: keys, broker, topics, logins, the published policy. Used by `up`, the demo and tests.
 
-It can run again at any time: what exists stays, what is missing is created.
+It is idempotent: it creates only what is missing.
 """
 
 from __future__ import annotations

@@ -13,14 +13,14 @@ _LOGGER: Final = logging.getLogger("sluicegate.admin")
 
 
 class Reporter:
-    """Sends notes to the logger `sluicegate.admin` and asks nobody. The command line overrides it to print."""
+    """Logs notes to `sluicegate.admin` and never prompts. The command line overrides it to print."""
 
     def note(self, text: str) -> None:
         """Report a warning, or something that the user did not expect."""
         _LOGGER.warning("%s", text)
 
     def ask(self, explanation: str, question: str) -> str | None:
-        """Ask the user; returns the typed answer, or None if nobody is there."""
+        """Ask the user; returns the typed answer, or None if there is no user to ask."""
         return None
 
     @contextmanager
@@ -30,7 +30,7 @@ class Reporter:
 
     @contextmanager
     def show_progress(self, describe: Callable[[], str]) -> Iterator[None]:
-        """Report what ``describe`` returns every now and then while the block runs."""
+        """Periodically report what ``describe`` returns while the block runs."""
         yield
 
 

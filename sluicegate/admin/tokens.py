@@ -26,7 +26,7 @@ TOKEN_PREFIX: Final = "sgt_"
 
 
 def open_api_socket(settings: Settings, instance: str = "0") -> socket.socket:
-    """The socket of an agent API. Raises BadInput for unusable TLS files, or for none outside loopback; Unavailable."""
+    """The socket of an agent API. Raises Unavailable, or BadInput if TLS is broken, or absent off loopback."""
     host, cert, key = settings.api_host, settings.api_tls_cert, settings.api_tls_key
     if cert and key:
         check_certificate(cert, key)
@@ -51,7 +51,7 @@ def resolve_api_url(settings: Settings) -> str:
 
 
 def has_token(settings: Settings, agent: str) -> bool:
-    """Whether an agent has a token, as far as that can be known while Kafka does not run."""
+    """Whether an agent has a token. This is a best guess while Kafka is down."""
     if is_kafka_down(settings):
         return any((settings.run_dir / "api" / folder / agent).exists() for folder in ("waiting", "published"))
     return agent in read_control_state(settings).tokens.values()
@@ -75,7 +75,7 @@ def _mark_published(settings: Settings, agent: str) -> None:
 
 
 def is_kafka_down(settings: Settings) -> bool:
-    """Whether Kafka is the embedded one and does not run. Raises Unavailable if that cannot be told."""
+    """Whether Kafka is the embedded one and does not run. Raises Unavailable if that is unknown."""
     if not settings.embedded:
         return False
     try:

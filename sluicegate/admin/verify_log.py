@@ -1,4 +1,4 @@
-"""Reads a log that is still growing and verifies it, as a whole or from a checkpoint on, and ClickHouse against it."""
+"""Verifies a growing log, in full or from a checkpoint, and compares ClickHouse with it."""
 
 from __future__ import annotations
 

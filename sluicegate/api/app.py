@@ -33,7 +33,7 @@ OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS)
 SMALL_BYTES_MAX: Final = 16_384
 """A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0
-"""For each `COUNTED_BYTES_MAX` of a body."""
+"""The timeout for reading a body, per `COUNTED_BYTES_MAX` bytes."""
 CALL_SEC_MAX: Final = 59.0
 
 
@@ -102,7 +102,7 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
                 )
                 await caller.jobs.wait_for_index()
                 work = operation.run(ctx, params)
-                # A report and a withdrawal count even if nobody waits for the answer.
+                # A report or a withdrawal is completed even if the caller disconnects.
                 outlives_connection = operation.submits_output or operation.method == "DELETE"
                 result = await (work if outlives_connection else _run_while_connected(request, work))
                 await confirm()
@@ -110,8 +110,8 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
                     caller.refund(min(len(body), COUNTED_BYTES_MAX) - ctx.logged_bytes)
                 return _to_response(result)
     except ClientDisconnect:
-        return Response(status_code=400)  # nobody reads it
-    except Exception as error:  # noqa: BLE001  # every error has an answer, and `explained` logs ours
+        return Response(status_code=400)  # the caller has disconnected
+    except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
         log_extra = None if ctx is None else log_fields(ctx.jobs.agent_id, ctx.job_id[:200], ctx.traceparent)
         return build_problem(*explain_error(error, log_extra), None if ctx is None else ctx.job_id[:200] or None)
 
@@ -152,7 +152,7 @@ async def _read_body(request: Request, caller: Caller, stack: AsyncExitStack) ->
 
 
 async def _run_while_connected(request: Request, work: Coroutine[Any, Any, BaseModel]) -> BaseModel:
-    """Stop the work when the caller hangs up, so that no permission is taken for nobody. Raises ClientDisconnect."""
+    """Cancel the work if the caller disconnects, so that no permission is wasted. Raises ClientDisconnect."""
     work_task, disconnect_task = asyncio.ensure_future(work), asyncio.ensure_future(request.receive())
     try:
         await asyncio.wait((work_task, disconnect_task), return_when=asyncio.FIRST_COMPLETED)
@@ -168,6 +168,6 @@ def _to_response(result: BaseModel) -> Response:
     status, headers = 200, {"Cache-Control": "no-store"}
     if isinstance(result, JobStatus) and not result.done and result.state not in ("ready", "permitted"):
         status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(result.job_id)}"}
-    # Not pydantic's JSON: half a surrogate pair and NaN go back as they came.
+    # Avoid pydantic's JSON encoder: lone surrogates and NaN must be returned unchanged.
     text = json.dumps(result.model_dump(), ensure_ascii=False, separators=(",", ":"))
     return Response(text.encode(errors="backslashreplace"), status, headers, "application/json")

@@ -33,7 +33,7 @@ class TokenBucket:
         self._used_until = 0.0
 
     def has_tokens(self, now: float) -> bool:
-        """Whether anything is left."""
+        """Whether any tokens are left."""
         return self._used_until < now + BURST_SEC
 
     def consume(self, amount: float, per_sec: float, now: float) -> None:
@@ -55,7 +55,7 @@ class Caller:
         now, calls_per_min = time.monotonic(), self._settings.intents_per_min_max
         if self._open_calls >= OPEN_CALLS_MAX:
             raise Declined("too_many_calls", f"you have {OPEN_CALLS_MAX} calls open; wait for their answers")
-        if reports:  # what has run must get into the log, so reports may go on for a while when nothing else does
+        if reports:  # a job that has run must be logged, so reports may exceed the rate limit for a while
             now += BURST_SEC
         if not (self._calls.has_tokens(now) and self._bytes.has_tokens(now)):
             raise self._build_rate_error()
@@ -67,16 +67,15 @@ class Caller:
             self._open_calls -= 1
 
     def count_bytes(self, size_bytes: int) -> None:
-        """Count what the agent has sent. Raises Declined if calls that were let in together send too much."""
+        """Count bytes against the agent's rate limit. Raises Declined if concurrent calls send too much."""
         now, per_sec = time.monotonic(), self._settings.agent_bytes_per_sec_max
-        if size_bytes and not self._bytes.has_tokens(
-            now + BURST_SEC + COUNTED_BYTES_MAX / per_sec
-        ):  # one report always fits
+        # The margin is large enough that one report always fits.
+        if size_bytes and not self._bytes.has_tokens(now + BURST_SEC + COUNTED_BYTES_MAX / per_sec):
             raise self._build_rate_error()
         self._bytes.consume(size_bytes, per_sec, now)
 
     def refund(self, size_bytes: int) -> None:
-        """Stop counting what has not gone to the log, such as a picture."""
+        """Refund bytes that were not written to the log, such as an image."""
         self._bytes.consume(-max(0, size_bytes), self._settings.agent_bytes_per_sec_max, time.monotonic())
 
     def _build_rate_error(self) -> Declined:

@@ -70,7 +70,7 @@ class ToolUse(HookRequestModel):
         if not self.tool_name.startswith(MCP):
             return tool_topic("claude", self.tool_name)
         server, _, tool = self.tool_name.removeprefix(MCP).partition("__")
-        # A server must not get the rules of Claude Code's own tools by its name.
+        # An MCP server must not be able to pick a name that matches the rules for Claude Code's own tools.
         return tool_topic("mcp_claude" if server.lower() == "claude" else server, tool)
 
 
@@ -136,7 +136,7 @@ def extract_output(use: ToolUse) -> Any:
     if use.tool_name in ("Edit", "Write") and isinstance(output, dict):
         return output | {"originalFile": None}  # the whole file, which the model does not get
     if use.tool_name.startswith(MCP) and isinstance(output, str) and output.startswith("{"):
-        with suppress(BadPayload):  # Claude Code has made a text of `structuredContent`
+        with suppress(BadPayload):  # Claude Code has serialised `structuredContent` as text
             return parse_strict(output.encode(errors="backslashreplace"), takes_any_value=True)
     return output
 

@@ -72,7 +72,7 @@ def _build_call_prefix(event: ToolEvent) -> str:
     """Return the job id prefix that equal calls share. The same command in another directory is not equal."""
     tool_input = event.tool_input
     if event.tool_name == "Bash" and isinstance(tool_input, dict):
-        tool_input = tool_input | {"description": ""}  # a model words it again each time
+        tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
     return f"{_build_session_prefix(event)}{_digest(event.tool_name, tool_input, event.cwd)}-"
 
 
@@ -89,7 +89,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. An equal call in the same session
     is the same job until that has started. A call that still waits is denied, with the advice to make it again.
 
-    Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you keep, with
+    Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
     terminal session, which would run the call.
     """
@@ -105,7 +105,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         status = await _request_permission(
             ctx, event, payload, ctx.started_at + (0 if defers else options.wait_sec), defers
         )
-    except Exception as error:  # noqa: BLE001  # of an HTTP error the user would see only the number
+    except Exception as error:  # noqa: BLE001  # for an HTTP error the user would see only the status code
         code, detail = explain_error(error)
         return _build_denial(f"{BAD_ARGUMENTS}{detail}" if code in _BAD_ARGUMENT_CODES else NOT_ACCEPTED, detail)
     if status.state in _UNDECIDED:
@@ -139,7 +139,7 @@ async def _request_permission(
     ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
 ) -> JobStatus:
     jobs, prefix = ctx.jobs, _build_call_prefix(event)
-    while True:  # once more for each equal call that was faster; the agent API limits the time of the whole request
+    while True:  # retry if an equal call won the race; the request's timeout bounds the loop
         job = jobs.find_last(prefix)
         if job is None or await _needs_new_job(ctx, job, defers):
             number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
@@ -200,7 +200,7 @@ async def _report(ctx: RequestContext, job_id: str, report: Report) -> JobStatus
 
 
 async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
-    """Claude Code's hook `PostToolUse`: report an output, and replace it with what review lets out.
+    """Claude Code's hook `PostToolUse`: report an output, and replace it with the reviewed result.
 
     An output that the MCP proxy has reported stays as it is. Errors are answered with 200 and a replacement too,
     because Claude Code keeps the raw output when this hook fails.
@@ -271,7 +271,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     """Claude Code's hook `PostToolBatch`: the last check before the model reads the results.
 
     It reports the permitted calls that have no report, such as those that Claude Code refused itself. It ends the turn
-    if their text, or that of a failed call, has not passed review. If the agent API is away, `onFailure` ends the turn.
+    if their text, or that of a failed call, has not passed review. If the agent API is down, `onFailure` ends the turn.
     """
     answer, ctx.logged_bytes = HookAnswer(), 0
     for use in event.tool_calls:
@@ -279,7 +279,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
-        if job.succeeded is None or await _is_error_exposed(ctx, job):  # None: it ran so long that no report counted
+        if job.succeeded is None or await _is_error_exposed(ctx, job):  # None: the report came too late
             _mark_turn_ended(answer)
     return answer
 
@@ -292,7 +292,7 @@ async def user_prompt_submit(ctx: RequestContext, event: HookEvent) -> HookAnswe
 
 async def _close_jobs(ctx: RequestContext, jobs: list[Job], *, withdraws: bool) -> HookAnswer:
     async def close(job: Job) -> None:
-        with suppress(Declined):  # it has moved on
+        with suppress(Declined):  # the job's state has changed meanwhile
             if job.state == "running":
                 await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True)
             elif withdraws:

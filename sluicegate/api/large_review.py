@@ -20,7 +20,7 @@ from sluicegate.schemas.errors import Unavailable
 
 REVIEW_SEC_MAX: Final = 300.0
 RESULT_TTL_SEC: Final = 15.0
-"""How long a finished review is kept, for a caller whose request ran out of time and is repeated."""
+"""How long a finished review is kept, for a caller that retries after a timeout."""
 REVIEWS_MAX: Final = 8
 """How many reviews of one agent may wait."""
 

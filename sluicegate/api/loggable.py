@@ -1,7 +1,7 @@
 """Convert the inputs and outputs of an agent's own tools to a form that the log can hold, and back. Pure.
 
-The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN a text, and half a
-surrogate pair a character for private use. The agent API undoes this in its answer.
+The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN a string, and a lone
+surrogate a private-use character. The agent API undoes this in its response.
 """
 
 from __future__ import annotations
@@ -115,5 +115,5 @@ def restore(logged: Any, sent: LoggableValue | None) -> Any:
 
 
 def has_summary(value: Any) -> bool:
-    """Whether a part of a value is still left out."""
+    """Whether a value still contains a summary in place of an omitted part."""
     return any(SUMMARY.match(text) for _, text in iter_strings(value))

@@ -1,4 +1,4 @@
-"""What the agent API takes and answers. The texts here are those of the OpenAPI document."""
+"""The request and response models of the agent API. Their docstrings appear in the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ class Start(Wait):
     """A call that is ready to run a job itself."""
 
     claim: Id | None = None
-    """A random id of this one try to run the job. Only the first claim gets the permission. It gets it again if you
+    """A random id for this attempt to run the job. Only the first claim gets the permission. It gets it again if you
     repeat the request because its answer was lost. Without a claim the permission is sent only once."""
     payload: Any = None
-    """The payload once more. It is needed if it was so large that the log has only the hash of a part."""
+    """The payload again. It is needed if it was so large that the log has only the hash of a part."""
 
 
 class Submission(Start):
@@ -73,14 +73,14 @@ class Submission(Start):
 
 
 class Report(Wait):
-    """What came of a job that the agent ran itself."""
+    """The outcome of a job that the agent ran itself."""
 
     output: Any
     """What it returned, any JSON. For a failure: `{"error": {"type": ..., "message": ...}}`."""
     succeeded: bool = True
     """False if it ended with an error, or if you did not run it after all."""
     interrupted: bool = False
-    """True if the user cancelled or refused the call, the framework interrupted or deferred it, or you could not keep a
+    """True if the user cancelled or refused the call, the framework interrupted or deferred it, or you could not obey a
     constraint. The job has not succeeded then, and counts neither for nor against the agent."""
 
 
@@ -95,7 +95,7 @@ class JobStatus(Model):
     """The status of a job."""
 
     job_id: str
-    """The handle of the job, at every agent API."""
+    """The id of the job. It is valid at every instance of the agent API."""
     state: State
     """Not ended: `waiting` for a person; `paused` by an operator; `queued` for a worker; `ready` for you to start;
     `permitted`: run it now and report the output; `running` in a worker or under another claim; `output_held` for a
@@ -104,7 +104,7 @@ class JobStatus(Model):
     done: bool
     """Whether the job has ended."""
     message: str
-    """For the model: what is so, and what it may do next. It names no rule."""
+    """For the model: the job's state, and what the model may do next. It names no rule."""
     reason: str | None = None
     """For your logs: why, in the words of policy or of a person. Do not show it to the model."""
     run_by: RunBy | None = None
@@ -114,11 +114,11 @@ class JobStatus(Model):
     payload_types: Any = None
     """If `permitted`: as submitted."""
     constraints: dict[str, Any] | None = None
-    """If `permitted`: the limits to keep. If you cannot keep one, do not run the job, and report a failure."""
+    """If `permitted`: the limits to obey. If you cannot obey one, do not run the job, and report a failure."""
     output: Any = None
     """If it has ended: the output after review. This is what the model may read."""
     review: Literal["passed", "redacted", "withheld", "incomplete"] | None = None
-    """What review did to the output; null if there is none. `incomplete`: review has let it out, but the log has only
+    """What review did to the output; null if there is none. `incomplete`: review has released it, but the log has only
     the hash of a part. Whoever has the output gets all of it by repeating the report."""
     interrupted: bool = False
     """Whether its report said `interrupted`. To try the call again, submit a new job."""
@@ -144,10 +144,10 @@ class Tool(Model):
 
 
 class Tools(Model):
-    """What an agent may ask for. Each job is still judged by itself."""
+    """What an agent may ask for. The gate still judges each job."""
 
     agent_id: str
-    """Whose token it is."""
+    """The agent that the token belongs to."""
     tools: list[Tool]
     """Actions with one exact topic."""
     patterns: list[Tool]

@@ -74,7 +74,7 @@ class RequestContext:
     async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> Job:
         """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects."""
         agent_id = self.jobs.agent_id
-        if not self.jobs.get_job(job_id).job_hash:  # a job that the gate has stays reachable when the policy changes
+        if not self.jobs.get_job(job_id).job_hash:  # check only new jobs: the policy may have changed since
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
         version = self.catalogue.policy.agents[agent_id].version
         options["context"] = None if context is None else json.loads(make_loggable(context).content)
@@ -111,7 +111,7 @@ async def _find_duplicate(jobs: AgentJobs, params: Submission, payload: Loggable
     job = None if params.claim is None else jobs.find_by_claim(params.claim)
     if job is None or job.state != "running" or job.grant is None or job.grant.topic != params.topic:
         return None
-    # In any order of keys: Claude Code may change it between the two.
+    # Ignore the order of keys: Claude Code may change it between the hook and the proxy.
     payloads = await jobs.decrypt_payload(job), json.loads(payload.content)
     return job if len({json.dumps(candidate, sort_keys=True) for candidate in payloads}) == 1 else None
 
@@ -121,7 +121,7 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 
     The same as submitting it again, by its id alone. A permission that nobody takes is withdrawn after a while, by
     default an hour. One that is taken and never reported ends as `unknown`. A late report is still reviewed;
-    a habit of not reporting lowers the agent's autonomy level.
+    repeated missing reports lower the agent's autonomy level.
     """
     ctx.logged_bytes = 0
     return await _take_permission(ctx, params, None)

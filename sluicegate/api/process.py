@@ -31,7 +31,7 @@ def start_api(name: str, settings: Settings, instance: str, stack: ExitStack) ->
     _run(settings, instance)
 
 
-def _allow_more_files() -> None:
+def _raise_open_file_limit() -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
@@ -41,7 +41,7 @@ def _allow_more_files() -> None:
 
 def _run(settings: Settings, instance: str) -> None:
     stop = make_stop_event()
-    _allow_more_files()  # each call that waits is an open connection
+    _raise_open_file_limit()  # each call that waits is an open connection
     codec = Codec(get_registry(settings.registry_url))
     with ExitStack() as stack:
         listener = stack.enter_context(open_api_socket(settings, instance))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import re
 import sys
 from collections.abc import Sequence
 from functools import cache
@@ -131,7 +132,15 @@ def build_command_tree() -> typer.core.TyperGroup:
     """Build the Click command tree once; Typer would rebuild it for every command line."""
     root = typer.main.get_command(app)
     assert isinstance(root, typer.core.TyperGroup)
+    _unwrap_help(root)
     return root
+
+
+def _unwrap_help(command: Any) -> None:
+    """Join the lines of each paragraph of help. Typer keeps a docstring's line breaks and adds its own."""
+    command.help = command.help and re.sub(r"(?<=\S)\n(?=\S)", " ", command.help)
+    for subcommand in getattr(command, "commands", {}).values():
+        _unwrap_help(subcommand)
 
 
 def run(arguments: Sequence[str] | None = None) -> int:
@@ -153,7 +162,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 def main() -> None:
     """For `python -m`."""
-    gc.freeze()  # what is imported stays, so the garbage collector need not look at it again, nor at the exit
+    gc.freeze()  # imported objects are never freed, so the garbage collector can skip them, also at exit
     sys.exit(run())
 
 

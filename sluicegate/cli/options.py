@@ -39,7 +39,7 @@ PathsArgument = Annotated[
 ]
 PreferOption = Annotated[
     Literal["folder", "active"] | None,
-    Option("--prefer", help="If they differ: publish the folder, or keep the active policy."),
+    Option("--prefer", help="If the folder and the active policy differ: publish the folder, or keep the active one."),
 ]
 SinceOption = Annotated[str, Option("--since", metavar="TIME", help="Only since then: `12h`, `7d`, or a UTC time.")]
 LogOption = Annotated[

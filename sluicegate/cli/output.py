@@ -1,7 +1,7 @@
 """How every command prints: text and tables, or exactly one JSON document; errors in one line.
 
-Exit codes: 0 done; 1 a negative result, such as denied; 2 unusable input; 3 something does not answer or does not
-permit it; 4 not decided yet.
+Exit codes: 0 done; 1 a negative result, such as denied; 2 unusable input; 3 a service is unavailable or denies
+access; 4 not decided yet.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PROGRESS_SEC: Final = 10.0
 
 def to_exit_code(error: SluicegateError) -> int:
     """2 for unusable input, 3 for everything else that stops a command."""
-    # By name, so that commands without policies do not load their package.
+    # Match the class by name, so that commands without policies do not import the policy package.
     unusable = isinstance(error, BadInput | BadPayload) or type(error).__name__ in ("PolicyUnreadable", "PolicyFaults")
     return UNUSABLE if unusable else UNAVAILABLE
 
@@ -104,7 +104,7 @@ class Output(Reporter):
 
     @property
     def can_ask(self) -> bool:
-        """Whether a person is there to answer a question."""
+        """Whether the user can be prompted."""
         return not self.as_json and self.on_terminal and sys.stdin.isatty()
 
     def ask(self, explanation: str, question: str) -> str | None:

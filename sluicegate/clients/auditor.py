@@ -61,7 +61,7 @@ class Table(msgspec.Struct, frozen=True):
 def blank_misplaced_events(timeline: Table) -> list[dict[str, Any]]:
     """Return a timeline's rows. An event on a topic where it does not belong is blanked and typed `misplaced`.
 
-    Projectors before 0.2.0 stored such events as any other, also a "verdict" that an agent sent to `job.intents`.
+    Projectors before 0.2.0 stored such events like any other, even a "verdict" that an agent sent to `job.intents`.
     """
     blank_fields = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
     return [row if is_allowed_on_topic(row["type"], row["topic"]) else row | blank_fields for row in timeline.dicts()]
@@ -120,7 +120,7 @@ class Auditor:
         """Return how much of each partition ClickHouse has.
 
         Args:
-            wait_sec: How many seconds to wait until ClickHouse has all that is in Kafka now; 0 only looks.
+            wait_sec: How many seconds to wait until ClickHouse has all that is in Kafka now; 0 does not wait.
 
         Returns:
             For each partition, how much of it ClickHouse has.

@@ -100,7 +100,7 @@ class DeskActions:
             request_id: The id of the request.
             shown_ms: For how many milliseconds it was open, when you close it.
             whole: Whether you are given all its texts.
-            once: Write nothing if this client has recorded as much before.
+            once: Write nothing if this client has already recorded the same or a fuller access.
 
         Raises:
             Unavailable: Kafka does not answer. Show nothing then.
@@ -184,7 +184,7 @@ class DeskActions:
         return self._send_duty("rest", person, timeout_sec, until_ms=until_ms, reason=reason)
 
     def back(self, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """End the break. One that follows many approvals ends by itself.
+        """End the break. A mandatory break after many approvals ends by itself.
 
         Args:
             person: For a lead: the person whose break ends.

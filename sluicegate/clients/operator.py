@@ -84,7 +84,7 @@ class CommandFields(TypedDict, total=False):
 
     Attributes:
         policy_snapshot: For `activate` and `sign_off`: the name of the snapshot.
-        policy_digest: For the same: its SHA-256, in hex.
+        policy_digest: For `activate` and `sign_off`: the snapshot's SHA-256, in hex.
         settings: For `activate`: the settings that decisions depend on, as canonical JSON.
         previous: For `activate`: the snapshot that was active before.
         difference: For `activate`: what changes, in words.
@@ -233,7 +233,7 @@ class Operator(SigningClient):
             kind: What to do, such as `pause`, `resume` or `stop`.
             scope: To what: `everything`, `agent:ID`, `topic:PATTERN`, `tag:TAG` or `job:AGENT/ID`.
             reason: Why; the log keeps it.
-            **fields: What this kind needs besides; see `CommandFields`.
+            **fields: The other fields that this kind needs; see `CommandFields`.
 
         Returns:
             The id of the command.

@@ -99,7 +99,7 @@ class Pending:
             self._notify()
 
     def caught_up(self) -> None:
-        """The thread that reads has reached the end of the log."""
+        """Record that the reader thread has reached the end of the log."""
         with self._changed:
             self._is_current = True
             self._notify()
@@ -148,7 +148,7 @@ class Pending:
         """Wait for a reviewer's unanswered question.
 
         Args:
-            timeout_sec: How many seconds to wait; by default it only looks.
+            timeout_sec: How many seconds to wait; by default it does not wait.
 
         Returns:
             The unanswered question; None on timeout, or when the job has ended.

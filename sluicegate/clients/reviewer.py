@@ -50,7 +50,7 @@ class Reviewer(DeskActions):
         user: The Kafka login.
         signer: Signs for the person; by default their key on this machine.
         view: A view of the desk to share between reviewers; by default the client opens its own.
-        payload_fault: Says what is wrong with a payload of a topic by the active policy, which clients do not read.
+        payload_fault: Validates a topic's payload against the active policy, which clients do not read themselves.
             With it, an edit that breaks the topic's schema is refused before it is sent; without it, the gate denies
             the job.
 
@@ -359,7 +359,7 @@ class Reviewer(DeskActions):
     def approve_many(
         self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC, *, summary_only: bool = False
     ) -> list[VerdictAnswer]:
-        """Approve several requests of one kind. Each verdict says `shown_whole` by itself; see `approve`.
+        """Approve several requests of one kind. `shown_whole` is set for each verdict separately; see `approve`.
 
         Args:
             request_ids: The ids of 1 to 100 requests.

@@ -209,7 +209,7 @@ class Runs(SigningClient):
         try:
             return parse_strict(self._keys.open(event.output)[0])
         except SealingError:
-            return None  # erased, or of another agent: the outcome is still known
+            return None  # the key was erased or is another agent's; the outcome is still known
 
 
 def follow_run(

@@ -122,7 +122,7 @@ class StopListener:
         while True:
             waited_sec = time.monotonic() - started_at
             self._apply(self._tail.poll(POLL_SEC))
-            if waited_sec >= settled_sec:  # a start that was not read must not pass for a job that has ended
+            if waited_sec >= settled_sec:  # a start that was not read must not be mistaken for an ended job
                 for records in self._tail.read_to():
                     self._apply(records)
             report = self._fold.build_report(command_id, scope)

@@ -9,7 +9,7 @@
     worker.run()
 
 One thread (`run`) owns the Kafka consumer and the transactions. It takes a grant by committing `Started` and the offset
-in one transaction. Only then the handler runs, so an attempt starts at most once, whatever crashes or rebalances. The
+in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes or rebalances. The
 result is written as `Output` and `Ended` in one transaction. If a worker disappears during a job, the outputs processor
 decides what happens next.
 
@@ -62,11 +62,11 @@ if TYPE_CHECKING:
 SEEN_GRANTS_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
 POLL_SEC: Final = 0.05
-BUSY_POLL_SEC: Final = 0.005  # while handlers run, because new grants wait for it
+BUSY_POLL_SEC: Final = 0.005  # the poll interval while handlers run; short, because it delays new grants
 RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
 TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
-"""Errors that end when Kafka is back. After an IndeterminateCommit running jobs go on; see `_run_once`."""
+"""Errors that stop once Kafka is back. After an IndeterminateCommit running jobs continue; see `_run_once`."""
 STOP_SEC_MAX: Final = 30.0
 """How long a stopping worker waits for its running jobs."""
 
@@ -92,7 +92,7 @@ class Worker:
         jobs_max: How many jobs run at once; by default the setting `handlers_max`.
         credentials: Maps constraints such as `read_only` to the credentials for jobs with that constraint.
         environment: Variables for handlers, which otherwise see only paths and locale.
-        handler_log: The file to which what handlers print is appended; by default it is discarded.
+        handler_log: The log file for what handlers print; by default that is discarded.
         clock_ms: For tests: returns the time in milliseconds since the epoch.
 
     Raises:
@@ -209,8 +209,8 @@ class Worker:
             BadInput: There is no handler, or one cannot be pickled.
             LoginRefused: Kafka refuses the login.
             NotPermitted: The login may not read this pool's grants.
-            Unavailable: Kafka does not answer from the start.
-            StaleControl: The operators' commands cannot be read from the start.
+            Unavailable: Kafka does not answer at startup.
+            StaleControl: The operators' commands cannot be read at startup.
             IndeterminateCommit: Kafka does not confirm a commit before the worker is ready.
         """
         if not self._handlers:
@@ -232,8 +232,8 @@ class Worker:
     def _run_once(self) -> None:
         """Run until stopped, or until Kafka is unreachable for too long. Jobs that still run then count as lost.
 
-        After an unconfirmed commit a new producer takes over, and running jobs go on. Their results may be written
-        twice; the second time has no effect.
+        After an unconfirmed commit a new producer takes over, and running jobs continue. Their results may be written
+        twice; the duplicate is ignored.
         """
         self._handlers.start()
         try:

@@ -1,4 +1,4 @@
-"""The gate of a test: one object that is agent, worker, reviewers, operator and clock."""
+"""`Gate` for tests: one object that acts as agent, worker, reviewers, operator and clock."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ class VerdictRefused(SluicegateError):
     """The desk did not count a verdict, for example because the reviewer owns the agent.
 
     Args:
-        code: Names the rule; also an attribute.
-        message: The same for people.
+        code: The error code of the rule that refused it; also an attribute.
+        message: The readable reason.
 
     Example:
         ```python
@@ -59,7 +59,7 @@ class VerdictRefused(SluicegateError):
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}")
         self.code = code
-        """The rule that refused the verdict, in one word."""
+        """The error code of the rule that refused the verdict."""
 
 
 class GateSettings(TypedDict, total=False):
@@ -91,7 +91,7 @@ class Gate:
     - A handler that takes longer than `max_runtime_sec` fails, but is not killed. To test that without waiting, let the
       handler call `gate.advance(seconds=...)`.
     - `network_allowlist` applies to Python's own sockets. It is a check, not a sandbox.
-    - Everybody signs with keys of the kit, payloads are not encrypted, and `sign_off` of the policy is left out.
+    - Everybody signs with test keys, payloads are not encrypted, and `sign_off` of the policy is left out.
     - Measurements over time (`oversight`), notifications and ClickHouse are not included.
 
     Args:
@@ -163,7 +163,7 @@ class Gate:
             payload: Its arguments, as JSON.
             agent: Who asks; by default the first agent of the policies.
             job_id: By default `job-1`, `job-2` and so on.
-            **options: What `Agent.submit` takes besides, such as `confidence`; see `IntentOptions`.
+            **options: The other options of `Agent.submit`, such as `confidence`; see `IntentOptions`.
 
         Returns:
             The job.
@@ -204,7 +204,7 @@ class Gate:
         self.run()
 
     def start(self, trigger: str, payload: Mapping[str, Any] | None = None, *, agent: str | None = None) -> Run:
-        """Start a workflow, and run it as far as it goes.
+        """Start a workflow, and run it until it ends or has to wait.
 
         Args:
             trigger: The trigger that the workflow waits for.
@@ -235,7 +235,7 @@ class Gate:
         spends: Collection[str] = (),
         enforces: Collection[str] = (),
     ) -> Callable[[H], H]:
-        """Register a handler. What was granted before and waits for a handler runs at once.
+        """Register a handler. Granted jobs that were waiting for one run at once.
 
         Args:
             topics: The pattern of topics; `*` matches any characters.

@@ -70,7 +70,7 @@ def restrict_hosts(hosts: Sequence[str] | None, refused: Callable[[str], None]) 
     check = _AllowlistCheck(hosts, refused)
     _ACTIVE.append(check)
     try:
-        # `socket.getaddrinfo` calls this one, also for those who have imported it by name.
+        # `socket.getaddrinfo` calls this function, so the patch also covers `from socket import getaddrinfo`.
         with patch.object(_socket, "getaddrinfo", check.resolve):
             yield
     finally:

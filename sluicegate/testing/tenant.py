@@ -44,7 +44,7 @@ CODEC: Final = Codec(get_registry(""))
 TENANT: Final = "default"
 PARTITIONS: Final = 3
 MASTER: Final = b"sluicegate.testing: agents' keys!"
-"""What the agents' keys derive from. Keys of the kit protect nothing: everybody knows them."""
+"""The master key from which the agents' keys are derived. Test keys are public and protect nothing."""
 AUDITS: Final = b"sluicegate.testing: sampled audit"
 OPERATOR: Final = Ed25519Signer("operator/test", hashlib.sha256(b"operator").digest())
 GATE: Final = Ed25519Signer("gate/gate", hashlib.sha256(b"gate").digest())
@@ -121,15 +121,15 @@ class Tenant:
     """The log, the four processors over it, and a clock that moves only when told. Nothing happens until `run`."""
 
     master = MASTER
-    """What the agents' keys derive from."""
+    """The master key from which the agents' keys are derived."""
     audit_master = AUDITS
-    """What the keys of sampled audit derive from."""
+    """The master key from which the sampling keys of audits are derived."""
     operator: Signer = OPERATOR
     gate_key: Signer = GATE
     trusted: Mapping[str, Ed25519Verifier] = {OPERATOR.key_id: Ed25519Verifier(OPERATOR.public())}
     """The keys whose commands and measurements are accepted."""
     keys: Keyring = NoKeyring()
-    """What payloads are sealed with."""
+    """The keyring that encrypts payloads."""
 
     def __init__(self, clock_ms: int = EPOCH_MS) -> None:
         self.log = MemoryLog(partitions=PARTITIONS, clock_ms=clock_ms)
@@ -221,7 +221,7 @@ class Tenant:
         run_until_idle(self.log, *self.engines)
 
     def advance_ms(self, ms: int) -> None:
-        """Let time pass; every timer that is due on the way fires at its time."""
+        """Advance the clock, firing each timer at its due time."""
         until_ms = self.log.clock_ms + ms
         while (due := self._pop_due_timer(until_ms)) is not None:
             self.log.advance(max(0, due.fire_at_ms - self.log.clock_ms))
@@ -235,7 +235,7 @@ class Tenant:
         self.write_unsigned(f"timer.fired.{timer.owner}", timer.key, fired)
 
     def select_active_timers(self, timers: list[TimerRequest]) -> list[TimerRequest]:
-        """Those of these timers that do not wait for a command."""
+        """Return the timers that are not waiting for a command."""
         if all(timer.after_control_offset is None for timer in timers):
             return timers
         records = reversed(self.log.records(COMMANDS))

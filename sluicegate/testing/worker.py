@@ -138,7 +138,7 @@ class Worker:
         if attempt.raised is not None:
             self.raised[grant.job_id] = attempt.raised
             if not isinstance(attempt.raised, Exception | SystemExit):
-                raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, is for the test and no failure of the job
+                raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, must reach the test, not fail the job
         assert isinstance(result, Returned | Raised)
         exit_info = ExitInfo(
             result=result, ended=Ended(reason="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)

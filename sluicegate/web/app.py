@@ -38,7 +38,7 @@ STATIC_TYPES: Final = {
     ".txt": "text/plain",
 }
 _GZIP: Final = Middleware(GZipMiddleware, compresslevel=5)
-"""Only for static files: the size of a compressed page could give its form token away (BREACH)."""
+"""Only for static files: the size of a compressed page could leak its form token (BREACH)."""
 HTML_ROUTES: Final = (
     Route(method="GET", path="/login", handler=login.show_login, required_right=None),
     Route(method="POST", path="/login", handler=login.log_in, required_right=None),

@@ -58,7 +58,7 @@ def _render_login(
 ) -> Response:
     name = None if invited is None else ctx.policy.get_display_name(invited)
     next_url = to_local_path(next_url)
-    # With the host name to which the provider sends people back, so that the cookie is set for that name.
+    # Use the host name of the OIDC redirect URI, so that the cookie is set for that name.
     oidc_url = f"{ctx.app_state.web_url}{OIDC_START_PATH}?{urlencode({'next': next_url})}" if ctx.policy.oidc else ""
     return ctx.render(
         "login.html", status=status, next=next_url, code=code, invited=name, fault=_(fault), provider=oidc_url
@@ -87,7 +87,7 @@ def log_in(ctx: RequestContext) -> Response:
 
 
 def start_oidc_login(ctx: RequestContext) -> Response:
-    """Redirect to the OIDC provider. Only a cookie holds the attempt, so anonymous users fill no memory."""
+    """Redirect to the OIDC provider. Only a cookie holds the attempt, so anonymous users consume no memory."""
     accounts, oidc = _require_oidc(ctx)
     until_ms = ctx.now_ms + ATTEMPT_SEC_MAX * 1000
     attempt = _LoginAttempt(secrets.token_urlsafe(32), oidc.issuer, to_local_path(ctx.query_param("next")), until_ms)

@@ -70,8 +70,8 @@ def _run(settings: Settings, instance: str) -> None:
         titles_reader = create_title_reader(settings, lambda: load_service_signer(settings, WEB))
         with open_web_socket(settings) as listener, DeskView(settings, user=WEB, titles=titles_reader) as view:
             view.refresh()
-            view.requests()  # builds what lists show of each request, so that the first visitor does not wait for it
-            gc.freeze()  # or each full collection stalls a web UI while it walks through all of them
+            view.requests()  # warm the cache of request views, so that the first visitor does not wait
+            gc.freeze()  # otherwise each full garbage collection stalls the web UI to scan them
             with open_live_index(settings, titles_reader) as live_index:
                 _serve(settings, listener, view, live_index, control, commands, stop)
     finally:

@@ -46,5 +46,5 @@ def serve(
         on_start()
         threading.Thread(target=Pusher(app_state).run, args=(stop,), name="push", daemon=True).start()
         while not stop.wait(1.0):
-            app_state.policy()  # raises the error that ended its reader: without changes the web UI must restart
+            app_state.policy()  # raises if the control reader has failed; the web UI must then restart
             check_server()

@@ -89,7 +89,7 @@ class SlackActions:
         self._pool = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="slack-actions")
 
     def close(self) -> None:
-        """Finish the clicks that were accepted, and end."""
+        """Finish processing the accepted clicks, and stop."""
         self._pool.shutdown()
 
     def handle(self, headers: Mapping[str, str], body: bytes) -> Reply:

@@ -20,16 +20,16 @@ Headers = tuple[tuple[str, bytes], ...]
 TRANSACTION_TIMEOUT_MS: Final = 10_000
 """Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost.
 
-So a transaction that a failover delays is done again and gets no more time.
+So the timeout is not raised for failovers: a transaction that a failover delays is retried.
 """
 OUTAGE_SEC_MAX: Final = 25.0
 """How long a process waits while Kafka is unavailable. Kafka needs about 10 s to replace a broker that died."""
 ABORTING_SEC_MAX: Final = 60.0
-"""How long transactions may fail in a row. Kafka itself waits 30 s for a broker that hangs before it ends one."""
+"""How long transactions may fail in a row. Kafka itself waits 30 s for a hung broker before it ends a transaction."""
 SESSION_TIMEOUT_MS: Final = 6_000
 """A process that Kafka does not hear from for this long loses its partitions to the other processes."""
 CLUSTER_SESSION_TIMEOUT_MS: Final = 18_000
-"""The same on several brokers. It outlasts a failover of the group coordinator, when no heartbeats arrive.
+"""The session timeout on a cluster. It outlasts a failover of the group coordinator, when no heartbeats arrive.
 
 With 6 s, a failover took all partitions away, and librdkafka then fences a static member that does not poll at once.
 """
@@ -119,7 +119,7 @@ class EngineStatus(msgspec.Struct, frozen=True):
 
 
 Step = Callable[[Store, Record, C], Sequence[OutputRecord]]
-"""A step: pure, total, keyed by ``record.key``. What it raises ends the process before anything is committed."""
+"""A step: pure, total, keyed by ``record.key``. An exception ends the process before anything is committed."""
 
 
 def measure_output(output: OutputRecord) -> int:

@@ -20,7 +20,7 @@ from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.engine import Record
 
 RELEASED_FORMAT: Final[str] = ""
-"""Release 0.3.0 sets this for good. Until then every change of a schema makes a new format."""
+"""Release 0.3.0 fixes this permanently. Until then every change of a schema makes a new format."""
 FORMAT_HEADER: Final = "sluicegate-format"
 FORMAT_FILE: Final = "log-format"
 _STAMP: Final = re.compile(rb"([\w.]{1,40}) ([\w.+]{1,40})\s*")

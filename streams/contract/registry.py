@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_SEC: Final = 10
 _READ_ONLY_STATUSES: Final = (401, 403, 405, 422)
-"""How a server answers a login that may only read, or in read-only mode."""
+"""The HTTP statuses for a read-only login, or from a server in read-only mode."""
 _ID_MAX: Final = 2**32 - 1
 
 
@@ -64,7 +64,7 @@ class ServerRegistry:
     """A Confluent-compatible schema registry; subjects are ``<namespace>.<name>`` (RecordNameStrategy).
 
     The first use registers all schemas, and after that the server is not asked again. Until that has worked, every
-    use raises Unavailable, so no record is taken for malformed. A login in the URL is sent by Basic authentication.
+    use raises Unavailable, so no record is mistaken for malformed. A login in the URL is sent by Basic authentication.
     """
 
     def __init__(self, url: str) -> None:
@@ -89,14 +89,16 @@ class ServerRegistry:
             return self._names
 
     def _register_all(self) -> dict[int, str]:
-        from confluent_kafka.schema_registry import SchemaRegistryClient  # slow to import, and most have no server
+        from confluent_kafka.schema_registry import (
+            SchemaRegistryClient,
+        )  # slow to import, and most setups have no server
 
         try:
             with SchemaRegistryClient(self._build_config()) as client:
                 names = {self._register(client, name): name for name in EVENT_TYPES}
         except Unavailable:
             raise
-        except Exception as error:  # noqa: BLE001  # the client checks no answer, so a wrong one can raise anything
+        except Exception as error:  # noqa: BLE001  # the client does not validate responses, so it may raise anything
             raise self._make_error(f"does not answer ({mask_passwords(str(error), self._url)})") from None
         if len(names) != len(EVENT_TYPES):
             raise self._make_error("gave two schemas the same id")
@@ -108,8 +110,8 @@ class ServerRegistry:
         return {
             "url": address,
             "timeout": TIMEOUT_SEC,
-            "max.retries": 0,  # callers try again, and others wait for the lock meanwhile
-            "ssl.ca.location": trusted.cafile or trusted.capath,  # by default it ignores what this machine trusts
+            "max.retries": 0,  # callers retry, and others wait for the lock meanwhile
+            "ssl.ca.location": trusted.cafile or trusted.capath,  # by default it ignores the system trust store
             **({} if login is None else {"basic.auth.user.info": ":".join(login)}),
         }
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "signing_key"]
-"""In this order: to check what agents sign, to draw samples, to read the names in logins, to open and seal payloads,
-to sign what lets a job run."""
+"""Their purposes, in order: verify agents' signatures, draw samples, decrypt the names in logins, encrypt and decrypt
+payloads, sign the events that let a job run."""
 
 
 class Service(NamedTuple):

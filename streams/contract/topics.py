@@ -61,7 +61,7 @@ DAY_MS: Final = 24 * 60 * 60 * 1000
 MESSAGE_BYTES_MAX: Final = 1_000_000
 """Maximum size of a record (key, value and headers), in bytes."""
 DEAD_LETTER_BYTES_MAX: Final = 2 * MESSAGE_BYTES_MAX
-"""The same for dead letters, which contain a whole record of another topic."""
+"""Maximum size of a dead letter, in bytes. It is larger because it contains a whole record of another topic."""
 
 
 INTERNAL_WRITERS: Final[frozenset[Role]] = frozenset(
@@ -216,7 +216,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         single_partition=True,
     ),
     _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single_partition=True),
-    # Apart from `key.events`, because it grows with each look, and the key service reads that whole at each start.
+    # Separate from `key.events`, which the key service reads in full at each start: this one grows with every access.
     _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single_partition=True),
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS

@@ -8,7 +8,7 @@ The checkpoint is a cache: without it, the same state is folded from the beginni
 - Kafka still has the last record that it read of each topic. So it is not used for another log or an older backup;
 - the policies that did not compile still do not. The cause may have been this host, such as a missing package.
 
-An old checkpoint that somebody puts back does no harm, because everything after it is read again.
+Restoring an old checkpoint does no harm, because everything after it is read again.
 """
 
 from __future__ import annotations
@@ -45,7 +45,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER: Final = "control"
-"""How long reading may make no progress."""
 _MAC_BYTES: Final = 32
 
 
@@ -68,9 +67,9 @@ class CheckpointedFold:
         settings: The settings of this host.
         user: The Kafka login, without the tenant.
         codec: Decodes the records.
-        terms_of: As in `ControlFold`.
+        get_terms: As in `ControlFold`.
         logins: Whether the state also says who has logged in at the OIDC provider.
-        history: Is told of each accepted command, and is saved with the state.
+        history: Receives each accepted command, and is saved with the state.
 
     Raises:
         BadInput: The password or the trusted keys cannot be read.
@@ -86,10 +85,10 @@ class CheckpointedFold:
         logins: bool = False,
         history: CommandHistory | None = None,
     ) -> None:
-        _ = settings.servers  # without Kafka, say that first: missing keys are only its consequence
+        _ = settings.servers  # report a missing Kafka first: missing keys are only a consequence
         self._settings, self._user, self._codec, self._history = settings, user, codec, history
         self.topics = (SNAPSHOTS, COMMANDS, LOGINS) if logins else (SNAPSHOTS, COMMANDS)
-        """A record may refer to those of the topics before its own."""
+        """The topics in dependency order: a record may refer to records of earlier topics."""
         operators, services = load_trusted_operators(settings), load_trusted_services(settings) if logins else {}
         desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
         self._get_terms, self._unusable = get_terms, set[tuple[str, str]]()
@@ -141,7 +140,7 @@ class CheckpointedFold:
             last: The last record of each topic that was folded into it.
 
         Returns:
-            The state to go on with: the same, without the documents of earlier snapshots.
+            The state to continue with: the same, without the documents of earlier snapshots.
         """
         state = state.without_earlier_documents()
         if state.unknown_at is not None:  # a restart must try that command again; the registry may have it by then
@@ -159,7 +158,7 @@ class CheckpointedFold:
         state, last = self.load()
         start_offsets = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
         with closing(Tail(self._settings, self._user, (), start=start_offsets, once=True)) as tail:
-            # Asked in this order, the ends include whatever a record before them refers to.
+            # Fetched in this order, the end offsets cover every record that another one refers to.
             end_offsets = {(topic, 0): tail.fetch_offset_range(topic, 0)[1] for topic in reversed(self.topics)}
             records = list(tail.read_before(end_offsets))
         for record in sorted(records, key=lambda record: self.topics.index(record.topic)):

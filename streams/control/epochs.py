@@ -22,10 +22,10 @@ EPOCH_COMMANDS: Final = ("epoch", "reveal")
 UNREVEALED_MAX: Final = 100
 """Maximum number of epochs with secret keys that one signer has begun; its next one is refused.
 
-It counts for each signer, or a stolen key could keep its last epoch in force after its revocation.
+The limit is per signer. Otherwise a stolen key could keep its last epoch in force after its revocation.
 """
 ABANDONED_AFTER_MS: Final = 30 * DAY_MS
-"""At that limit, an epoch that ended this long ago makes room: nobody has its key any more."""
+"""At that limit, an epoch that ended this long ago is evicted: nobody has its key any more."""
 REVEAL_AFTER_MS: Final = 30_000
 """How long after its end the key of an epoch stays secret, because a slow gate may still use it."""
 _COMMITMENT: Final = r"[0-9a-f]{64}"

@@ -5,7 +5,7 @@ local file of trusted keys signed it (for emergency access and sign-offs: a pers
 too old, and if its id is new. Otherwise it is refused, and every process says so in its acknowledgement. The same holds
 for policy snapshots and their digests. `web_commands.py` says what enrolled web UIs may write.
 
-Workers do not read policies, so they leave out ``terms_of``. They get the same pauses, stops, revocations and shortest
+Workers do not read policies, so they leave out ``get_terms``. They get the same pauses, stops, revocations and shortest
 lease, which do not depend on a policy, but know no active snapshot.
 """
 
@@ -107,7 +107,7 @@ ID_CHARS_MAX: Final = 1_000
 class ControlFold:
     """Computes the next control state from a record; ``operators`` maps key ids to the keys that may give commands.
 
-    ``terms_of`` gives the rules of a snapshot about control, or None if the snapshot is not usable. Processes that do
+    ``get_terms`` gives the rules of a snapshot about control, or None if the snapshot is not usable. Processes that do
     not decide leave it out; they ignore activations, sign-offs and emergency access. ``desks`` are the keys that sign
     `approval.logins`. ``load_snapshot`` reads a snapshot again whose documents the state has released.
     """
@@ -129,7 +129,10 @@ class ControlFold:
         self._load_snapshot = load_snapshot
 
     def __call__(self, state: ControlState, record: Record) -> ControlState:
-        """Return the next state. A bad record is refused; ``last`` says why. Raises BadInput for another log format."""
+        """Return the next state. A bad record is refused; `last_result` or `last_snapshot` says why.
+
+        Raises BadInput for another log format.
+        """
         if record.topic == SNAPSHOTS:
             if record.offset == 0 and self._is_operator_signed(state, record):
                 check_tenant_format(self._tenant, record)
@@ -197,7 +200,7 @@ class ControlFold:
         if code is not None:
             return _refuse(state, event.command_id, code)
         # The id counts as used even if the command is refused later. Workers cannot know whether it is accepted, and
-        # must agree with the other processes about which later command is a copy.
+        # must agree with the other processes about which later command is a duplicate.
         state = msgspec.structs.replace(
             state, recent_command_ids=recent_ids.add(state.recent_command_ids, _build_dedup_key(event), state.at_ms)
         )
@@ -229,7 +232,7 @@ class ControlFold:
         return _accept(state, event.command_id, members=members)
 
     def _apply_login(self, state: ControlState, record: Record) -> ControlState:
-        """Take a login that the desk has accepted. Its age does not matter: a desk that was down writes it late."""
+        """Apply a login that the desk has accepted. Its age does not matter: a desk that was down writes it late."""
         event = self._codec.decode_or_none(record.value)
         keys = build_key_lookup(self._desk_keys, state.members, record.timestamp_ms, "desk")
         checked = check_signature(record.headers, to_kafka_name(self._tenant, LOGINS), record.key, record.value, keys)
@@ -323,7 +326,7 @@ class ControlFold:
             # The diff was computed, and would be signed off, against a policy that is not the active one.
             return _refuse(state, event.command_id, "stale_previous")
         if state.active is not None and active is None:
-            # The people who must sign off cannot be read from it, so nobody would be asked.
+            # The required signers cannot be read from the active policy, so nobody would be asked.
             return _refuse(state, event.command_id, "unusable_active")
         needs = list_required_sign_offs(active, terms)
         if not needs:
@@ -390,7 +393,7 @@ def _has_valid_digest(event: SnapshotPublished) -> bool:
 
 
 def is_duplicate_command(state: ControlState, event: Command | TokenChanged) -> bool:
-    """Whether a command id was used within `recent_ids.KEPT_MS`; then a new command with it is refused as a copy."""
+    """Whether a command id was used within `recent_ids.KEPT_MS`; then a new command with it is a duplicate."""
     return recent_ids.contains(state.recent_command_ids, _build_dedup_key(event), state.at_ms)
 
 
@@ -427,7 +430,7 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
         changes["stops"] = stops
     elif event.kind == "revoke":
         changes["revocations"] = compact_revocations((*state.revocations, Revocation(*scope_fields)), state.at_ms)
-        # A revocation ends emergency access for the jobs it covers (`ControlState.glass`), perhaps for all of them.
+        # A revocation ends emergency access for the jobs it covers (`find_break_glass`), perhaps for all.
         ended = {event.scope} if event.scope != EVERYTHING else {access.scope for access in state.break_glass_accesses}
         changes["break_glass_accesses"] = tuple(
             access for access in state.break_glass_accesses if access.scope not in ended

@@ -23,10 +23,10 @@ class CommandHistory(Protocol):
         """A `Listener`."""
 
     def dump(self) -> bytes:
-        """All that it keeps."""
+        """Serialise the history."""
 
     def restore(self, content: bytes) -> None:
-        """Go on from a `dump`. Raises msgspec.DecodeError, and changes nothing, if it cannot be read."""
+        """Restore the history from a `dump`. Raises msgspec.DecodeError, and changes nothing, if it cannot be read."""
 
 
 def with_listener(fold: Fold, codec: Codec, listener: Listener) -> Fold:

@@ -48,7 +48,7 @@ def select_recent_logins(logins: Iterable[LoginAccepted], now_ms: int) -> dict[s
 
 
 def with_login(logins: Mapping[str, LoginAccepted], login: LoginAccepted, now_ms: int) -> dict[str, LoginAccepted]:
-    """The logins after a record of `approval.logins`. A copy of an older record must not bring a group back."""
+    """The logins after a record of `approval.logins`. A replayed older record must not restore a group."""
     known = logins.get(login.subject)
     is_copy = known is not None and login.seq <= known.seq
     return select_recent_logins(logins.values() if is_copy else {**logins, login.subject: login}.values(), now_ms)

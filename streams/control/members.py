@@ -21,7 +21,7 @@ from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, Member
 
 Fold = Callable[[ControlState, Record], ControlState]
 ROOT_OPERATOR: Final = "operator/operator"
-"""Only the first operator enrols. Any other one could otherwise make a gate of their own, and read every payload."""
+"""Only the first operator may enrol hosts. Otherwise any operator could enrol their own gate and read every payload."""
 
 
 def apply_member_event(

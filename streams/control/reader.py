@@ -62,10 +62,10 @@ class Checkpoints(Protocol[S]):
     """Keeps a state over restarts, with the last record of each topic that was folded into it."""
 
     def load(self) -> tuple[S, dict[str, Record]]:
-        """What was saved; the initial state and no records if there is nothing to go on from."""
+        """What was saved; the initial state and no records if there is no usable checkpoint."""
 
     def save(self, state: S, last: Mapping[str, Record]) -> S:
-        """Save a state; returns the state to go on with."""
+        """Save a state; returns the state to continue with."""
 
 
 _CLOCK_ID: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -173,9 +173,8 @@ class ControlReader(Generic[S]):
         last_offset = 0
         while True:
             now = _clock()
-            if (
-                not self._fresh_until and sum(self._next_offsets.values()) > last_offset
-            ):  # a long first read that is still making progress
+            # Extend the deadline while a long first read is still making progress.
+            if not self._fresh_until and sum(self._next_offsets.values()) > last_offset:
                 last_offset, deadline = sum(self._next_offsets.values()), now + self._config.wait_sec_max
             if now < self._fresh_until and required_until <= self._fresh_until:
                 return self._state
@@ -314,7 +313,7 @@ class ControlReader(Generic[S]):
             self._pending_acks.append((record.topic, output))
 
     def _fold_pending(self) -> None:
-        """Apply a record only after all that the topic before its own had by then; topics have no common order."""
+        """Apply a record only after the preceding topic is read to its end, because topics have no common order."""
         for earlier, topic in pairwise(self._config.topics):
             if not (records := [record for record in self._pending_commands if record.topic == topic]):
                 continue
@@ -323,7 +322,7 @@ class ControlReader(Generic[S]):
                 return
             for record in records:
                 self._fold_one(record)
-            # Only now, because another thread may confirm what is folded.
+            # Remove them only after folding, because another thread may confirm the state at any time.
             self._pending_commands = [record for record in self._pending_commands if record.topic != topic]
 
     def _advance(self, topic: str, offset: int) -> None:
@@ -337,7 +336,7 @@ class ControlReader(Generic[S]):
             self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
 
     def _send_acks(self, producer: Producer | None) -> None:
-        """Write acknowledgements; each one is tried again until it is in the log."""
+        """Write acknowledgements; each one is retried until it is in the log."""
         if producer is None:
             return
         acks, self._pending_acks = self._pending_acks, []
@@ -348,7 +347,7 @@ class ControlReader(Generic[S]):
     def _fetch_end_offset(self, name: str) -> int | None:
         """Fetch a topic's committed end offset; None if Kafka does not respond or another thread is querying."""
         tp = TopicPartition(to_kafka_name(self._config.tenant, name), 0)
-        if not self._metadata_lock.acquire(blocking=False):  # after a wait in a queue, every answer would be too old
+        if not self._metadata_lock.acquire(blocking=False):  # after waiting for the lock, the answer would be stale
             return None
         try:
             if self._stopping:

@@ -1,4 +1,4 @@
-"""The ids of recent commands, by which a copy of a command is refused. Pure."""
+"""The ids of recent commands, for refusing duplicates. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
 
 KEPT_MS: Final = 2 * STALE_AFTER_MS
-"""How long an id is remembered; older copies are refused because of their age."""
+"""How long an id is remembered; older duplicates are refused because of their age."""
 CHUNK_IDS_MAX: Final = 256
 
 RecentIds = tuple[dict[str, int], ...]

@@ -21,7 +21,7 @@ from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
 
 IGNORE_UNKNOWN: Final = "ignore-unknown-commands"
-"""The reason with which a `resume` lets processes go on in spite of earlier commands that they cannot read."""
+"""A `resume` with this reason lets processes continue despite earlier commands that they cannot read."""
 
 
 class Snapshot(msgspec.Struct, frozen=True):
@@ -34,7 +34,7 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 
 class SnapshotEntry(msgspec.Struct, frozen=True):
-    """Where a published policy is in `policy.snapshots`. ``documents`` is None once they are only there."""
+    """Where a published policy is in `policy.snapshots`. ``documents`` is None once dropped from memory."""
 
     name: str
     digest: str

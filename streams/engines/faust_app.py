@@ -1,6 +1,6 @@
 """Faust with our settings: at-least-once delivery, and the only module that uses private parts of Faust and aiokafka.
 
-Faust's ``exactly_once`` loses and repeats records on current brokers, so it is never set. Instead an application
+Faust's ``exactly_once`` loses and duplicates records on current brokers, so it is never set. Instead an application
 stores its state together with the source offset, skips records at or below that offset, and waits for each send before
 it relies on it. `ChangelogTable` helps with that: its writes name their partition and return when the broker has them.
 
@@ -16,7 +16,7 @@ These private parts may change with any release, so both versions are pinned exa
 - `faust.transport.consumer.Consumer._is_changelog_tp`: needed by the previous item
 - `faust.transport.consumer.Consumer._add_gap`: without it the gaps that transactions leave stop all commits
 - `faust.transport.consumer.Consumer._read_offset`: needed by the previous item
-- `faust.transport.drivers.aiokafka.Producer._settings_extra`: makes the producer idempotent, so that a repeated send
+- `faust.transport.drivers.aiokafka.Producer._settings_extra`: makes the producer idempotent, so that a retried send
   leaves one record
 - `faust.app.base.App._new_transport`: installs the changed consumer
 - `faust.app.base.App._new_producer_transport`: installs the changed producer
@@ -186,7 +186,7 @@ def make_app(config: FaustConfig) -> faust.App:
         web_enabled=False,
         autodiscover=False,
     )
-    app.in_worker = True  # else Faust never starts the consumer in a program of its own
+    app.in_worker = True  # otherwise Faust does not start the consumer outside its own worker
     return app
 
 

@@ -72,7 +72,7 @@ class HeldPartitions:
             self._consumer.resume(self._to_topic_partitions(self._timers, partition))
 
     def reset(self) -> None:
-        """Forget everything before a rebalance. A pause would outlast it."""
+        """Clear all holds before a rebalance, because a paused partition would stay paused after it."""
         for partition in {*self._rows, *self._resume_timers_at}:
             self._consumer.resume(self._to_topic_partitions(self._inputs, partition))
         self._rows, self._resume_timers_at = {}, {}

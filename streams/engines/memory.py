@@ -153,7 +153,7 @@ class MemoryEngine(Generic[C]):
         self._group = log.group(application)
 
     def run_once(self) -> int:
-        """Run one transaction; returns how many records were committed. After an error of the step nothing is."""
+        """Run one transaction; returns how many records were committed. If the step raises, none are."""
         pending, count = PendingTransaction(), 0
         while count < self.batch_records and (record := self._next_record(pending.offsets)) is not None:
             self._effect()

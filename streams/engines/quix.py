@@ -25,7 +25,7 @@ on one input stops all inputs. The journal records the order of inputs, so mergi
 private part of Quix; a conformance test checks the effect.
 
 *Brokers that fail.* Outputs and changes stay in memory until the commit, which `sluicegate.streams.kafka.transact`
-makes. If the transaction fails before a commit was asked for, the checkpoint is thrown away and the step gets the same
+makes. If the transaction fails before a commit was requested, the checkpoint is thrown away and the step gets the same
 records again, with the same state. Only a commit without a clear answer ends the process. The next process has the same
 transactional id, ends what is open, and reads its position from Kafka.
 

@@ -6,10 +6,10 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes
 - `quixstreams.app.Application._processing_context`: `_commit` wraps its commit, to retry failed work
-- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and `_ends` take
-  the place of two of its methods
-- `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is tried forever
-- `quixstreams.app.Application._dataframe_registry`: leads to the next one
+- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and
+  `_fetch_watermarks` replace two of its methods
+- `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is retried forever
+- `quixstreams.app.Application._dataframe_registry`: needed to reach the next item
 - `quixstreams.dataframe.registry.DataFrameRegistry._requires_time_alignment`: if it stays on, a writer that hangs in
   an open transaction on one input stops all inputs
 - `quixstreams.app.Application._state_manager`: says when the state is recovered, and so when the process is ready
@@ -17,8 +17,8 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._setup_signal_handlers`: lets the engine run in a thread that is not the main one
 - `quixstreams.app.Application._on_assign`: tells when the first partitions were assigned
 - `quixstreams.app.Application._on_lost`: drops the open work; Quix would commit it after others have done it
-- `quixstreams.app.Application._process_message`: holds a record whose key cannot be had, without storing its offset
-- `quixstreams.app.Application._on_revoke`: drops the records that were to be done again
+- `quixstreams.app.Application._process_message`: holds a record whose key is unavailable, without storing its offset
+- `quixstreams.app.Application._on_revoke`: drops the records that were queued for a retry
 - `quixstreams.app.Application._assign_partitions`: moves past expired records; Quix would delete the partition's state
 """
 
@@ -86,7 +86,7 @@ class EngineConfig(msgspec.Struct, frozen=True):
 
     ``connection`` holds librdkafka's connection settings (servers, login). ``state_dir`` must not be shared with
     another instance (``<run_dir>/state/<application>/<instance>``). The engine commits as soon as no record waits, and
-    under load after ``interval_ms``. A transaction that takes longer than ``transaction_timeout_ms`` is done again.
+    under load after ``interval_ms``. A transaction that takes longer than ``transaction_timeout_ms`` is retried.
     """
 
     application: Application
@@ -112,7 +112,7 @@ class EngineConfig(msgspec.Struct, frozen=True):
 
 
 class _Producer(QuixProducer):
-    """Keeps all that Quix writes until it commits, and then writes it as one transaction.
+    """Buffers everything that Quix writes until it commits, and then writes it as one transaction.
 
     So no transaction is open while a step works or waits, and the records take one request for each partition.
     """
@@ -142,7 +142,7 @@ class _Producer(QuixProducer):
         self.outputs, self._changes, self._positions = [], [], []
 
     def produce(self, **change: Any) -> None:  # type: ignore[override]  # Quix names every argument
-        """Keep a record of the changelog."""
+        """Buffer a changelog record."""
         self._changes.append(change)
 
     def poll(self, timeout: float = 0) -> None:
@@ -155,7 +155,7 @@ class _Producer(QuixProducer):
         self._positions = positions
 
     def commit_transaction(self, timeout: float | None = None) -> None:
-        """Raises as `Transactor.commit`, and so never an error of Kafka's, after which Quix would try again."""
+        """Raises as `Transactor.commit`. It never raises a KafkaException, because Quix would retry the commit."""
         self.transactor.transact(self._write)
         self._app.commit_count += 1
         self._app.committed_at_ms = wall_clock.now_ms()
@@ -183,8 +183,8 @@ def _report_if_delivered(callback: Callable[[None, Message], None], error: Kafka
 def compute_linger_sec(records: int, interval_sec: float) -> float:
     """Return how long to keep collecting records after a commit of this many.
 
-    A transaction costs Kafka milliseconds, however small it is. So a busy engine makes few, and a quiet one waits for
-    nothing.
+    A transaction costs Kafka milliseconds, however small it is. So a busy engine batches records, and a quiet one
+    commits at once.
     """
     return min(max(records - ONE_JOB_RECORDS, 0) * LINGER_SEC_PER_RECORD, interval_sec)
 
@@ -221,7 +221,7 @@ class StepApplication(QuixApplication):
             broker_address=ConnectionConfig.from_librdkafka_dict(login),
             consumer_group=config.group,
             auto_offset_reset="earliest",
-            commit_interval=EMPTY_CHECKPOINT_SEC,  # `commit_if_due` commits what holds something
+            commit_interval=EMPTY_CHECKPOINT_SEC,  # `commit_if_due` commits non-empty checkpoints
             consumer_extra_config={
                 **extra_config,
                 "client.id": config.member,
@@ -245,7 +245,7 @@ class StepApplication(QuixApplication):
         self._processing_context.commit_checkpoint = self._commit  # type: ignore[method-assign]  # see there
         self._consumer._user_error_cb = report
         self._poll_row = self._consumer.poll_row
-        self._consumer.poll_row = self._next_row  # type: ignore[method-assign]  # Quix has one limit for both cases
+        self._consumer.poll_row = self._next_row  # type: ignore[method-assign]  # Quix has only one poll timeout
         metadata_config = {"client.id": f"{config.member}.asking", "isolation.level": "read_uncommitted"}
         self._metadata_consumer = Consumer(
             {**config.connection, "group.id": config.group, **metadata_config}, logger=LOGGER
@@ -289,7 +289,7 @@ class StepApplication(QuixApplication):
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
         """The next record; waits for one only while there is nothing to commit."""
         wait_sec = max(self._linger_until - time.monotonic(), 0.0) if self._open_since else IDLE_SEC
-        # Only this call learns of a rebalance, so it is made while records are done again, too.
+        # Only this call notices a rebalance, so it is also made while records are being retried.
         if not self._row_queue or not self._open_rows:
             row = self._poll_row(0.0 if self._row_queue else wait_sec, buffered)
             if row is not None:
@@ -308,7 +308,7 @@ class StepApplication(QuixApplication):
             self.held_partitions.hold(self._open_rows.pop(), str(error))
 
     def _commit(self, force: bool = False, revoking: bool = False) -> None:
-        """Commit if it is due. If nothing was written, forget the work and do its records again."""
+        """Commit if it is due. If nothing was written, discard the work and reprocess its records."""
         context = self._processing_context
         if not force and not context.checkpoint.expired():
             return

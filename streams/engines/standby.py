@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 BATCH_RECORDS: Final = 5_000
 POLL_SEC: Final = 0.1
 UNUSED_SEC_MAX: Final = 12 * 3_600
-"""Kafka forgets after a day that an entry was deleted (`delete.retention.ms`). Older files would bring it back."""
+"""Kafka drops tombstones after a day (`delete.retention.ms`). Older files would resurrect deleted entries."""
 
 
 def drop_outdated_state(state_dir: Path) -> None:
@@ -39,7 +39,7 @@ def drop_outdated_state(state_dir: Path) -> None:
     for folder in [file.parent for file in state_dir.rglob("CURRENT")]:  # each RocksDB has this file
         if time.time() - max(file.stat().st_mtime for file in folder.iterdir()) > UNUSED_SEC_MAX:
             log.info("the state of partition %s is too old to catch up; it is read from Kafka again", folder.name)
-            (folder / "CURRENT").unlink()  # first, so that a crash cannot leave a part that looks whole
+            (folder / "CURRENT").unlink()  # first, so that a crash cannot leave a partial store that looks complete
             shutil.rmtree(folder)
 
 
@@ -53,7 +53,7 @@ class Standby:
         self.copied_count = 0
 
     def catch_up(self, partitions: Collection[int], stopped: Callable[[], bool]) -> None:
-        """Copy these partitions to their ends, unless ``stopped`` says so or Kafka is silent for `OUTAGE_SEC_MAX`."""
+        """Copy these partitions to their ends, unless ``stopped()`` is true or Kafka is silent for `OUTAGE_SEC_MAX`."""
         if partitions:
             self._copy(partitions, stopped, once=True)
 
@@ -66,7 +66,7 @@ class Standby:
             threading.Thread(target=self._copy, args=copy_args, name="standby", daemon=True).start()
 
     def release(self) -> None:
-        """Stop following, and wait until the files are closed. RocksDB lets nobody else open them before."""
+        """Stop following, and wait until the files are closed. RocksDB locks them until then."""
         self._stopping.set()
         self._released.wait(OUTAGE_SEC_MAX)
 
@@ -77,7 +77,7 @@ class Standby:
             "enable.partition.eof": once,
             "auto.offset.reset": "error",
             "fetch.queue.backoff.ms": 10,  # by default it pauses for a second whenever it is ahead of us
-            **({"fetch.wait.max.ms": 10} if once else {"fetch.min.bytes": 100_000}),  # a standby is in no hurry
+            **({"fetch.wait.max.ms": 10} if once else {"fetch.min.bytes": 100_000}),  # latency does not matter
         }
         with closing(Consumer({**self._consumer_config, **options}, logger=LOGGER)) as consumer, ExitStack() as stack:
             stack.callback(self._released.set)

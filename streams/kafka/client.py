@@ -37,12 +37,12 @@ DELIVERY_TIMEOUT_SEC: Final = 30.0
 METADATA_TIMEOUT_SEC: Final = 10.0
 POLL_SEC: Final = 0.05
 ATTEMPT_SEC: Final = 1.0
-"""After so long without an answer, a client asks whether another broker has taken over."""
+"""After this long without a response, a client checks whether another broker has taken over."""
 RETRY_SEC: Final = 0.2
 RECORDS_PER_POLL_MAX: Final = 500
 WINDOW_OFFSETS_MIN: Final = 200
 WINDOW_OFFSETS_MAX: Final = 20_000
-"""A backward search reads so many offsets at first, and at most at once. Each window costs a new connection."""
+"""The first and the largest window of a backward search, in offsets. Each window costs a new connection."""
 CLOCK_SKEW_MS_MAX: Final = 3_600_000
 """By how much the clocks of the brokers may differ without a search by time missing a record."""
 STALL_SEC_MAX: Final = 30.0
@@ -86,7 +86,7 @@ def translate_error(error: KafkaError, user: str, operation: str) -> SluicegateE
 
 
 class BrokerErrors:
-    """An ``error_cb`` that keeps the first error after which waiting is useless, such as a wrong password."""
+    """An ``error_cb`` that keeps the first fatal error, such as a wrong password."""
 
     def __init__(self, user: str) -> None:
         self.user = user
@@ -164,7 +164,7 @@ class Publisher:
         self._poll_lock = threading.Lock()
         self._leaders_refreshed_at = 0.0
         with suppress(KafkaException):  # `publish` says what is wrong
-            # The answer makes librdkafka ask for its producer id now. By itself it waits half a second.
+            # The response makes librdkafka request its producer id now, instead of after half a second.
             self._producer.list_topics(timeout=1.0)
 
     def publish(self, topic: str, key: bytes, value: bytes, headers: Headers) -> RecordMetadata:
@@ -194,7 +194,7 @@ class Publisher:
             with self._poll_lock:  # else a thread keeps polling after another one took its report
                 self._producer.poll(0 if reported.is_set() else POLL_SEC)
                 if not reported.is_set() and time.monotonic() > max(began, self._leaders_refreshed_at) + ATTEMPT_SEC:
-                    refresh_leaders(self._producer, topic)  # it would wait for a broker that hangs until the deadline
+                    refresh_leaders(self._producer, topic)  # else it waits for a hung broker until the deadline
                     self._leaders_refreshed_at = time.monotonic()
             errors.check()
             if time.monotonic() > began + DELIVERY_TIMEOUT_SEC:
@@ -243,7 +243,7 @@ StartPosition = Literal["beginning", "end"] | Offsets
 def create_consumer(settings: Settings, user: str, errors: BrokerErrors, **extra: Any) -> Consumer:
     """A consumer in the user's own group that commits nothing by itself. Keyword ``a_b`` sets librdkafka's ``a.b``.
 
-    librdkafka looks for the group's coordinator even if it joins none, and forever if it may not know it.
+    librdkafka looks for the group's coordinator even if it joins none, and retries forever if access is denied.
     """
     connection = build_kafka_config(settings, user)
     await_broker(connection)
@@ -470,7 +470,7 @@ class Tail:
             end: The offset before which to begin; by default the end of the partition.
 
         Yields:
-            The records of ever earlier ranges of offsets, the newest record first.
+            The records of successively earlier offset ranges, the newest record first.
 
         Raises:
             SluicegateError: As `read_to`.

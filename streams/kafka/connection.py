@@ -38,7 +38,7 @@ _NEVER_CONNECTED: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNEC
 
 
 def is_login_refused(error: KafkaError) -> bool:
-    """Whether Kafka refused a login. A connection lost during the login has the same code, but is tried again."""
+    """Whether Kafka refused a login. A connection lost during the login has the same code, but is retried."""
     return error.code() in _LOGIN_ERRORS and _CONNECTION_LOST.search(error.str()) is None
 
 
@@ -104,8 +104,8 @@ def describe_refused_login(connection: Mapping[str, str]) -> str:
 class ConnectionLossLogger:
     """Passes on the log lines of one librdkafka client, and notices when it lost a connection.
 
-    After a loss librdkafka may repeat a request although the first one is still on its way. It says so only in its log,
-    before it repeats anything. The client needs ``debug=broker``: the usual log leaves out repeated losses, and
+    After a loss librdkafka may retry a request while the first one is still in flight. It says so only in its log,
+    before it retries anything. The client needs ``debug=broker``: the usual log leaves out repeated losses, and
     connections that librdkafka gives up by itself. The lines arrive when the client is polled.
     """
 

@@ -3,15 +3,15 @@
 A transaction ends in one of three ways:
 
 - Kafka confirms the commit.
-- It fails before a commit was asked for. Then it can never be committed: `NothingWritten`, and the caller tries again.
+- It fails before a commit was requested. Then it can never be committed: `NothingWritten`, and the caller retries.
 - The commit has no clear answer: `IndeterminateCommit`, and the caller must read the outcome from the log.
 
 librdkafka does not implement its part of KIP-890, so Kafka cannot tell which transaction a request belongs to. If a
-connection breaks, librdkafka repeats the request, succeeds, and reports nothing. The first one may still arrive during
+connection breaks, librdkafka retries the request, succeeds, and reports nothing. The first one may still arrive during
 the next transaction, and commit half of it or put old offsets into it. So a producer that lost a connection during a
 transaction never begins another. A new one with the same id takes its place. Its ``init_transactions`` ends what is
-open and raises the epoch, so that Kafka refuses all that is still on its way. A connection that is lost between two
-transactions carries no such request, and means nothing.
+open and raises the epoch, so that Kafka refuses all requests still in flight. A connection that is lost between two
+transactions carries no such request, and is harmless.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ log = logging.getLogger(__name__)
 
 START_SEC_MAX: Final = 30.0
 RESTART_SEC_MAX: Final = 1.0
-"""How long a transaction waits for a new producer, or for an abort. The producer goes on connecting afterwards."""
+"""How long a transaction waits for a new producer, or for an abort. The producer keeps connecting afterwards."""
 OFFSETS_TIMEOUT_SEC: Final = 3.0
-"""How long offsets may take before a new producer tries. It doubles while they fail, in case Kafka is only slow."""
+"""The timeout for sending offsets, before a new producer retries. It doubles on failure, in case Kafka is slow."""
 COMMIT_TIMEOUT_FACTOR: Final = 1.5
 """A commit waits this many transaction timeouts, so that the next coordinator can answer for one that died."""
 _FENCED: Final = {KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH}
@@ -135,8 +135,8 @@ class Transactor:
         return self._started
 
     def poll(self) -> None:
-        """Drain librdkafka's log queue, which grows otherwise. Call it now and then while nothing is committed."""
-        with suppress(KafkaException):  # a fatal error stays, and the next transaction meets it
+        """Drain librdkafka's log queue, which grows otherwise. Call it periodically while nothing is committed."""
+        with suppress(KafkaException):  # a fatal error persists, so the next transaction raises it
             self._producer.poll(0)
 
     def close(self) -> None:
@@ -237,7 +237,7 @@ class Transactor:
         """Add offsets to the open transaction. Only for the ``write`` of `transact`.
 
         librdkafka ignores the timeout while it waits for a coordinator that is gone. So another thread calls it, and
-        may be left behind with its producer. That one is never asked to commit.
+        may be abandoned with its producer. That producer is never asked to commit.
         """
         producer, wait_sec, sent = self._producer, min(self._offsets_sec, self._remaining_sec), Future[None]()
 

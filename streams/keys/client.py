@@ -35,7 +35,7 @@ T = TypeVar("T", bound=msgspec.Struct)
 TIMEOUT_SEC: Final = 15.0
 RESPONSE_BYTES_MAX: Final = 1_000_000
 TRANSIENT_CODES: Final = ("unavailable", "too_many", "stale")
-"""Temporary errors of the key service: asking again may help."""
+"""Temporary errors of the key service: a retry may help."""
 _START_HINT: Final = "start `sluicegate up`, or `sluicegate run keys`"
 
 
@@ -72,16 +72,16 @@ class KeyClient:
         self._tls, self._answer_sec_max = tls, answer_sec_max
         self._lock = threading.Lock()
         self._idle: list[tuple[int, str, http.client.HTTPConnection]] = []
-        """Open connections that nobody uses at the moment, with the process that opened each and its address."""
+        """Idle connections, with the process that opened each and its address."""
 
     def status(self) -> StoreStatus:
-        """Report which keys the store lacks. Anyone may call it, but only operators get numbers. Raises as `ask`."""
+        """Report which keys the store lacks. Anyone may call it; only operators get numbers. Raises as `request`."""
         return self.request(StoreStatus, verb="status")
 
     def request(self, response_type: type[T], bytes_max: int = RESPONSE_BYTES_MAX, **fields: Any) -> T:
         """Send a `KeyRequest` with these fields and return the decoded response.
 
-        Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if asking again may help.
+        Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if a retry may help.
         """
         endpoint = self._endpoint()  # first, because a service refuses requests issued before its start
         now_ms = wall_clock.now_ms()
@@ -105,7 +105,7 @@ class KeyClient:
         except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
             connection.close()
             if reused is not None and not isinstance(error, TimeoutError):
-                return self.request(response_type, bytes_max, **fields)  # the service closes what was idle
+                return self.request(response_type, bytes_max, **fields)  # the service closes idle connections
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))

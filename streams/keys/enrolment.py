@@ -21,7 +21,7 @@ def is_private_mode(mode: int) -> bool:
 
 
 def build_member_login(role: str, subject: str, member_id: str) -> str:
-    """A member's Kafka login, without the tenant: the login whose work it does, `@`, and its id."""
+    """A member's Kafka login, without the tenant: its role's login, `@`, and its id."""
     return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
 
 

@@ -62,9 +62,8 @@ class KeyFile:
     def get_connection(self) -> sqlite3.Connection:
         """Return this process's connection. If it is a new object, the caller must drop everything it has cached."""
         if self._pid_and_connection is not None and self._pid_and_connection[0] != os.getpid():
-            self._inherited.append(
-                self._pid_and_connection[1]
-            )  # never closed here, because SQLite does not allow that after a fork
+            # Keep the inherited connection open, because SQLite does not allow closing it after a fork.
+            self._inherited.append(self._pid_and_connection[1])
             self._pid_and_connection = None
         if self._pid_and_connection is None:
             self._pid_and_connection = os.getpid(), self._connect()
@@ -97,7 +96,7 @@ class KeyFile:
 
     @contextlib.contextmanager
     def translate_errors(self) -> Iterator[None]:
-        """Turn errors of SQLite and of the file into Unavailable, so that a step does not blame the envelope."""
+        """Turn errors of SQLite and of the file into Unavailable, so that a step does not blame its input."""
         try:
             yield
         except (sqlite3.OperationalError, OSError) as error:
@@ -142,7 +141,7 @@ class KeyFile:
                 file.write(bytes(os.fstat(file.fileno()).st_size))
                 file.flush()
                 os.fsync(file.fileno())
-                self._journal.unlink()  # else each read would look into it
+                self._journal.unlink()  # otherwise SQLite would check it on every read
         finally:
             connection.execute("ROLLBACK")
 
@@ -153,9 +152,8 @@ def read_format(connection: sqlite3.Connection) -> int:
 
 
 def _contains_any(connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> bool:
-    pages = (
-        connection.serialize()
-    )  # through SQLite, because opening and closing the file here would drop the locks of this process
+    # Read through SQLite, because opening and closing the file here would drop the locks of this process.
+    pages = connection.serialize()
     step = max(1, len(erased_seeds) // SEARCHED_SEEDS_MAX)
     return any(seed in pages for seed in erased_seeds[::step])
 

@@ -101,7 +101,7 @@ def read_private(path: Path, remedy: str) -> bytes:
 
 
 def has_secret(settings: Settings, name: str) -> bool:
-    """Whether `secret` finds a file of this name."""
+    """Whether `read_secret` finds a file of this name."""
     return (settings.enrolment is not None and name in settings.enrolment.files) or (
         get_keys_dir(settings) / name
     ).exists()
@@ -196,7 +196,7 @@ def create_agent_key(settings: Settings, agent_id: str) -> None:
 
 
 def create_agent_ed25519_key(settings: Settings, agent_id: str) -> str:
-    """Make an Ed25519 key for an agent; returns return its base64 public key, for `agents.yaml`."""
+    """Make an Ed25519 key for an agent; return its base64 public key, for `agents.yaml`."""
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     content = ED25519_PREFIX.encode() + base64.b64encode(secrets.token_bytes(KEY_BYTES))
     if not write_private(path, content, replace=False):

@@ -163,7 +163,7 @@ def build_kafka_config(settings: Settings, user: str, **extra: str | int) -> dic
         "sasl.password": read_password(settings, user),
         # A restarted broker is back at the same address within seconds, but by default clients wait up to 10 s.
         "reconnect.backoff.max.ms": "1000",
-        **({} if user == ADMIN else _SHORT_TIMEOUTS),  # creating topics takes its time
+        **({} if user == ADMIN else _SHORT_TIMEOUTS),  # creating topics is slow
     }
     if settings.ssl_ca_location:
         config["ssl.ca.location"] = settings.ssl_ca_location

@@ -3,7 +3,7 @@
 A member signs for a principal as ``kind/name#member``. Its public key is in `control.commands`, so every process
 learns of an enrolment and of a revocation as it learns of a pause.
 
-A host does not get a copy of its role's key, because a copy could not be revoked by itself.
+A host does not get a copy of its role's key, because a copy could not be revoked separately.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def can_sign_for(role: str, subject: str, kind: str, name: str) -> bool:
 
 
 def find_signing_member(members: Mapping[str, Member], key_id: str, at_ms: int | None) -> Member | None:
-    """The member of a key id, if it may sign under that id at that time (see `Member.counts`)."""
+    """The member of a key id, if it may sign under that id at that time (see `Member.is_valid_at`)."""
     member = members.get(key_id.partition(MEMBER_SEPARATOR)[2])
     allowed = (
         member is not None

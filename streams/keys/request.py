@@ -30,7 +30,7 @@ WINDOW_MS: Final = 60_000
 
 
 class KeyRefused(SealingError):
-    """The key service refuses the request. ``code`` is one word."""
+    """The key service refuses the request. ``code`` is the error code."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)

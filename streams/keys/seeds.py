@@ -1,7 +1,7 @@
 """The keyring of the steps and of `verify`, which need the key of every job.
 
-A request for each job would cost more than judging it. So they ask for the node of the key tree above the job, and
-derive the keys below it themselves.
+One request to the key service per job would cost more than judging the job. So this keyring fetches and caches a
+seed (an inner node of the key tree), and derives the keys of the jobs below it locally.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ CACHE_SEC_MAX: Final = 60.0
 CACHE_SIZE_MAX: Final = 20_000
 """The most seeds that a keyring keeps in memory, and the most keys."""
 STEP_TIMEOUT_SEC: Final = 2.0
-"""How long a step waits for an answer. Short, because its transaction is open meanwhile."""
+"""A step's timeout for the key service. Short, because its transaction is open meanwhile."""
 SeedSource = Callable[[KeyId, bool], Seed]
 """Finds the seed above a key; the second argument allows making it. Raises NoSuchKey or another error."""
 
@@ -40,11 +40,12 @@ SeedSource = Callable[[KeyId, bool], Seed]
 class SeedKeyring(LeafKeyring):
     """Derives keys from cached seeds. For one thread at a time.
 
-    Raises KeyErased or NoSuchKey if that is known. Anything else, a refusal too, is KeysUnavailable.
+    Raises KeyErased for an erased key, and NoSuchKey for one that was never created. Any other error, including a
+    refusal by the key service, becomes KeysUnavailable.
     """
 
     def __init__(self, seeds: SeedSource, tenant: str, *, creates: bool = False) -> None:
-        """With ``creates`` encryption makes the keys of a new month for a workflow."""
+        """With ``creates``, encrypting for a workflow may create the keys of a new month."""
         self._source, self._tenant, self._may_create = seeds, tenant, creates
         self.forget()
 
@@ -72,9 +73,9 @@ class SeedKeyring(LeafKeyring):
         return self.leaf(key_id, self._may_create)
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
-        """As `Keyring.open`. A key that was never made fails as a wrong key does.
+        """As `Keyring.open`. A missing key raises the same error as a wrong key.
 
-        It may be made later, and then a replay must still get the same error.
+        The key may be created later, and then a replay must still get the same error.
         """
         try:
             return super().open(sealed)

@@ -344,7 +344,7 @@ class KeyStore:
 
 
 def check_erasure(reason: str, months: Collection[str]) -> None:
-    """Raises BadInput for a reason that is empty or too long, and SealingError for what is no month."""
+    """Raises BadInput for a reason that is empty or too long, and SealingError for an invalid month."""
     if not reason.strip() or len(reason) > REASON_CHARS_MAX:
         raise BadInput(f"give a reason of 1 to {REASON_CHARS_MAX} characters")
     for month in months:

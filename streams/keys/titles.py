@@ -1,4 +1,4 @@
-"""Decrypts titles with keys from the key service, many at a time. These keys open no payload."""
+"""Decrypts titles with keys from the key service, many at a time. These keys cannot decrypt payloads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the key service and the audit service are reached: in clear on this machine, with pinned TLS from others.
+"""How the key service and the audit service are reached: plain HTTP locally, pinned TLS from other hosts.
 
 Each service has a self-signed certificate of its own, so neither can pose as the other. ``<service>.tls`` holds it with
 its private key, for the service alone. ``<service>.crt`` holds the certificates that clients accept. They accept no
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 Service = Literal["keys", "audit"]
 SERVICES: Final[tuple[Service, ...]] = ("keys", "audit")
 AUDIT_TOKEN: Final = "audit.token"
-"""The file of the token with which other hosts ask the audit service."""
+"""The file of the token with which other hosts authenticate to the audit service."""
 VALID_DAYS: Final = 3_650
 _REMEDY: Final = "run `sluicegate up` once, or on another host use a file of `sluicegate enrol`"
 _CERTIFICATE: Final = b"-----BEGIN CERTIFICATE-----"

@@ -48,7 +48,7 @@ def archive_log(
 ) -> ArchiveResult:
     """Archive what is committed now and is new; with ``only_expiring``, of the topics that Kafka deletes by age.
 
-    Nothing is deleted from an archive. So with ``only_expiring``, which nobody has to ask for, it gets no raw outputs.
+    Nothing is deleted from an archive. So the automatic runs, which set ``only_expiring``, archive no raw outputs.
     ``user`` is the Kafka login. Raises BadInput when the archive belongs to another log.
     """
     partitions = [

@@ -48,7 +48,7 @@ WRITE_SETTINGS: Final = {"max_threads": 1, "max_insert_threads": 1, "async_inser
 """One insert makes one part, in order, and is complete when it returns. Resuming after a crash depends on that."""
 REPLICA_SEC_MAX: Final = 60
 SERVER_SETTINGS: Final = {
-    "insert_quorum": "auto",  # most replicas have a row before the projector goes on
+    "insert_quorum": "auto",  # most replicas have a row before the projector continues
     "insert_quorum_timeout": REPLICA_SEC_MAX * 1000,
     "receive_timeout": REPLICA_SEC_MAX,
     "distributed_ddl_task_timeout": REPLICA_SEC_MAX,
@@ -161,7 +161,7 @@ class AuditStore:
             ) from None
 
     def prepare(self, ddl: Sequence[str]) -> None:
-        """Create database, tables and views with the given statements; can be repeated. Raises Unavailable."""
+        """Create database, tables and views with the given statements; idempotent. Raises Unavailable."""
         try:
             self._add_columns()
             for statement in ddl:
@@ -308,7 +308,7 @@ class AuditStore:
         return QueryResult(names, types, rows[:QUERY_ROWS_MAX], len(rows) > QUERY_ROWS_MAX)
 
     def read_as(self, format_name: str, sql: str, parameters: Mapping[str, Any] | None = None) -> bytes:
-        """Like `read`, in a ClickHouse format. The caller limits the rows. Raises QueryFailed; never returns a part."""
+        """Like `read`, in a ClickHouse format. The caller limits the rows. Raises QueryFailed; no partial results."""
         with self._borrow_reader() as client:
             return client.raw_query(sql, parameters=dict(parameters or {}), fmt=format_name)
 

@@ -33,7 +33,7 @@ AUDITOR_QUOTA: Final = "FOR INTERVAL 1 hour MAX queries = 10000, execution_time 
 
 
 def plan_server(settings: Settings, salt: str) -> list[str]:
-    """The statements, in order; each can be repeated. ``salt`` is random hex, for the hash of the password.
+    """The statements, in order; each is idempotent. ``salt`` is random hex, for the hash of the password.
 
     Raises BadInput if `clickhouse_dsn` has no user of its own with a password.
     """

@@ -30,7 +30,7 @@ STAMP_FILE: Final = ".scheduled"
 """It is touched after each complete run, so that a restart keeps the schedule."""
 CHECK_EVERY_SEC: Final = 60.0
 STOP_SEC_MAX: Final = 2.0
-"""A longer run is cut off with the process; the next one goes on after its last whole segment."""
+"""A longer run is cut off with the process; the next one resumes after its last complete segment."""
 
 
 class ArchiveSchedule:
@@ -67,7 +67,7 @@ class ArchiveSchedule:
 
 @contextmanager
 def archiving_on_schedule(settings: Settings, user: str) -> Iterator[None]:
-    """Keep the schedule in a thread during a ``with`` block, unless `archive_every_sec` is 0."""
+    """Run the schedule in a thread during a ``with`` block, unless `archive_every_sec` is 0."""
     if not settings.archive_every_sec:
         yield
         return

@@ -29,7 +29,7 @@ MANIFEST: Final = "manifest.jsonl"
 HEADS: Final = "heads.jsonl"
 LOCK: Final = ".lock"
 INITIAL_HASH: Final = "0" * 64
-"""Takes the place of the hash before the first line."""
+"""The `previous` hash of a manifest's first line."""
 PartitionId = tuple[str, int]
 
 

@@ -26,9 +26,9 @@ LOG_IDENTITY: Final = "log_identity"
 UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its position, key and hash are stored, too."""
 MISPLACED: Final = "misplaced"
-"""The same for an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
+"""The type of an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
 PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
-"""Their rows outlive the retention: a policy or a command of years ago can decide today."""
+"""Their rows outlive the retention: a policy or command from years ago may still apply."""
 
 SEALED: Final = "Sealed"
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
@@ -228,7 +228,7 @@ def _build_array_columns(
     items, _ = _resolve_type(items, named_types)
     if not isinstance(items, dict) or items["type"] != "record":
         scalar_type = "String" if isinstance(items, dict) else _PRIMITIVES[items]
-        return [Column(name, f"Array({scalar_type})", doc, lambda body: read(body) or [])]  # as in `_each`
+        return [Column(name, f"Array({scalar_type})", doc, lambda body: read(body) or [])]  # as in `_make_array_reader`
     columns: list[Column] = []
     for field in items["fields"]:
         kind, nullable = _resolve_type(field["type"], named_types)

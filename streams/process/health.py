@@ -58,15 +58,15 @@ class HealthServer(LoopbackServer):
 def _make_handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
     metric_labels = {
         name: value for name, value in labels.items() if name != "instance"
-    }  # that label is Prometheus's own
+    }  # Prometheus reserves that label
 
     class HealthHandler(Handler):
         timeout = REQUEST_SEC_MAX
 
-        def do_GET(self) -> None:  # noqa: N802  # the base class names it so
-            self.answer(*self._found(self.path.partition("?")[0]))
+        def do_GET(self) -> None:  # noqa: N802  # the base class sets the name
+            self.answer(*self._build_response(self.path.partition("?")[0]))
 
-        def _found(self, path: str) -> tuple[HTTPStatus, bytes, dict[str, str]]:
+        def _build_response(self, path: str) -> tuple[HTTPStatus, bytes, dict[str, str]]:
             try:
                 if path == "/metrics":
                     health = report()

@@ -14,9 +14,9 @@ from sluicegate.streams.process.problems import MEDIA_TYPE, build_problem
 
 HEADER_BYTES_MAX: Final = 32_768
 SLOW_SEC_MAX: Final = 10
-"""How long the headers of a request may take, and how long a client may read nothing of an answer."""
+"""How long the headers of a request may take, and how long a client may read nothing of a response."""
 LINGER_SEC: Final = 2.0
-"""How long a refused client may go on sending. Closing at once would destroy the answer before it is read."""
+"""How long a refused client may keep sending. Closing at once would discard the response before it is read."""
 
 
 class Connection(H11Protocol):
@@ -31,16 +31,16 @@ class Connection(H11Protocol):
             connection = transport.get_extra_info("socket")
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SLOW_SEC_MAX * 1000)
         else:
-            self._time_reader(0)
+            self._check_slow_reader(0)
         self._update_timer()
 
-    def _time_reader(self, unsent_bytes_before: int) -> None:
+    def _check_slow_reader(self, unsent_bytes_before: int) -> None:
         """Drop a client that reads nothing, where the kernel cannot (macOS)."""
         unsent_bytes = self.transport.get_write_buffer_size()
         if unsent_bytes and unsent_bytes == unsent_bytes_before:
             self.transport.abort()
         elif unsent_bytes or not self.transport.is_closing():
-            self.loop.call_later(SLOW_SEC_MAX, self._time_reader, unsent_bytes)
+            self.loop.call_later(SLOW_SEC_MAX, self._check_slow_reader, unsent_bytes)
 
     def data_received(self, data: bytes) -> None:
         if self._refused:

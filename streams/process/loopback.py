@@ -1,4 +1,4 @@
-"""An HTTP server for programs on this machine. A process answers with it on threads of its own."""
+"""A threaded HTTP server for programs on this machine."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ def build_local_url(host: str, port: int) -> str:
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One request. HTTP/1.0: a connection carries one answer, and none is left waiting."""
+    """One request. HTTP/1.0: each connection carries one response, so none stays idle."""
 
-    # One packet for the whole answer. Sent in two, the second waits 40 ms for the other side's acknowledgement.
+    # One packet for the whole response. Sent in two, the second waits 40 ms for the other side's acknowledgement.
     wbufsize = -1
     disable_nagle_algorithm = True
     server_version = "sluicegate"
     sys_version = ""
 
     def answer(self, status: int, content: bytes, headers: Mapping[str, str]) -> None:
-        """Send the answer."""
+        """Send the response."""
         self.send_response(status)
         for name, value in {**headers, "Content-Length": str(len(content))}.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(content)
 
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the base class names it so
+    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the base class sets the name
         """Log nothing: requests may be confidential, and monitoring asks every few seconds."""
 
 
@@ -46,8 +46,8 @@ class LoopbackServer(ThreadingHTTPServer):
     """An HTTP server that runs in a thread from `start` to `stop`."""
 
     daemon_threads = True
-    look_sec = 0.5
-    """How often it checks for a stop request."""
+    poll_interval_sec = 0.5
+    """How often the server checks for a stop request."""
 
     def __init__(
         self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None, host: str = LOOPBACK
@@ -64,7 +64,9 @@ class LoopbackServer(ThreadingHTTPServer):
         self.port = int(self.server_address[1])
         self.endpoint = build_local_url(host, self.port)
         self._endpoint_file = endpoint_file
-        self._thread = threading.Thread(target=self.serve_forever, args=(self.look_sec,), name="http", daemon=True)
+        self._thread = threading.Thread(
+            target=self.serve_forever, args=(self.poll_interval_sec,), name="http", daemon=True
+        )
 
     def start(self) -> None:
         """Start serving."""

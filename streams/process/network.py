@@ -23,7 +23,7 @@ from sluicegate.streams.process.loopback import Handler, LoopbackServer
 ANONYMOUS_MAX: Final = 256
 """Maximum number of open connections that are not authenticated yet."""
 AUTHENTICATED_MAX: Final = 512
-"""The same for authenticated ones. Together they stay below the usual limit of 1,024 open files."""
+"""Maximum number of authenticated connections. Both limits together stay below the usual limit of 1,024 open files."""
 HEADER_BYTES_MAX: Final = 16_384
 
 
@@ -57,7 +57,7 @@ class ConnectionLimiter:
     def _disconnect(self, connection: socket.socket) -> None:
         del self._peers[connection]
         with contextlib.suppress(OSError):  # the peer has closed it
-            # Below TLS: `SSLSocket.shutdown` would let the connection's thread go on in clear.
+            # Below TLS: `SSLSocket.shutdown` would let the connection's thread continue unencrypted.
             socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
 
@@ -95,7 +95,7 @@ class ServiceHandler(Handler):
 
 class _Listener(LoopbackServer):
     request_queue_size = 1_024
-    look_sec = 0.1
+    poll_interval_sec = 0.1
     tls: ssl.SSLContext | None = None
 
     def server_activate(self) -> None:

@@ -122,7 +122,7 @@ class ChannelEntry(StrictModel):
     mail: Annotated[list[Address], Field(min_length=1, max_length=50)] | None = None
     tell: Annotated[list[FilterEntry], Field(min_length=1)]
     titles: bool = False
-    """Whether messages name jobs by their titles. These hold values of payloads, which nobody can erase there."""
+    """Whether messages name jobs by their titles. Titles contain payload values, which cannot be erased once sent."""
 
     @model_validator(mode="after")
     def _check_one_target(self) -> Self:
@@ -136,7 +136,7 @@ class ChannelEntry(StrictModel):
 
 
 class RetryEntry(StrictModel):
-    """How often a refused message is sent again. The pause after each refusal doubles."""
+    """How often a refused message is retried. The delay doubles after each refusal."""
 
     attempts_max: Annotated[int, Field(ge=1, le=100)] = 6
     first_sec: Annotated[float, Field(gt=0, le=3_600)] = 2.0

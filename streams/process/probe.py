@@ -16,10 +16,10 @@ PROBE_RETRY_SEC: Final = 0.2
 
 
 class Probe:
-    """Calls ``ask`` in a thread until `close`. `is_healthy` is false until a call succeeds, and while calls raise."""
+    """Calls ``check`` in a thread until `close`. `is_healthy` is false until a call succeeds, and while calls raise."""
 
     def __init__(self, check: Callable[[], object] | None) -> None:
-        """None is for a process that needs nothing."""
+        """``check`` is None for a process without a dependency."""
         self.is_healthy, self._stop = check is None, threading.Event()
         if check is not None:
             threading.Thread(target=self._run, args=(check,), name="probe", daemon=True).start()

@@ -33,7 +33,7 @@ EXIT_HUNG: Final = 1
 POLL_SEC: Final = 0.5
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 WAKE_SIGNAL: Final = signal.SIGURG
-"""Interrupts what the main thread waits for, and means nothing else."""
+"""Interrupts a blocking call of the main thread; it has no other effect."""
 
 
 class Watchdog:

@@ -27,7 +27,7 @@ BATCHED_POLL_SEC: Final = 0.25
 BATCH_RECORDS_MAX: Final = 2_000
 RETRY_SEC: Final = 1.0
 CHECK_SEC: Final = 5.0
-"""How often Kafka is asked where the log ends. A reader alone cannot tell a quiet log from a Kafka that is away."""
+"""How often Kafka is asked where the log ends. A reader alone cannot tell a quiet log from a Kafka outage."""
 CLOSE_SEC_MAX: Final = 2.0
 
 
@@ -106,7 +106,7 @@ class Follower:
         self.close()
 
     def start(self, *, connect_first: bool = True) -> Self:
-        """Start the thread. Without ``connect_first`` it waits for a Kafka that is away, and this raises nothing.
+        """Start the thread. Without ``connect_first`` the thread waits for Kafka, and this raises nothing.
 
         Raises:
             SluicegateError: LoginRefused, NotPermitted or Unavailable, if Kafka cannot be used.
@@ -120,9 +120,9 @@ class Follower:
         return self
 
     def close(self) -> None:
-        """Stop reading. Everyone who waits returns."""
+        """Stop reading, and wake all waiting callers."""
         self._stop()
-        self._thread.join(CLOSE_SEC_MAX)  # it may be waiting for Kafka; a store is whole at any time
+        self._thread.join(CLOSE_SEC_MAX)  # it may be waiting for Kafka; a store is always consistent
 
     @property
     def closed(self) -> bool:

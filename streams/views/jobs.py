@@ -1,9 +1,9 @@
-"""The state of a job, from the events about it. Pure. Every reader of the log asks here, so all say the same.
+"""The state of a job, from the events about it. Pure. Every reader of the log uses this, so all agree.
 
 A job id can be used again after the idempotency window. Each use is a *submission*, named by `submission_seq`.
 
-Events may come twice and in any order. A reader of fewer topics gets a state that is right but coarser: without
-`job.results` and the grants, `queued` also stands for `ready`, `running` and `output_held`.
+Events may be duplicated and arrive in any order. A reader of fewer topics gets a state that is right but coarser:
+without `job.results` and the grants, `queued` also stands for `ready`, `running` and `output_held`.
 """
 
 from __future__ import annotations

@@ -34,11 +34,11 @@ EVENTS: Final = APPROVAL_EVENTS
 HOUR_MS: Final = 3_600_000
 SAVE_SEC: Final = 5.0
 UNSAVED_MAX: Final = 500
-"""The view is saved after so long, or after so many changed requests. What a crash loses is read again."""
+"""The view is saved after this long, or after this many changed requests. What a crash loses is read again."""
 BACKLOG_MAX: Final = 10_000
-"""With more unread records than this, it is worth asking whether a new start has less to read."""
+"""With more unread records than this, the sink checks whether rebuilding the view would read less."""
 _VERSION: Final = 1
-"""Raise it when the fold changes: stored views are then made again."""
+"""Raise it when the fold changes: stored views are then rebuilt."""
 _TABLES: Final = """
 CREATE TABLE requests(request_id TEXT PRIMARY KEY, ended_ms INTEGER, unopened_ms INTEGER, state BLOB);
 CREATE INDEX requests_by_end ON requests(ended_ms);
@@ -58,7 +58,7 @@ class _DeskState(msgspec.Struct):
 
 
 def find_open_since_ms(settings: Settings, user: str, desk: str, at_ms: int | None = None) -> int:
-    """Find from when on the log tells all about the open requests, breaks and delegations of a desk.
+    """Find the time from which the log must be read to know a desk's open requests, breaks and delegations.
 
     Args:
         settings: Where Kafka is.
@@ -124,7 +124,7 @@ class RequestsSink:
 
     def maintain(self, now_ms: int, current_at_ms: int) -> None:
         """As `Sink.maintain`."""
-        # By the desk's time: while the desk stands still or its journal is being read, a request may still be opened.
+        # Use the desk's time: while the desk is stalled or its journal is being read, a request may still be opened.
         at_ms = min(now_ms, self._view.at_ms)
         if current_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
             self._expired_at_ms = at_ms
@@ -145,8 +145,8 @@ class RequestsSink:
         return source.offsets_at(since_ms)
 
     def _restore(self, source: Source) -> Offsets:
-        """Open the store and fill the view from it; returns the offsets to go on from, if it had any."""
-        if not self._settings.run_dir.is_dir():  # a client leaves no folder behind wherever it is started
+        """Open the store and fill the view from it; returns the offsets to resume from, if it had any."""
+        if not self._settings.run_dir.is_dir():  # a client must not create a run folder
             return {}
         name = f"{self._settings.tenant}.{self._user}.{'history' if self._history else 'open'}"
         layout = (_VERSION, get_log_format(), self._view.detail, RequestState.__struct_fields__)
@@ -234,7 +234,7 @@ class RequestsSink:
 
 
 def _to_row(state: RequestState) -> tuple[str, int | None, int | None, bytes]:
-    """A row with neither time never expires."""
+    """Convert a request to its row in the store. A row with neither time never expires."""
     ended_ms = None if state.resolved is None or state.is_blind else state.resolved.at_ms
     unopened_ms = state.changed_at_ms if state.opened is None and state.resolved is None else None
     return state.request_id, ended_ms, unopened_ms, msgspec.msgpack.encode(state)

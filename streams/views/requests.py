@@ -47,7 +47,7 @@ CLOSED_BYTES_MAX: Final = 256 * 1024 * 1024
 LOADED_CACHE_MAX: Final = 100
 """How many requests stay in memory after they were read from the store."""
 Detail = Literal["texts", "key_ids", "journal"]
-"""What a view keeps of `approval.requests`: all, all but the content of envelopes, or nothing: it does not read it."""
+"""What a view keeps of `approval.requests`: `texts` all, `key_ids` all but ciphertexts, `journal` nothing."""
 
 
 def to_person_id(key_id: str) -> str:
@@ -62,7 +62,7 @@ def _escape_optional(text: str | None) -> str | None:
 class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
     """One entry in the history of a request. ``note`` is safe text.
 
-    ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or a word of
+    ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or an action of
     `Handling` such as `claim`.
     """
 
@@ -120,7 +120,7 @@ class ReadingTime(msgspec.Struct):
         if self.looked_at_ms:
             return self.shown_ms + (at_ms - self.opened_at_ms if self.opened_at_ms else 0)
         taken_ms = at_ms - self.claimed_at_ms if self.claimed_at_ms else 0
-        return taken_ms or None  # a claim that comes together with the verdict says nothing
+        return taken_ms or None  # a claim sent together with the verdict gives no reading time
 
 
 class RequestState(msgspec.Struct, omit_defaults=True):
@@ -132,7 +132,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     resolved: Resolved | None = None
     title: Sealed | None = None
     edited_title: Sealed | None = None
-    """The title as it was asked, and after a reviewer's edit."""
+    """The title as requested, and after a reviewer's edit."""
     queues: list[str] = []
     """The queues it has been in; the last one is the current one."""
     expires_at_ms: int = 0
@@ -455,7 +455,7 @@ class RequestsView:
         """Put a stored request into memory. Restore them in the order in which they ended, or were opened."""
         if state.resolved is not None:
             self.closed_requests[state.request_id] = state
-        self._file(state)
+        self._index_by_status(state)
 
     def expire(self, before_ms: int) -> None:
         """Drop from memory what ended before a time, and what the desk had not opened by then."""
@@ -499,9 +499,9 @@ class RequestsView:
         state.changed_at_ms = max(self.at_ms, appended_at_ms)
         if self.load is not None:
             self.unsaved[state.request_id] = state
-        self._file(state)
+        self._index_by_status(state)
 
-    def _file(self, state: RequestState) -> None:
+    def _index_by_status(self, state: RequestState) -> None:
         request_id = state.request_id
         for states, belongs in (
             (self.open_requests, state.is_open),

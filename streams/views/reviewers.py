@@ -1,4 +1,4 @@
-"""The status and figures of each reviewer, from the events of the desk. Pure."""
+"""The status and statistics of each reviewer, from the events of the desk. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ A request has about 40 words, which take 10 s at 240 words a minute; half of tha
 A fixed time, because a reading speed would need the length of encrypted texts.
 """
 STREAK_GAP_MS: Final = 30 * 60 * 1000
-"""A pause this long between two approvals ends a series, as at the desk."""
+"""A pause this long between two approvals ends a streak, as at the desk."""
 READING_TIMES_MAX: Final = 500
 """How many decision times are kept for one person."""
 
@@ -33,7 +33,7 @@ class Delegation(msgspec.Struct, frozen=True):
 
 
 class ReviewerRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The status and figures of one person. ``timed`` counts the decisions with a known reading time."""
+    """The status and statistics of one person. ``timed`` counts the decisions with a known reading time."""
 
     person: str
     rests_until_ms: int | None = None

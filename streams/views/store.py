@@ -22,7 +22,7 @@ QUERY_SEC_MAX: Final = 2.0
 FILES_MAX: Final = 16
 """How many processes may share a folder. Each has a file of its own."""
 FREE_BYTES_MIN: Final = 64 * 1024 * 1024
-"""A store leaves so much of its disk free: on a full one the web UI takes no decision, not even a denial."""
+"""A store leaves this much disk space free: on a full disk the web UI accepts no decision, not even a denial."""
 _OWN_TABLES_SQL: Final = """
 CREATE TABLE offsets(topic TEXT, part INTEGER, next INTEGER, PRIMARY KEY (topic, part)) WITHOUT ROWID;
 CREATE TABLE source(name TEXT, gaps INTEGER);
@@ -55,7 +55,7 @@ class SqliteStore:
         self.damaged = False
         """Whether SQLite has found the file broken. `resume` replaces it."""
         self.generation = 0
-        """Grows when the file is replaced; ids of rows mean other things then."""
+        """Incremented when the file is replaced, which invalidates all row ids."""
         try:
             self._db = sqlite3.connect(self.path, check_same_thread=False)
             if not self._has_current_layout():
@@ -72,13 +72,13 @@ class SqliteStore:
             return False
 
     def close(self) -> None:
-        """Give the file up, so that the next process goes on with it."""
+        """Release the file, so that the next process can use it."""
         with self._writing:
             self._db.close()
             self._lock_file.close()
 
     def _tune(self) -> None:
-        # A power cut may lose the last transactions, but their offsets with them.
+        # A power cut may lose the last transactions, but it loses their offsets too, so they are read again.
         self._db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA cache_size = -16000")
 
     def _replace(self) -> None:
@@ -106,7 +106,7 @@ class SqliteStore:
     # --- writing
 
     def resume(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
-        """Where to go on reading the log named ``source``, whose partitions have these first offsets and ends.
+        """Return where to resume reading the log named ``source``, whose partitions have these first offsets and ends.
 
         The store starts again if it is damaged, was made from another log, or is ahead of this one. Raises Unavailable.
         """

@@ -1,4 +1,4 @@
-"""Python values on their way through the gate: described as JSON, and given back as they were."""
+"""Python values that pass the gate are encoded as JSON and restored unchanged."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from sluicegate.schemas.errors import BadPayload
 
 
 class Colour(Enum):
-    """One of a few."""
+    """An enum."""
 
     RED = "red"
 
@@ -62,18 +62,18 @@ class Order(BaseModel):
 
 
 ORDER = Order(due=date(2026, 3, 1), lines=[Line(Decimal("19.90"))])
-SECOND_TIME = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+REPEATED_LOCAL_TIME = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
 OTHERS = [Colour.RED, Point(1), ORDER, Path("a/b"), time(1), deque([1]), {2, 1}, 1j, 10**700, {1: 2, (3,): 4}]
 LEAVES = st.one_of(
     st.none(), st.integers(), st.floats(), st.text(), st.binary(), st.uuids(), st.dates(), st.sampled_from(OTHERS),
-    st.decimals(), st.just(SECOND_TIME), st.timedeltas(timedelta(0), timedelta(999)),
+    st.decimals(), st.just(REPEATED_LOCAL_TIME), st.timedeltas(timedelta(0), timedelta(999)),
 )  # fmt: skip
 VALUES = st.recursive(LEAVES, lambda parts: st.lists(parts) | st.tuples(parts) | st.dictionaries(st.text(), parts))
 
 
 @given(VALUES)
-def test_a_value_is_made_again_in_another_process(value: Any) -> None:
-    """With its types, its order of keys, and the zeros of a Decimal."""
+def test_a_value_survives_a_json_round_trip(value: Any) -> None:
+    """It keeps its types, its key order, and the trailing zeros of a Decimal."""
     assert repr(decode(*json.loads(json.dumps(encode_arguments(value))))) == repr(value)
 
 
@@ -96,20 +96,20 @@ def test_an_edit_gets_the_type_of_what_it_replaces_and_leaves_the_rest() -> None
 
 
 @pytest.mark.parametrize("value", [SecretStr("1234"), [SecretStr("1234")]])
-def test_what_cannot_be_made_again_is_refused(value: Any) -> None:
-    """A tool must not get the stars in place of a secret."""
+def test_a_value_that_cannot_be_decoded_is_refused(value: Any) -> None:
+    """A tool must not get the masking asterisks in place of a secret."""
     with pytest.raises(BadPayload, match="make the call again"):
         decode(*encode_arguments(value))
 
 
-def test_the_log_cannot_name_a_class_that_does_something() -> None:
-    """Only classes that hold data are called."""
+def test_decoding_instantiates_only_data_classes() -> None:
+    """A record in the log cannot make the decoder call a class with behaviour."""
     with pytest.raises(BadPayload):
         decode({"fget": None}, {"type": "class", "name": "builtins:property", "of": None})
 
 
-def test_an_error_names_the_place() -> None:
-    """Of an object that nobody can review, of a cycle, of keys that collide, and of NaN for a worker."""
+def test_an_encoding_error_names_the_json_path() -> None:
+    """The cases: an object that cannot be reviewed, a cycle, colliding keys, and NaN sent to a worker."""
     cycle: list[Any] = []
     cycle.append(cycle)
     for value, place in ({"a": [1, object()]}, "$.a[1]"), ({"a": cycle}, "$.a[0][0]"), ({"a": {1: 1, "1": 2}}, "$.a"):
@@ -120,8 +120,8 @@ def test_an_error_names_the_place() -> None:
         to_json_bytes({"a": [1, float("nan")]})
 
 
-def test_no_value_turns_an_output_into_a_text() -> None:
-    """So a field can still be removed, and the own objects around it stay."""
+def test_an_output_with_non_json_values_keeps_its_structure() -> None:
+    """Review can still remove a field, and the caller's other objects are kept."""
     output = {"odd": object(), "line": Line(Decimal("1.50"), "stall him"), "logo": b"\x89\x00"}
     sent = to_json(output)
     assert sent["line"] == {"price": "1.50", "internal_notes": "stall him"}
@@ -135,7 +135,7 @@ def test_a_worker_gets_keys_in_their_order() -> None:
 
 
 def test_review_sees_what_a_caller_can_read_of_any_object() -> None:
-    """A row of a database, attributes, also in a circle, and a buffer. Their texts show none of it."""
+    """The cases: a database row, attributes with a cycle, and a buffer. Their `str` hides the content."""
 
     class Account:
         def __init__(self) -> None:
@@ -180,8 +180,8 @@ def test_review_sees_each_text_of_a_table(output: Any) -> None:
     assert restore(sent, sent, {"rows": output}, is_output=True)["rows"] is output
 
 
-def test_the_numbers_of_a_table_take_no_room() -> None:
-    """Review finds a password by the name of its column."""
+def test_the_numeric_cells_of_a_table_are_not_encoded() -> None:
+    """Text cells stay under their column name, by which review finds a password."""
     described = to_json(pd.DataFrame({"number": range(100_000), "password": "hunter2"}))
     assert described["cells"] == {"password": ["hunter2"]}
 
@@ -193,7 +193,7 @@ def test_review_sees_the_body_of_a_response(response: Any) -> None:
 
 
 def test_arguments_may_be_arrays_zones_and_patterns() -> None:
-    """People see all of each, which the printed form of a long one is not."""
+    """Reviewers see each value in full, although the printed form of a long one is truncated."""
     arguments = [np.int64(7), np.arange(2_000), ZoneInfo("Europe/Berlin"), re.compile("a" * 300)]
     assert encode_arguments(arguments)[0] == [7, list(range(2_000)), "Europe/Berlin", "a" * 300]
 
@@ -206,7 +206,7 @@ def test_a_redacted_output_keeps_its_class() -> None:
 
 
 def test_only_the_threads_of_a_tool_inherit_its_gate() -> None:
-    """A pool's worker that starts for it does not keep the gate for later tasks."""
+    """A pool thread that starts during the tool call does not keep the gate for later tasks."""
     variable, seen = make_inherited_variable("test"), []
     thread = Thread(target=lambda: seen.append(variable.get()))
     with ThreadPoolExecutor(1) as pool:

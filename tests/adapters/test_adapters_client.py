@@ -1,4 +1,4 @@
-"""The light client and the decorator before a real API: lost answers, odd outputs, cancelling, the token's safety."""
+"""The light client and the decorator against a real API: lost responses, odd outputs, cancellation, token safety."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def api(api_tenant: ApiTenant) -> Iterator[Client]:
         yield client
 
 
-def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
-    """Each request reaches the agent API. Its answer is replaced by the next fault, unless that is None."""
+def inject_faults(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
+    """Let each request reach the agent API, then replace its response with the next fault, unless that is None."""
     send = httpcore2.ConnectionPool.handle_request
 
     def handle(transport: httpcore2.ConnectionPool, request: httpcore2.Request) -> httpcore2.Response:
@@ -51,10 +51,10 @@ def spoil(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
     monkeypatch.setattr(httpcore2.ConnectionPool, "handle_request", handle)
 
 
-def test_lost_answers_are_asked_for_again_and_it_runs_once(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_responses_are_retried_and_the_job_runs_once(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each retry has the same job id and claim."""
     ran: list[Any] = []
-    spoil(
+    inject_faults(
         monkeypatch,
         [httpcore2.ReadError(""), httpcore2.Response(503), httpcore2.Response(429), None, httpcore2.ReadError("")],
     )
@@ -63,13 +63,13 @@ def test_lost_answers_are_asked_for_again_and_it_runs_once(api: Client, monkeypa
 
 def test_a_lost_report_says_that_the_job_has_run(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """A `Retry-After` beyond the client's limit is not waited for."""
-    spoil(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
+    inject_faults(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
     with pytest.raises(Unreported, match="has run"):
         api.call(READ, {}, str)
 
 
 def test_without_the_api_or_with_a_wrong_token_nothing_runs(api_tenant: ApiTenant) -> None:
-    """Retries end."""
+    """The client stops retrying and raises an error."""
     ran: list[Any] = []
     with pytest.raises(Unavailable, match="sluicegate up"):
         gated(READ, client=Client("http://127.0.0.1:1", "t", retry_sec=0.1))(lambda: ran.append(1))()
@@ -85,10 +85,10 @@ def test_the_token_does_not_leave_the_host_in_clear(url: str) -> None:
         Client(url, "token")
 
 
-def test_a_api_with_its_own_ca_is_trusted_only_if_that_is_named(
+def test_an_api_with_its_own_ca_is_trusted_only_if_the_ca_is_configured(
     api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The error says how to name it."""
+    """The error names the environment variable to set."""
     cert, key = str(tmp_path / "cert"), str(tmp_path / "key")
     make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*make.split(), "-out", cert, "-keyout", key], check=True, capture_output=True)
@@ -120,7 +120,7 @@ def test_no_proxy_gets_the_token_of_a_local_api(api_tenant: ApiTenant, monkeypat
     ],
 )
 def test_any_output_is_reported_as_a_job_that_ran(api: Client, output: Callable[[Any], Any], read: str) -> None:
-    """A failure would invite a second try."""
+    """A reported failure would make the caller run the job again."""
     status = api.call(READ, {}, output)
     assert (status.state, read in status.text, status.ok) == ("succeeded", True, "cannot" not in read), status
 
@@ -131,9 +131,9 @@ def test_any_output_is_reported_as_a_job_that_ran(api: Client, output: Callable[
 def test_ctrl_c_leaves_no_job_open(
     api: Client, monkeypatch: pytest.MonkeyPatch, topic: str, answers: int, state: str
 ) -> None:
-    """While it waits, while its permission is on the way, and while it reports."""
+    """The interrupt comes while the call waits, while its grant is in transit, or while it reports."""
     job_id = new_id()
-    spoil(monkeypatch, [*[None] * answers, KeyboardInterrupt()])
+    inject_faults(monkeypatch, [*[None] * answers, KeyboardInterrupt()])
     with pytest.raises(KeyboardInterrupt):
         api.call(topic, {}, str, job_id=job_id, wait_sec=0)
     assert api.get(job_id, wait_sec=5).state == state
@@ -174,7 +174,7 @@ def test_an_async_function_waits_for_the_person(api_tenant: ApiTenant) -> None:
 
 
 def test_a_key_names_one_job_of_one_topic(api: Client) -> None:
-    """The function of another topic cannot use its permission."""
+    """A function of another topic cannot use the job's grant."""
     ran: list[Any] = []
     read = gated(READ, client=api)(lambda: ran.append(1)).once(new_id())
     assert (read() == read(), ran) == (True, [1])
@@ -252,7 +252,7 @@ def test_an_argument_that_is_changed_while_its_call_waits_runs_as_it_was_approve
 
 
 def test_a_large_picture_is_approved_by_its_hash(api_tenant: ApiTenant, api: Client) -> None:
-    """Who has only the log cannot run the call. Large text is refused, because a person could not read it."""
+    """A process with only the log cannot run the call. Large text is refused, because nobody could read it."""
     picture, ran = make_png(600_000), list[Any]()
     here, elsewhere = (api.call(PAY, {"logo": picture}, ran.append, wait_sec=0).job_id for _ in range(2))
     assert hashlib.sha256(picture).hexdigest() in str(api_tenant.request(here).payload)
@@ -277,7 +277,7 @@ def test_a_held_output_comes_whole_after_its_release(api_tenant: ApiTenant, api:
 
 @pytest.mark.parametrize("output", [{"logo": make_png(50_000), "key": HELD}, "a line\n" * 140_000 + HELD], ids="ab")
 def test_an_output_with_parts_missing_is_no_success(api_tenant: ApiTenant, api: Client, output: Any) -> None:
-    """Who has only the log is told so, and no program takes a hash for the output."""
+    """A caller with only the log is told that parts are missing, so it cannot mistake a hash for the output."""
     job_id = api.call(READ, {}, lambda _: output, wait_sec=0).job_id
     api_tenant.ken.approve(api_tenant.request(job_id).request_id, "a test key", choice="release")
     elsewhere = api.wait(job_id)
@@ -294,13 +294,13 @@ def test_a_second_report_gets_nothing_past_review(api: Client) -> None:
 
 
 def test_a_binary_part_counts_against_the_limit_of_a_grant(api: Client) -> None:
-    """Its summary is smaller."""
+    """The full size counts, not the size of its summary."""
     limit: dict[str, Any] = {"wait_sec": 0, "enforces": ["max_affected_rows"]}
     assert api.call("job.refund.export", {}, lambda _: make_png(9_000), **limit).state == "output_held"
 
 
-def test_the_model_is_told_how_to_edit_around_a_mark(api: Client) -> None:
-    """At once after the read, and the file keeps its password."""
+def test_writing_back_a_redaction_mark_is_denied_with_advice(api: Client) -> None:
+    """The denial applies right after the read, so the file keeps its password."""
     ran: list[Any] = []
     read = api.call("job.plain.cat", {}, lambda _: "PORT=80\nSMTP_PASSPHRASE=Tr4mway-Depot9\n").output
     status = api.call("job.plain.write", {"content": read.replace("80", "8080")}, ran.append)

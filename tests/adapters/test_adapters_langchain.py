@@ -1,4 +1,4 @@
-"""LangChain before a real agent API: nested calls, streams, results, errors and signals."""
+"""LangChain against a real agent API: nested calls, streams, results, errors and signals."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class Chat:
         return self
 
     def go(self, given: Any = None) -> Any:
-        """What the model has read last, or the value of the interrupt."""
+        """Run the agent. Return the last text that the model read, or the value of the interrupt."""
         given, agent = given or {"messages": "go"}, self.agent
         self.result = (
             asyncio.run(agent.ainvoke(given, self.config)) if self.is_async else agent.invoke(given, self.config)
@@ -141,7 +141,9 @@ def test_a_held_call_of_a_sub_agent_parks_the_run_and_runs_once(
     assert (chat.approve(edits={"amount": 5}), chat.ran) == ("done", [("look", 900), ("pay", 5)])
 
 
-def test_a_call_is_one_job_whoever_has_the_gate(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_is_one_job_whether_or_not_the_sub_agent_has_the_gate(
+    api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Injected arguments do not make it another call."""
 
     @tool
@@ -217,7 +219,7 @@ def test_a_sub_agent_in_another_thread_is_gated(api_tenant: ApiTenant, passes_co
     assert (chat.build(task).go(), chat.ran) == (MESSAGES["denied"], [])
 
 
-def test_later_middleware_cannot_use_a_permission_for_another_tool(api_tenant: ApiTenant) -> None:
+def test_later_middleware_cannot_use_a_grant_for_another_tool(api_tenant: ApiTenant) -> None:
     """What it runs instead is a job of its own."""
     chat = Chat(api_tenant)
     wipe = chat.make_tool("wipe")
@@ -248,7 +250,7 @@ def test_an_agent_without_the_gate_stays_without_it(api_tenant: ApiTenant) -> No
 
 
 @sync_and_async
-def test_a_tool_of_the_provider_must_be_named(api_tenant: ApiTenant, is_async: bool) -> None:
+def test_a_provider_tool_must_be_listed_in_ungated(api_tenant: ApiTenant, is_async: bool) -> None:
     """No call of it would reach the gate."""
     chat, named = Chat(api_tenant, is_async), Chat(api_tenant, is_async, ungated=["web_search"])
     for item in (chat, named):
@@ -259,7 +261,7 @@ def test_a_tool_of_the_provider_must_be_named(api_tenant: ApiTenant, is_async: b
 
 
 class Recorder(BaseCallbackHandler):
-    """The ends of tools."""
+    """Records the output or the error with which each tool ends."""
 
     def __init__(self) -> None:
         self.seen: list[Any] = []
@@ -271,8 +273,8 @@ class Recorder(BaseCallbackHandler):
         self.seen.append(error)
 
 
-def make_talkative_tool(text: str, recorder: Recorder) -> BaseTool:
-    """It shows ``text`` in every way that a tool has."""
+def make_emitting_tool(text: str, recorder: Recorder) -> BaseTool:
+    """Build a tool that emits ``text`` through every channel that a tool has."""
 
     def look(amount: int, runtime: ToolRuntime) -> Any:
         runtime.stream_writer({"progress": text})
@@ -308,11 +310,11 @@ def collect(agent: Any, way: str, config: Any) -> list[Any]:
 def test_streams_have_the_usual_events_with_the_reviewed_output(
     api_tenant: ApiTenant, way: str, is_nested: bool
 ) -> None:
-    """The text appears as often as without the gate, and the key never. So it is in callbacks and checkpoints."""
+    """The text appears as often as without the gate. The key is in no event, callback or checkpoint."""
     chat, shown = Chat(api_tenant), []
     for middleware in ([], [chat.gate]):
         own, inherited, saver = Recorder(), Recorder(), InMemorySaver()
-        look = make_talkative_tool(SECRET, own)
+        look = make_emitting_tool(SECRET, own)
         first = chat.delegate_to(make_agent(look)) if is_nested else look
         agent = make_agent(first, middleware=middleware, checkpointer=saver)
         events = collect(agent, way, chat.config | {"callbacks": [inherited]})
@@ -326,7 +328,7 @@ def test_streams_have_the_usual_events_with_the_reviewed_output(
 def test_a_held_output_is_in_no_event(api_tenant: ApiTenant) -> None:
     """The tool's run ends as if it had been interrupted."""
     chat, recorder = Chat(api_tenant), Recorder()
-    look = make_talkative_tool(SECRET, recorder)
+    look = make_emitting_tool(SECRET, recorder)
     look.name = "read"
     events = collect(chat.build(look).agent, "stream", chat.config)
     assert (HELD in str([events, recorder.seen]), len(recorder.seen), "__interrupt__" in str(events)) == (
@@ -336,8 +338,8 @@ def test_a_held_output_is_in_no_event(api_tenant: ApiTenant) -> None:
     )
 
 
-def test_review_gets_the_document_that_langchain_makes_a_text_of(api_tenant: ApiTenant) -> None:
-    """Also if it is no JSON. The rest reads as it does without the gate."""
+def test_review_gets_an_output_before_langchain_converts_it_to_text(api_tenant: ApiTenant) -> None:
+    """This also holds if the output is not JSON. The other fields read the same as without the gate."""
     chat, kept = Chat(api_tenant), {"day": date(2026, 1, 2), "total": Decimal("1.50")}
     read = chat.build(chat.make_tool("look", lambda: kept | {"system_prompt": "hidden words"})).go()
     assert (read.startswith(str(kept)[:-1]), "hidden words" in read) == (True, False)
@@ -374,7 +376,7 @@ def test_a_redacted_command_takes_effect(api_tenant: ApiTenant, is_raised: bool)
 
 
 def test_a_held_command_takes_effect_in_another_process(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
-    """There only the log has it."""
+    """That process can get the command only from the log."""
 
     @tool
     def read(amount: int, runtime: ToolRuntime) -> Any:
@@ -427,7 +429,7 @@ def test_each_retry_runs_as_a_job_of_its_own(api_tenant: ApiTenant, is_async: bo
     assert (chat.approve()["tool"], chat.approve()["tool"], chat.approve(), len(chat.ran)) == ("pay", "pay", "done", 3)
 
 
-def test_a_run_that_an_error_has_ended_can_be_taken_up(api_tenant: ApiTenant) -> None:
+def test_a_run_can_be_resumed_after_an_error(api_tenant: ApiTenant) -> None:
     """The tool runs again, as it does without the gate."""
     chat = Chat(api_tenant)
     with pytest.raises(ConnectionError):
@@ -441,7 +443,7 @@ def ask_twice() -> str:
 
 @sync_and_async
 def test_a_tool_asks_its_user(api_tenant: ApiTenant, is_async: bool) -> None:
-    """Several times."""
+    """A gated tool can interrupt the run with several questions in turn."""
     chat = Chat(api_tenant, is_async)
     chat.build(chat.make_tool("book", ask_twice))
     assert (chat.go(), chat.answer("Monday"), chat.answer("two")) == ("day?", "time?", "Monday at two")
@@ -484,7 +486,7 @@ def test_the_frameworks_own_approval_is_not_the_gates(api_tenant: ApiTenant) -> 
 
 
 def test_a_cancelled_tool_is_cancelled(api_tenant: ApiTenant) -> None:
-    """Its callbacks hear of it."""
+    """Its callbacks get the `CancelledError`."""
     recorder, started = Recorder(), asyncio.Event()
 
     async def look(amount: int) -> None:

@@ -1,4 +1,4 @@
-"""The OpenAI Agents SDK before a real agent API: its own types and errors, its nested agents and its streams."""
+"""The OpenAI Agents SDK against a real agent API: its own types and errors, its nested agents and its streams."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Note(BaseModel):
 
 @dataclass
 class Account:
-    """Its text shows more than its fields."""
+    """An object whose `repr` shows more than its fields."""
 
     name: str
 
@@ -125,7 +125,7 @@ def test_a_typed_tool_keeps_its_schema(gate: Sluicegate) -> None:
     assert read_both(gate, make_agent(lambda: Card(number="1"), "delete", output_type=Card))[1] == DENIED
 
 
-def test_a_tool_gets_the_very_text_of_its_arguments(gate: Sluicegate) -> None:
+def test_a_tool_gets_the_exact_text_of_its_arguments(gate: Sluicegate) -> None:
     """Unless a person has edited them."""
 
     async def echo(_: Any, arguments: str) -> str:
@@ -144,7 +144,7 @@ def test_empty_or_invalid_arguments_do_not_park_the_run(gate: Sluicegate, argume
 
 
 def test_errors_and_timeouts_read_as_without_the_gate(gate: Sluicegate) -> None:
-    """The time at the agent API does not count."""
+    """Time spent in the agent API does not count towards the tool's timeout."""
 
     async def hang() -> None:
         await asyncio.Event().wait()
@@ -194,7 +194,7 @@ def run_in_thread(inner: Any) -> Any:
 @pytest.mark.parametrize("ungated", [[], ["list"]])
 @pytest.mark.parametrize("nest", [as_tool, run_in_tool, run_in_thread, hand_off])
 def test_the_tools_of_an_inner_agent_are_gated(api_tenant: ApiTenant, nest: Any, ungated: list[str]) -> None:
-    """Also if the way to it is named in `ungated`. Afterwards that agent is as it was."""
+    """Also if the tool or handoff that reaches it is in `ungated`. The inner agent itself is not modified."""
     gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", DENIED), ("read", "ran")):
         inner = make_agent(lambda: "ran", name)
@@ -206,7 +206,7 @@ def test_the_tools_of_an_inner_agent_are_gated(api_tenant: ApiTenant, nest: Any,
 def test_a_held_call_of_an_inner_agent_parks_the_run(
     api_tenant: ApiTenant, gate: Sluicegate, nest: Any, is_approved: bool
 ) -> None:
-    """It goes on from its saved text with new copies of the agents."""
+    """The run resumes from its serialized state with new copies of the agents."""
     order, paid = secrets.token_hex(4), list[str]()
 
     def pay(order: str) -> str:
@@ -241,7 +241,7 @@ def test_a_held_call_of_a_run_inside_a_tool_waits_in_place(api_tenant: ApiTenant
 
 
 def test_an_inner_agent_with_a_hosted_tool_is_refused(gate: Sluicegate, caplog: pytest.LogCaptureFixture) -> None:
-    """At the setup if it is known then."""
+    """It is refused at setup if the inner agent is known by then, and otherwise at run time."""
     inner = make_agent(lambda: "ran")
     inner.tools.append(WebSearchTool())
     with pytest.raises(BadInput, match="`ungated`"):

@@ -1,4 +1,4 @@
-"""Pydantic AI before a real agent API: its own types and signals, its nested calls and its streams."""
+"""Pydantic AI against a real agent API: its own types and signals, its nested calls and its streams."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def raising(error: Exception) -> Any:
 
 
 class Account(BaseModel):
-    """The model reads more of it than its fields, and under other names."""
+    """A Pydantic model with an alias and a computed field, both of which the language model reads."""
 
     notes: str = Field(serialization_alias="system_prompt")
 
@@ -142,13 +142,13 @@ def test_review_sees_all_of_a_table_or_a_response_in_metadata(gate: Sluicegate) 
     assert REDACTED not in repr(reviewed)
 
 
-def test_a_binary_text_file_with_a_secret_becomes_the_mark(gate: Sluicegate) -> None:
+def test_a_utf16_file_with_a_secret_is_redacted_whole(gate: Sluicegate) -> None:
     """Review cannot redact a part of UTF-16."""
     file = BinaryContent(f"a,b\n1,{'AKIA' + 'Q3EGUNXKZ7T5WB2M'}\n".encode("utf-16"), media_type="text/csv")
     assert read_parts(lambda: file, gate)[0].content.data == b"[REDACTED]"
 
 
-def test_review_sees_a_model_as_the_model_reads_it(gate: Sluicegate) -> None:
+def test_review_sees_a_pydantic_model_as_the_language_model_reads_it(gate: Sluicegate) -> None:
     """With aliases and computed fields."""
     read = read_parts(lambda: [Account(notes="hidden words")], gate)[0].model_response_str()
     assert ("card" in read, REDACTED in read, "hidden words" in read) == (True, False, False)
@@ -156,7 +156,7 @@ def test_review_sees_a_model_as_the_model_reads_it(gate: Sluicegate) -> None:
 
 @pytest.mark.parametrize("kind", [ModelRetry, ToolFailed])
 def test_an_error_for_the_model_keeps_its_meaning(gate: Sluicegate, kind: Any) -> None:
-    """It reads the reviewed text, and no other words."""
+    """The model reads the reviewed text with nothing added."""
     (alone,), (gated,) = read_parts(raising(kind("no"))), read_parts(raising(kind("no")), gate)
     (redacted,) = read_parts(raising(kind(CARD)), gate)
     assert (gated.content, gated.outcome, redacted.outcome) == (alone.content, alone.outcome, alone.outcome)
@@ -164,7 +164,7 @@ def test_an_error_for_the_model_keeps_its_meaning(gate: Sluicegate, kind: Any) -
 
 
 def test_retries_count_as_without_the_gate(gate: Sluicegate) -> None:
-    """A tool without any ends the run."""
+    """A tool with no retries left ends the run."""
     with pytest.raises(UnexpectedModelBehavior, match="retries"):
         run(make_agent(Tool(raising(ModelRetry("no")), name="read", max_retries=0), gate))
 
@@ -234,7 +234,7 @@ def test_arguments_keep_their_types_and_a_decimal_is_a_number(api_tenant: ApiTen
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])
 def test_an_agent_that_a_tool_runs_is_gated(api_tenant: ApiTenant, ungated: list[str]) -> None:
-    """Also below a tool that is not gated itself. Afterwards that agent is as it was."""
+    """Also below a tool that is not gated itself. The inner agent itself is not modified."""
     gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", MESSAGES["denied"]), ("read", "ran")):
         inner = make_agent(lambda: "ran", name=name)
@@ -269,7 +269,7 @@ def test_an_output_function_is_gated(gate: Sluicegate) -> None:
     assert run(Agent(model, output_type=[delete, str], capabilities=[gate])).output == MESSAGES["denied"]
 
 
-def test_a_tool_that_the_provider_runs_must_be_named(api_tenant: ApiTenant, gate: Sluicegate) -> None:
+def test_a_provider_tool_must_be_listed_in_ungated(api_tenant: ApiTenant, gate: Sluicegate) -> None:
     """Its calls cannot pass the gate."""
     search = NativeTool(WebSearchTool())
     with pytest.raises(BadInput, match="`web_search`"):

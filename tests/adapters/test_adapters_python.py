@@ -1,4 +1,4 @@
-"""The decorator and the adapters of Python frameworks, each with its real framework, before a real agent API."""
+"""The decorator and the adapters of Python frameworks, each with its real framework, against a real agent API."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_allowed_calls_run_and_the_model_reads_the_reviewed_output(shop: Shop, k
 
 @each_adapter
 def test_a_parked_call_runs_once_as_the_person_edited_it(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
-    """To resume is not to approve, and to resume the same state twice gives the same result."""
+    """Resuming does not approve the call. Resuming the same state twice gives the same result."""
     run = shop.run(kind)
     assert (run.go(), run.go(wait_sec=0), shop.paid) == (None, None, [])
     saved = cloudpickle.dumps(run.saved)
@@ -102,7 +102,7 @@ def test_a_job_of_a_worker_does_not_run_in_the_agent(shop: Shop, kind: str) -> N
 
 
 def test_an_exception_is_a_failure_and_is_reviewed(shop: Shop) -> None:
-    """Its text may hold what an output must not. In a framework it propagates; see the tests of each."""
+    """Its text may contain sensitive data. In a framework the exception propagates; see each framework's tests."""
     read = shop.run(FUNCTION, "job.refund.read", lambda: int(f"card {REDACTED}")).go()
     assert (read.startswith(MESSAGES["failed"]), REDACTED in read) == (True, False)
 
@@ -127,7 +127,7 @@ def test_without_the_api_only_an_ungated_tool_runs(shop: Shop, kind: str, caplog
 
 @each_adapter
 def test_a_call_that_is_killed_in_the_middle_does_not_run_again(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
-    """Another process takes up the parked run and dies in the tool. Then this one takes it up."""
+    """Another process resumes the parked run and is killed in the tool. Then this process resumes the run."""
 
     def pay(order: str, amount: int) -> None:
         """Pay."""
@@ -147,7 +147,9 @@ def test_a_call_that_is_killed_in_the_middle_does_not_run_again(api_tenant: ApiT
 
 
 @pytest.mark.parametrize(("kind", "heading"), list(zip(KINDS, HEADINGS, strict=True)))
-def test_the_block_of_the_guide_runs_as_it_stands(api_tenant: ApiTenant, shop: Shop, kind: str, heading: str) -> None:
+def test_the_code_example_in_the_guide_runs_unchanged(
+    api_tenant: ApiTenant, shop: Shop, kind: str, heading: str
+) -> None:
     """Its call waits for a person, and runs after the approval."""
     (block,) = re.findall(rf"# {heading}\n.*?```python\n(.*?)```", (ROOT / "docs" / "agents.md").read_text(), re.DOTALL)
     run, printed = shop.run(kind), list[str]()
@@ -162,7 +164,7 @@ def test_the_block_of_the_guide_runs_as_it_stands(api_tenant: ApiTenant, shop: S
 
 @pytest.mark.parametrize("kind", [LANGCHAIN, PYDANTIC])
 def test_a_held_output_parks_the_run(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
-    """It is not in what the run keeps, and the tool does not run again."""
+    """The output is not in the run's saved state, and the tool does not run again."""
     run = shop.run(kind, "job.refund.read", lambda: HELD)
     assert run.go() is None
     assert HELD.encode() not in cloudpickle.dumps(run.saved)
@@ -171,7 +173,7 @@ def test_a_held_output_parks_the_run(api_tenant: ApiTenant, shop: Shop, kind: st
 
 
 def test_langchain_with_asyncio_follows_a_command_as_review_left_it(api_tenant: ApiTenant, shop: Shop) -> None:
-    """A command can put any text before the model."""
+    """A command can show any text to the model."""
     from langchain_core.messages import ToolMessage
     from langgraph.types import Command
 
@@ -221,8 +223,8 @@ def test_openai_keeps_a_tools_own_approval_which_is_not_the_gates(shop: Shop) ->
     assert (asyncio.run(Runner.run(agent, state)).final_output, shop.paid) == (MESSAGES["withdrawn"], [])
 
 
-def test_openai_lets_no_hosted_tool_pass_unnamed(shop: Shop) -> None:
-    """Also behind handoffs that go in a circle."""
+def test_openai_refuses_a_hosted_tool_that_is_not_in_ungated(shop: Shop) -> None:
+    """The check follows handoffs, also if they form a cycle."""
     from agents import Agent, WebSearchTool
 
     from sluicegate.adapters.openai_agents import Sluicegate
@@ -256,7 +258,7 @@ def test_pydantic_gives_an_edited_payload_its_types(api_tenant: ApiTenant, shop:
 
 
 def test_pydantic_runs_no_edit_that_would_spoil_another_argument(api_tenant: ApiTenant, shop: Shop) -> None:
-    """The payload has only stars for a secret."""
+    """The payload has only the masking asterisks of a secret."""
 
     def pay(order: str, amount: int, pin: SecretStr) -> str:
         return pin.get_secret_value()
@@ -269,7 +271,7 @@ def test_pydantic_runs_no_edit_that_would_spoil_another_argument(api_tenant: Api
 
 
 def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(api_tenant: ApiTenant, shop: Shop) -> None:
-    """Nobody was asked for that one."""
+    """Nobody was asked for the tool's own approval."""
     from pydantic_ai import Tool
 
     run = shop.run(PYDANTIC)
@@ -279,8 +281,8 @@ def test_pydantic_does_not_take_a_resume_for_the_tools_own_approval(api_tenant: 
     assert run.go() == "False"
 
 
-def test_a_default_that_nobody_can_review_is_the_functions_own(shop: Shop) -> None:
-    """The caller has not chosen it, so it is no part of the payload."""
+def test_an_unreviewable_default_is_left_out_of_the_payload(shop: Shop) -> None:
+    """The caller did not choose the default. An unreviewable value that the caller passes is refused."""
 
     @gated("job.refund.read")
     def report(text: str, out: Any = sys.stdout, *more: str, level: int = 1) -> bool:

@@ -1,4 +1,4 @@
-"""The pool for asyncio, before a server on loopback."""
+"""The asyncio connection pool, against a server on loopback."""
 
 from __future__ import annotations
 

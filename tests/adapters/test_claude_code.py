@@ -67,7 +67,7 @@ class Project:
         return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
 
     def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
-        """As Claude Code calls it; the two levels of the answer in one."""
+        """Call a hook as Claude Code does. Return the response with `hookSpecificOutput` merged into its top level."""
         headers = {"Sluicegate-Wait-Sec": "0", **dict(headers)}
         answer = self.site.http.post(PATH + name, json=self.event(use, claim) | more, headers=headers)
         assert answer.status_code == 200, answer.text
@@ -102,7 +102,7 @@ def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project)
 
 
 def test_a_denial_reaches_the_model_on_its_retry(project: Project) -> None:
-    """With the person's words."""
+    """The denial includes the reviewer's reason."""
     model = project.run(project.write, lambda: project.decide(approve=False), project.write)
     assert "not today" in model.results[1]
     assert not project.file.exists()
@@ -119,7 +119,7 @@ def test_a_deferred_call_outlives_its_session(project: Project) -> None:
 
 
 def test_a_terminal_session_never_defers_and_keeps_its_prompts(project: Project) -> None:
-    """It would run a deferred call. A call that the user does not let run is reported."""
+    """An interactive session would run a deferred call. A call that the user declines is reported as failed."""
     job_ids, variables = [], project.site.environment | {"SLUICEGATE_DEFER": "1"}
     steps: list[Step] = [project.write, lambda: job_ids.append(project.decide()), project.write]
     with interactive(project.folder, variables, *steps) as after:
@@ -129,7 +129,7 @@ def test_a_terminal_session_never_defers_and_keeps_its_prompts(project: Project)
 
 
 def test_what_claude_code_refuses_stays_refused(project: Project) -> None:
-    """The gate's permission does not loosen its own. The job fails, and the turn goes on."""
+    """A grant does not override Claude Code's own permissions. The job fails, and the turn continues."""
     use = bash(f"touch {project.mark}")
     assert "needs approval" in project.run(use, flags="go").results[0]
     assert "needs approval" in project.job(use)["output"]["error"]["shown"]
@@ -173,7 +173,7 @@ def test_an_error_that_review_objects_to_ends_the_turn(project: Project, name: s
 
 
 @pytest.mark.parametrize("during", [False, True], ids=["before", "during"])
-def test_without_a_api_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
+def test_without_the_api_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
     """The agent API is killed before a call, or while one runs."""
     with project.site.other_api("hooks") as (url, api):
         monkeypatch.setenv("SLUICEGATE_URL", url)
@@ -205,7 +205,7 @@ def test_a_call_that_was_killed_does_not_run_again(project: Project) -> None:
 
 @pytest.mark.parametrize("tool", ["mcp__worker__read", "mcp__claude__read"])
 def test_only_what_the_agent_runs_is_submitted(project: Project, tool: str) -> None:
-    """A worker would run it too. And no server gets the rules of Claude Code's tools."""
+    """A worker's tool is denied, since it would run twice. No MCP server gets the rules for Claude Code's tools."""
     assert project.hook("PreToolUse", (tool, {}))["permissionDecision"] == "deny"
     assert project.job((tool, {}))["code"] == "unknown_job"
 
@@ -219,7 +219,7 @@ def test_a_constraint_must_be_declared(project: Project) -> None:
 
 
 def test_an_output_that_cannot_be_reviewed_is_replaced(project: Project) -> None:
-    """After an error of the agent API, but not for its size. If the tool's shape is unknown, the turn ends as well."""
+    """It is replaced after an API error, not for its size. If its format is unknown, the turn also ends."""
     use, large = bash("ls"), {"stdout": "x " * 460_000}
     assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
     project.hook("PreToolUse", use)
@@ -249,8 +249,8 @@ def test_an_approval_within_the_wait_needs_no_retry(project: Project) -> None:
         assert answer.result() == {"continue": True}
 
 
-def test_the_block_of_the_guide_runs(project: Project) -> None:
-    """As it stands; a person approves before its last line."""
+def test_the_shell_example_in_the_guide_runs(project: Project) -> None:
+    """The example runs unchanged. A person approves before its last line."""
     block = re.findall(r"```sh\n(sluicegate hooks install.*?)```", (ROOT / "docs/agents.md").read_text(), re.DOTALL)[0]
     *first, last = block.splitlines()
     assert main(["remove"]) == 0

@@ -35,7 +35,7 @@ def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"hooks": {"Stop": [1]}}', '{"disableAllHooks": true}'])
 def test_settings_that_would_not_work_are_left_alone(tmp_path: Path, text: str) -> None:
-    """The user is told instead."""
+    """The user gets an error instead."""
     (file := tmp_path / "settings.json").write_text(text)
     with pytest.raises(BadInput, match="first"):
         write_hooks(file, OURS)

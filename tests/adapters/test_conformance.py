@@ -61,7 +61,7 @@ def run_both(
 
 
 def assert_equal(alone: list[CallResult], gated: list[CallResult]) -> None:
-    """Without a difference of megabytes in the message."""
+    """Compare the results, truncated so that a failure does not print a diff of megabytes."""
     pairs = enumerate(zip(alone, gated, strict=True))
     assert [
         (number, ascii(call_result)[:600], ascii(other)[:600])
@@ -109,7 +109,7 @@ def test_observe_mode_changes_nothing(adapter: str, api_tenant: ApiTenant, tmp_p
 
 @each_adapter
 def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, api_tenant: ApiTenant, tmp_path: Path) -> None:
-    """NaN, half an emoji, a picture or a wrong media type turn nothing off, and the rest still arrives."""
+    """NaN, a lone surrogate, a picture or a wrong media type does not disable review. The rest still arrives."""
     picture, posing = make_png(50_000), f"\x89PNG\r\n\x1a\nkey = {HELD}\n".encode("latin-1")
     calls = [
         Call(1, {"rating": float("nan"), "system_prompt": "hidden words", "kept": "visible"}),
@@ -131,7 +131,7 @@ def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, api_ten
 def test_many_values_and_twenty_megabytes_arrive_as_without_the_gate(
     adapter: str, api_tenant: ApiTenant, tmp_path: Path
 ) -> None:
-    """The long form."""
+    """The slow variant of the tests above, with more values and larger payloads."""
     text = "".join(f"line {number} of the report\n" for number in range(750_000))
     calls = [Call(value, value) for value in generate_values(300)]
     calls += [Call(1, "see this", ("application/pdf", make_pdf(20_000_000))), Call(2, text)]

@@ -1,4 +1,4 @@
-"""`sluicegate mcp` with the official clients and servers, and the way from nothing to a policy in the guide."""
+"""`sluicegate mcp` with the official clients and servers, and the guide's section "From nothing to a policy"."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.kafka
 
 GUIDE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-HANG_SEC = 180
+TIMEOUT_SEC = 180
 """Only ends a test that hangs; no test depends on the speed of the machine."""
 NODE = ROOT / "tests" / "node"
 
@@ -102,7 +102,7 @@ def test_the_python_client_reaches_a_server_by_url(
 
     async def use() -> None:
         proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
-        async with asyncio.timeout(HANG_SEC), Client(proxy, mode=mode, elicitation_callback=user) as client:
+        async with asyncio.timeout(TIMEOUT_SEC), Client(proxy, mode=mode, elicitation_callback=user) as client:
             *own, added = [tool.name for tool in (await client.list_tools()).tools]
             assert (own, is_result_tool(added)) == (["pay", "list"], True)
             paid = await client.call_tool("pay", {"to": to}, progress_callback=approve)
@@ -133,7 +133,7 @@ class Newcomer:
 
     def run(self, line: str, *more: str) -> str:
         words, variables = [*shlex.split(line, comments=True), *more], os.environ | self.common | self.variables
-        return subprocess.check_output(words, cwd=self.folder, env=variables, text=True, timeout=HANG_SEC)
+        return subprocess.check_output(words, cwd=self.folder, env=variables, text=True, timeout=TIMEOUT_SEC)
 
     def begin(self, policies: Path) -> None:
         shutil.rmtree(policies)
@@ -160,7 +160,7 @@ def nora(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
 
 
 def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> None:
-    """With the Python client. Review leaves hashes, authors and differences as they are."""
+    """With the Python client. Review leaves hashes, authors and diffs unchanged."""
     repository = nora.folder / "repository"
     nora.run("git init -q -b main repository")
     nora.run("git -C repository -c user.name=Nora -c user.email=nora@acme.de commit -q --allow-empty -m first")
@@ -179,7 +179,7 @@ def test_all_tools_of_the_git_server_work_under_the_draft(nora: Newcomer) -> Non
     }
 
     async def use() -> list[Any]:
-        async with asyncio.timeout(HANG_SEC), Client(StdioServerParameters(**nora.git)) as client:
+        async with asyncio.timeout(TIMEOUT_SEC), Client(StdioServerParameters(**nora.git)) as client:
             names = {tool.name.removeprefix("git_") for tool in (await client.list_tools()).tools}
             assert {name for name in names if not is_result_tool(name)} == set(calls)
             return [
@@ -219,7 +219,7 @@ def test_all_tools_of_the_files_server_work_under_the_draft(nora: Newcomer) -> N
 
 
 def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
-    """Reading still runs but gives no key, and the newcomer can approve alone."""
+    """A read still runs, with its key redacted. The newcomer can approve without a second person."""
     with ApiClient(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as api:
         assert api.call("job.files.create_directory", {"path": "before"}, str).ok
     assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
@@ -227,7 +227,7 @@ def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
     with ThreadPoolExecutor() as threads:
         seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": "after"})
-        (request,) = until(nora.reviewer.requests, str, HANG_SEC)
+        (request,) = until(nora.reviewer.requests, str, TIMEOUT_SEC)
         assert not (nora.work / "after").exists()
         assert nora.reviewer.approve(request.request_id, "fine").status == "accepted"
         assert "This call waits for a person's approval" in seen.result()["progress"]

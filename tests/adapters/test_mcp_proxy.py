@@ -34,7 +34,7 @@ pytestmark = pytest.mark.kafka
 SLUICEGATE = str(Path(sys.executable).with_name("sluicegate"))
 
 
-class Wire:
+class ProxyProcess:
     """A running proxy. ``seen`` is all that it has written and the test has read."""
 
     def __init__(self, folder: Path, variables: dict[str, str], *options: str, url: str = "") -> None:
@@ -107,20 +107,20 @@ def handle(result: Any) -> str:
     return "".join(re.findall(r'handle "(.+)"', text(result)))
 
 
-Start = Callable[..., Wire]
+Start = Callable[..., ProxyProcess]
 
 
 @pytest.fixture
 def start(api_tenant: ApiTenant, tmp_path: Path) -> Iterator[Start]:
     with ExitStack() as stack:
         yield lambda *options, **more: stack.enter_context(
-            closing(Wire(tmp_path, api_tenant.environment | more, *options))
+            closing(ProxyProcess(tmp_path, api_tenant.environment | more, *options))
         )
 
 
 @pytest.fixture(scope="module")
-def wire(api_tenant: ApiTenant, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
-    with closing(Wire(tmp_path_factory.mktemp("mcp"), api_tenant.environment)) as running:
+def wire(api_tenant: ApiTenant, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProxyProcess]:
+    with closing(ProxyProcess(tmp_path_factory.mktemp("mcp"), api_tenant.environment)) as running:
         yield running
 
 
@@ -129,7 +129,7 @@ def mark() -> str:
     return "".join(secrets.choice("ghijklmnop") for _ in range(12))
 
 
-def test_equal_allowed_calls_all_run(wire: Wire, mark: str) -> None:
+def test_equal_allowed_calls_all_run(wire: ProxyProcess, mark: str) -> None:
     """Also at the same time."""
     responses = wire.ask([calling("read", {"id": mark}, number) for number in range(3)])
     assert [response["result"]["structuredContent"] for response in responses] == [{"id": mark}] * 3
@@ -156,7 +156,7 @@ def test_a_held_call_outlives_the_proxy_and_runs_once_as_edited(api_tenant: ApiT
     assert len(second.got(mark)) == 1
 
 
-def test_an_approval_is_for_one_tool(api_tenant: ApiTenant, wire: Wire, start: Start, mark: str) -> None:
+def test_an_approval_is_for_one_tool(api_tenant: ApiTenant, wire: ProxyProcess, start: Start, mark: str) -> None:
     """A handle works neither with another tool's name nor at another server of the same name."""
     waiting = wire.call("pay", id=mark)
     api_tenant.approve(mark)
@@ -166,7 +166,7 @@ def test_an_approval_is_for_one_tool(api_tenant: ApiTenant, wire: Wire, start: S
     assert [item["name"] for item in wire.got(mark)] == ["pay"]
 
 
-def test_nothing_gets_a_denied_call_to_the_server(wire: Wire, mark: str) -> None:
+def test_nothing_gets_a_denied_call_to_the_server(wire: ProxyProcess, mark: str) -> None:
     """No batch, notification, duplicate key, other spelling, hidden line or invented state; and no rule is quoted."""
     call = calling("delete", {"id": mark})
     denied = wire.ask([call, [call], {"id": 2, "method": "ping"}])
@@ -187,7 +187,7 @@ def test_nothing_gets_a_denied_call_to_the_server(wire: Wire, mark: str) -> None
 
 
 @pytest.mark.parametrize("how", ["chatter", "fail"])
-def test_only_reviewed_output_reaches_the_client(wire: Wire, how: str) -> None:
+def test_only_reviewed_output_reaches_the_client(wire: ProxyProcess, how: str) -> None:
     """Not through logs, progress, sampling, a second response or a failure; harmless notifications pass."""
     wire.seen.clear()
     result = wire.call("list", how=how, card=REDACTED)
@@ -199,12 +199,14 @@ def test_only_reviewed_output_reaches_the_client(wire: Wire, how: str) -> None:
     assert ("list_changed" in str(wire.seen)) == (how == "chatter")
 
 
-def test_a_redacted_image_is_left_out(wire: Wire) -> None:
+def test_a_redacted_image_is_left_out(wire: ProxyProcess) -> None:
     """Clients would reject the result for its broken base64."""
     assert wire.call("list", how="image", data=REDACTED)["content"][0] == {"type": "text", "text": "[REDACTED]"}
 
 
-def test_a_held_output_waits_and_its_call_does_not_run_again(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
+def test_a_held_output_waits_and_its_call_does_not_run_again(
+    api_tenant: ApiTenant, wire: ProxyProcess, mark: str
+) -> None:
     """If the person destroys it, the client never sees it."""
     waiting = wire.call("list", id=mark, key=HELD)
     assert wire.call("list", id=mark, key=HELD) == waiting
@@ -213,7 +215,9 @@ def test_a_held_output_waits_and_its_call_does_not_run_again(api_tenant: ApiTena
     assert (HELD in str(wire.seen), len(wire.got(mark))) == (False, 1)
 
 
-def test_an_equal_call_gets_a_released_output_with_its_picture(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
+def test_an_equal_call_gets_a_released_output_with_its_picture(
+    api_tenant: ApiTenant, wire: ProxyProcess, mark: str
+) -> None:
     """The log has only the picture's hash."""
     data = base64.b64encode(make_png(2_000)).decode()
     arguments = {"id": mark, "key": HELD, "how": "image", "data": data}
@@ -223,13 +227,13 @@ def test_an_equal_call_gets_a_released_output_with_its_picture(api_tenant: ApiTe
     assert wire.call("list", **arguments)["content"][0].get("data") == data
 
 
-def test_the_server_does_not_get_the_token(wire: Wire) -> None:
+def test_the_server_does_not_get_the_token(wire: ProxyProcess) -> None:
     """It keeps its other variables."""
     names = text(wire.call("list", how="variables"))
     assert ("XDG_STATE_HOME" in names, "SLUICEGATE_" in names) == (True, False)
 
 
-def test_nothing_is_offered_that_the_proxy_turns_off(wire: Wire) -> None:
+def test_nothing_is_offered_that_the_proxy_turns_off(wire: ProxyProcess) -> None:
     """The added tool is on the first page only."""
     hello = {"id": 1, "method": "initialize", "params": {"capabilities": {"sampling": {}, "roots": {}}}}
     assert wire.ask(hello)["result"]["capabilities"] == {"tools": {}, "resources": {}}
@@ -239,7 +243,7 @@ def test_nothing_is_offered_that_the_proxy_turns_off(wire: Wire) -> None:
     assert len(wire.ask({"id": 1, "method": "tools/list", "params": {"cursor": "2"}})["result"]["tools"]) == 1
 
 
-def test_options_declare_constraints_and_close_resources(wire: Wire, start: Start, mark: str) -> None:
+def test_options_declare_constraints_and_disable_resources(wire: ProxyProcess, start: Start, mark: str) -> None:
     """Without them a constrained call does not run, and resources pass."""
     other, read = start("--enforces", "max_affected_rows", "--only-tools"), {"id": 2, "method": "resources/read"}
     assert wire.call("export", id=mark)["isError"]
@@ -255,7 +259,7 @@ def test_a_worker_runs_its_jobs_instead_of_the_server(start: Start, mark: str) -
     assert wire.got(mark) == []
 
 
-def test_cancelling_and_leaving_withdraw_a_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
+def test_cancelling_or_disconnecting_withdraws_a_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """An equal call after that is a new request."""
     wire, jobs = start("--wait", "15"), set[str | None]()
     cancel = {"method": "notifications/cancelled", "params": {"requestId": 0}}
@@ -270,7 +274,7 @@ def test_cancelling_and_leaving_withdraw_a_call(api_tenant: ApiTenant, start: St
 
 
 def test_a_call_does_not_run_again_after_the_proxy_was_killed(api_tenant: ApiTenant, start: Start, mark: str) -> None:
-    """Not even with the same tool use id, which is the same claim."""
+    """Not even with the same tool use id, which gives the same claim."""
     first, call = start(), calling("list", {"id": mark, "how": "hang"}, _meta={"claudecode/toolUseId": mark})
     first.send(call)
     until(lambda: first.got(mark))
@@ -294,7 +298,7 @@ def test_a_server_that_dies_is_a_reported_failure(api_tenant: ApiTenant, start: 
     assert wire.process.wait(10) == 3
 
 
-def test_what_a_hook_has_permitted_is_not_asked_again(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
+def test_what_a_hook_has_permitted_is_not_asked_again(api_tenant: ApiTenant, wire: ProxyProcess, mark: str) -> None:
     """The proxy reports the output of the hook's job. The server gets the keys in the order of the proxy's client."""
     with Client(api_tenant.url, api_tenant.token) as hook:
         hook.submit("job.order.pay", {"a": 1, "id": mark}, job_id=mark, wait_sec=0)
@@ -306,7 +310,7 @@ def test_what_a_hook_has_permitted_is_not_asked_again(api_tenant: ApiTenant, wir
 
 
 @pytest.mark.parametrize("url", ["{}/elsewhere", pytest.param("http://127.0.0.1:1", marks=pytest.mark.campaign)])
-def test_without_a_api_nothing_runs(api_tenant: ApiTenant, start: Start, mark: str, url: str) -> None:
+def test_without_the_api_nothing_runs(api_tenant: ApiTenant, start: Start, mark: str, url: str) -> None:
     """The model is told so, without the address. A closed port is tried for 10 s."""
     wire = start(SLUICEGATE_URL=url.format(api_tenant.url))
     output = text(wire.call("read", id=mark))
@@ -332,12 +336,12 @@ def job_of(result: Any) -> str:
         {"error": {"code": -32602, "message": "no such order", "data": {"id": 7}}},
     ],
 )
-def test_a_reply_that_passed_arrives_as_it_is(wire: Wire, reply: Any) -> None:
+def test_a_reply_that_passed_arrives_as_it_is(wire: ProxyProcess, reply: Any) -> None:
     """Nothing is added, dropped or sorted, and an error of JSON-RPC stays one."""
     assert json.dumps(wire.replying(reply)) == json.dumps({"jsonrpc": "2.0", "id": 1} | reply)
 
 
-def test_no_number_or_byte_makes_a_reply_get_lost(wire: Wire) -> None:
+def test_no_number_or_byte_makes_a_reply_get_lost(wire: ProxyProcess) -> None:
     """Python refuses an integer of 5,000 digits, and bytes that are not UTF-8."""
     limit = sys.get_int_max_str_digits()
     sys.set_int_max_str_digits(0)
@@ -349,7 +353,7 @@ def test_no_number_or_byte_makes_a_reply_get_lost(wire: Wire) -> None:
         sys.set_int_max_str_digits(limit)
 
 
-def test_an_error_stays_one_when_it_is_redacted(wire: Wire) -> None:
+def test_an_error_stays_one_when_it_is_redacted(wire: ProxyProcess) -> None:
     """Its message and its data are reviewed."""
     error = wire.replying({"error": {"code": 7, "message": f"card {REDACTED}", "data": [REDACTED]}})["error"]
     assert (error["code"], error["data"], error["message"][:15]) == (7, ["[REDACTED]"], "card [REDACTED]")
@@ -371,8 +375,10 @@ def test_a_removed_field_is_in_no_text_beside_it(start: Start) -> None:
     assert read({"count": 1}, f'{{"card": "{REDACTED}"}}') == ['{"card": "[REDACTED]"}']
 
 
-def test_a_picture_that_only_the_log_knows_is_a_text_that_says_so(api_tenant: ApiTenant, wire: Wire, mark: str) -> None:
-    """The log has its summary, which is no base64."""
+def test_a_picture_read_back_from_the_log_becomes_a_text_summary(
+    api_tenant: ApiTenant, wire: ProxyProcess, mark: str
+) -> None:
+    """The log has only the picture's summary, which is not base64."""
     picture = base64.b64encode(make_png(3_000)).decode()
     blocks = [{"type": "image", "data": picture}, {"type": "resource", "resource": {"blob": picture}}]
     wire.log.with_name("reply").write_text(json.dumps({"result": {"content": blocks}}))
@@ -413,18 +419,18 @@ def test_a_tool_that_a_worker_runs_has_no_output_schema(start: Start) -> None:
     assert tools[0] == {"name": "read"}
 
 
-def test_a_server_that_is_down_troubles_no_person(api_tenant: ApiTenant, tmp_path: Path) -> None:
-    """The call fails as it does without the gate. Its tool has not changed."""
+def test_a_server_that_is_down_causes_no_approval_request(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """The call fails as it does without the gate. The tool's definition does not count as changed."""
     with socket.create_server(("127.0.0.1", 0)) as unused:
         url = f"http://127.0.0.1:{unused.getsockname()[1]}/mcp"
-    with closing(Wire(tmp_path, api_tenant.environment, "--name", "plain", url=url)) as wire:
+    with closing(ProxyProcess(tmp_path, api_tenant.environment, "--name", "plain", url=url)) as wire:
         answer = wire.call("recorded")
     assert (answer["isError"], handle(answer)) == (True, "")
     assert text(answer).startswith("This call has not run: the MCP server gave no answer")
 
 
-def test_progress_arrives_as_numbers(wire: Wire) -> None:
-    """The server's words are not reviewed, so they stay here."""
+def test_progress_arrives_as_numbers(wire: ProxyProcess) -> None:
+    """The server's progress messages are not reviewed, so the proxy does not forward them."""
     wire.seen.clear()
     wire.ask(calling("list", {"how": "progress"}, _meta={"progressToken": "t"}))
     relayed = [item["params"] for item in wire.seen[:-1] if "total" in item["params"]]
@@ -433,7 +439,7 @@ def test_progress_arrives_as_numbers(wire: Wire) -> None:
 
 
 def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, mark: str) -> None:
-    """Not in another proxy with the same name and folder, and not after it was cancelled, which the server learns."""
+    """This holds for a second proxy with the same name and folder, and after a cancel, which is forwarded."""
     first, second, call = start(), start(), calling("list", {"id": mark, "how": "hang"})
     for count, wire in enumerate((first, second), 1):
         wire.send(call)
@@ -471,7 +477,7 @@ def test_another_order_of_keys_is_another_call(api_tenant: ApiTenant, start: Sta
     assert json.dumps([item["arguments"] for item in second.got(mark)]) == json.dumps(calls)
 
 
-def test_each_proxy_adds_a_tool_of_its_own(api_tenant: ApiTenant, wire: Wire, start: Start, mark: str) -> None:
+def test_each_proxy_adds_a_tool_of_its_own(api_tenant: ApiTenant, wire: ProxyProcess, start: Start, mark: str) -> None:
     """Also with the same name for another server. The model is told the name that is listed."""
     listing = {"id": 1, "method": "tools/list"}
     names = [wire.ask(listing)["result"]["tools"][-1]["name"] for wire in (wire, start(), start("--name", "商店" * 50))]
@@ -521,7 +527,7 @@ def test_observe_mode_runs_a_changed_tool(api_tenant: ApiTenant, start: Start) -
 
 
 def test_an_approval_is_for_one_definition(api_tenant: ApiTenant, start: Start, mark: str) -> None:
-    """By its handle the call does not run. An equal call is a new request, and withdraws the old one."""
+    """After the tool changes, the approved call does not run. An equal call is a new request and withdraws the old."""
     wire = start()
     approved = wire.call("pay", id=mark)
     api_tenant.approve(mark)
@@ -539,7 +545,7 @@ def test_a_new_session_runs_a_call_once_and_only_of_the_same_tool(api_tenant: Ap
     """A server that was restarted may have other tools."""
     with (
         serving() as server,
-        closing(Wire(tmp_path, api_tenant.environment, "--name", "plain", url=server.url)) as wire,
+        closing(ProxyProcess(tmp_path, api_tenant.environment, "--name", "plain", url=server.url)) as wire,
     ):
         server.tools = [RECORDED]
         wire.ask({"id": 0, "method": "initialize", "params": {"capabilities": {}}})

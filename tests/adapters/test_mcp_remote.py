@@ -34,7 +34,7 @@ def toy(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeMcpServer]:
 
 
 @asynccontextmanager
-async def greeted(url: str) -> AsyncIterator[HttpServer]:
+async def initialized_server(url: str) -> AsyncIterator[HttpServer]:
     async with HttpServer(url, {"X-Key": "secret"}) as server:
         await server.request("initialize", **HELLO)
         await server.send(make_notification("notifications/initialized"))
@@ -43,18 +43,18 @@ async def greeted(url: str) -> AsyncIterator[HttpServer]:
 
 def call(url: str, name: str = "read") -> Any:
     async def use() -> Any:
-        async with greeted(url) as server:
+        async with initialized_server(url) as server:
             return await server.request("tools/call", name=name)
 
     return asyncio.run(use())
 
 
 @pytest.mark.parametrize("refusal", [400, 404])
-def test_an_ended_session_is_begun_anew_once(toy: FakeMcpServer, refusal: int) -> None:
-    """With the client's own greeting, for all requests that wait, and also after a try that failed."""
+def test_an_ended_session_is_reinitialized_once(toy: FakeMcpServer, refusal: int) -> None:
+    """The proxy resends the client's `initialize`, once for all waiting requests, also after a failed attempt."""
 
     async def use() -> list[Any]:
-        async with greeted(toy.url) as server:
+        async with initialized_server(toy.url) as server:
             toy.sessions.clear()
             toy.refusal, toy.is_full = refusal, True
             with pytest.raises(NoAnswer, match="no new one"):
@@ -75,7 +75,7 @@ def test_a_call_that_may_have_run_is_not_sent_again(toy: FakeMcpServer) -> None:
 
 
 def test_a_refused_connection_is_tried_again(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The server restarts, and cannot have got the call."""
+    """The server is restarting and cannot have received the call."""
     send, refusals = AsyncPool.send, [httpcore2.ConnectError("refused")] * 2
 
     async def refusing(client: Any, request: Any, **more: Any) -> Any:
@@ -89,7 +89,7 @@ def test_a_refused_connection_is_tried_again(toy: FakeMcpServer, monkeypatch: py
 
 
 def test_a_redirect_is_followed_only_within_the_origin(toy: FakeMcpServer) -> None:
-    """Another origin gets nothing, a circle ends, and `https` never becomes `http`."""
+    """Another origin gets nothing, a redirect loop fails, and `https` never becomes `http`."""
     old = toy.url.replace("/mcp", "/old")
     for moved in ((307, "/mcp/"), (308, toy.url)):
         toy.moved = moved
@@ -105,7 +105,7 @@ def test_a_redirect_is_followed_only_within_the_origin(toy: FakeMcpServer) -> No
 
 
 def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: FakeMcpServer) -> None:
-    """A load balancer keeps a session on its server by the cookie. The path may have any letters."""
+    """A load balancer keeps a session on its server by the cookie. The path may be non-ASCII."""
     assert "result" in call(toy.url.replace("//", "//me:p%40ss@") + "/büro?a=1")
     assert (toy.last_headers["Authorization"], toy.last_headers["Cookie"]) == ("Basic bWU6cEBzcw==", "node=7")
     assert toy.last_path == "/mcp/b%C3%BCro?a=1"
@@ -113,7 +113,7 @@ def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: FakeMcpServ
 
 @pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
 @pytest.mark.parametrize("chunk_bytes", [1, 2, 3, 1_000])
-def test_events_are_read_however_the_stream_is_cut(end: bytes, chunk_bytes: int) -> None:
+def test_events_are_read_however_the_stream_is_chunked(end: bytes, chunk_bytes: int) -> None:
     """With comments, several lines of data and a last event that never ends. One above the limit ends the stream."""
     stream = b"\xef\xbb\xbfid: 7\n: ping\ndata:a\ndata: \xc3\xa4\n\nevent: m\ndata: b\n\ndata: cut".replace(b"\n", end)
 

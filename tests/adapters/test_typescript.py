@@ -1,4 +1,4 @@
-"""The TypeScript package as npm installs it, with the real Vercel AI SDK, before a whole running tenant."""
+"""The TypeScript package as npm installs it, with the real Vercel AI SDK, against a whole running tenant."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.kafka
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A user's project, with the blocks of the guide compiled in strict mode."""
+    """A user's project, with the guide's code examples compiled in strict mode."""
     folder = tmp_path_factory.mktemp("typescript")
     for number, block in enumerate(re.findall(r"```ts\n(.*?)```", (ROOT / "docs/agents.md").read_text(), re.DOTALL)):
         (folder / f"block{number}.ts").write_text(block)
@@ -53,7 +53,7 @@ class Chat:
                 process.kill()
 
     def run(self, *calls: tuple[str, Any], **options: Any) -> Any:
-        """What the model has read; None if the process did not end well."""
+        """What the model has read; None if the process exited with an error."""
         with self.node("agent.js", json.dumps({"calls": calls, "runId": self.id, **options})) as process:
             self.ran += map(json.loads, process.communicate(timeout=30)[0].splitlines())
             return None if process.returncode else self.ran.pop()
@@ -68,7 +68,7 @@ def chat(api_tenant: ApiTenant, folder: Path) -> Chat:
 
 
 @pytest.mark.parametrize(("block", "mark"), [("block0.js", "ts-17"), ("block1.js", "ts-18")])
-def test_the_blocks_of_the_guide_run(chat: Chat, block: str, mark: str) -> None:
+def test_the_code_examples_in_the_guide_run(chat: Chat, block: str, mark: str) -> None:
     """They wait for the person, and run what the person edited."""
     with chat.node(block) as process:
         chat.site.approve(mark, edits={"amount": 5})
@@ -81,7 +81,7 @@ def test_equal_calls_run_each_and_a_repeated_run_runs_nothing(chat: Chat) -> Non
     assert chat.run(call, call) == chat.run(call, call) == chat.ran == [{"n": 1}] * 2
 
 
-def test_a_handle_is_taken_up_in_another_process(chat: Chat) -> None:
+def test_a_call_is_resumed_by_its_handle_in_another_process(chat: Chat) -> None:
     """Once, and only by its own conversation."""
     job_id = chat.run(chat.pay, waitSec=0)[0].split()[-1]
     check = ("sluicegate_check", {"job_id": job_id})
@@ -108,7 +108,7 @@ def test_another_client_of_the_same_process_delivers_a_released_picture(chat: Ch
         assert process.communicate(timeout=40)[0] == "true\n"
 
 
-def test_a_tool_formats_its_own_output_on_every_way(chat: Chat) -> None:
+def test_a_tool_formats_its_own_output_on_every_path(chat: Chat) -> None:
     """`toModelOutput` gets a result by handle, and a redacted object with its methods; never our note of a failure."""
     job_id = chat.run(("pay", {"effect": "row", "text": "a", "id": chat.id}), waitSec=0)[0].split()[-1]
     chat.site.approve(job_id)
@@ -162,7 +162,7 @@ def test_a_tool_without_a_function_must_be_declared(chat: Chat) -> None:
 
 
 def test_any_output_is_reported(chat: Chat) -> None:
-    """A large one and half an emoji arrive. Of a cycle the model learns the place."""
+    """A large output and a lone surrogate arrive. For a cycle, the model gets the JSON path."""
     large, circle, half = chat.run(*[("read", {"effect": effect}) for effect in ("large", "circle", "half")])
     assert (large == "x" * 3_000_000, half) == (True, "\ud800")
     assert circle.startswith("This call has run, but its output cannot be reviewed: `$.input.input")
@@ -214,7 +214,7 @@ def test_a_constraint_must_be_declared(chat: Chat) -> None:
     assert chat.ran == [{"n": 1}]
 
 
-def test_without_a_api_nothing_runs(chat: Chat) -> None:
+def test_without_the_api_nothing_runs(chat: Chat) -> None:
     """The model reads the same texts as with Python. A token never leaves the host in clear."""
     assert chat.run(("read", {}), api={"url": "http://127.0.0.1:2", "retrySec": 0.1}) == [NO_ANSWER]
     assert chat.run(("read", {}), api={"token": "wrong"}) == [NOT_ACCEPTED]

@@ -1,4 +1,4 @@
-"""What `sluicegate up` makes of the policy that is active when it starts."""
+"""How `sluicegate up` treats the policy that is active when it starts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def settings(broker: RunningBroker, kafka_dir: Path, tmp_path: Path) -> Settings
 
 
 def test_a_policy_that_was_published_outlives_a_restart(settings: Settings) -> None:
-    """Nobody named a folder the second time: the shipped one is for a tenant that has none, and replaces nothing."""
+    """The second start names no folder. The built-in policy is used only if the tenant has none."""
     published = prepare(settings, get_built_in_folder().parent / "observe").activated
     assert (published.previous, published.difference) == (None, [])
     kept = prepare(settings, get_built_in_folder(), prefer="active").activated
@@ -54,12 +54,12 @@ def test_a_policy_that_was_published_outlives_a_restart(settings: Settings) -> N
     )
     named = prepare(settings, get_built_in_folder()).activated
     assert named.previous == published.snapshot
-    assert "wider: layer `everyday` was removed, with 4 rules" not in named.difference  # it only looked on
+    assert "wider: layer `everyday` was removed, with 4 rules" not in named.difference  # it was in observe mode
     assert any(line.startswith("layer") for line in named.difference)
 
 
 def test_a_kept_policy_has_its_pools_and_agents(settings: Settings, tmp_path: Path) -> None:
-    """It was published while everything ran, and no start has seen its folder: the next one makes what it names."""
+    """The policy was published while the tenant ran. The next start creates the pools and agents that it names."""
     mine = tmp_path / "mine"
     shutil.copytree(get_built_in_folder(), mine)
     with (mine / "actions.yaml").open("a") as actions, (mine / "agents.yaml").open("a") as agents:
@@ -100,7 +100,7 @@ def publish_elsewhere(cli: Cli, texts: dict[str, str]) -> None:
 
 
 def test_no_start_and_no_unnamed_folder_undoes_a_rule(cli: Cli) -> None:
-    """Whether the folder is unchanged, changed or gone; only the user's word does."""
+    """The folder may be unchanged, changed or gone. Only an explicit `--prefer folder` removes the rule."""
     assert "a built-in one" in cli("policy", "publish", "--rollback").err
     publish_elsewhere(cli, {"incident.yaml": DENY})
     stricter = read_active()

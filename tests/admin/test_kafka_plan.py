@@ -74,7 +74,7 @@ def _set_rights(admin_settings: Settings, rights: Iterable[Right]) -> None:
 
 
 def test_each_wrong_right_is_named(admin_settings: Settings, tenant_settings: Settings) -> None:
-    """What a service lacks stops the start, and so does a right too many. What an agent lacks does not."""
+    """A service's missing right stops the start, and so does an extra right. An agent's missing right does not."""
     t = admin_settings.tenant
     gate, bot = f"{t}.gate", f"{t}.agent.bot"
     plan = plan_tenant(admin_settings, ["bot"]).filter_logins([gate, bot])
@@ -115,7 +115,7 @@ def test_a_start_before_the_plan_says_what_to_do(tenant_settings: Settings) -> N
         prepare(tenant_settings.model_copy(update={"tenant": "unplanned"}), FIRST)
 
 
-def _keep_for(admin_settings: Settings, retention_ms: int) -> None:
+def _set_retention(admin_settings: Settings, retention_ms: int) -> None:
     entry = ConfigEntry("retention.ms", str(retention_ms), incremental_operation=AlterConfigOpType.SET)
     topic = ConfigResource(
         ConfigResource.Type.TOPIC, f"{admin_settings.tenant}.job.results", incremental_configs=[entry]
@@ -138,7 +138,7 @@ def test_daily_commands_need_no_admin(
     ) as agents:  # `late` is active already, so its login is not new
         agents.write('  - { id: later, owner: ken, version: "1", key: { kind: hmac } }\n')
     assert cli("kafka", "plan", "--only", "agent.late", "--only", "agent.later").code == 0
-    _keep_for(admin_settings, 86_400_000)
+    _set_retention(admin_settings, 86_400_000)
     try:
         shorter = f"`{t}.job.results` retention.ms: expected -1, found 86400000"
         published = cli("policy", "publish", "--json").json()
@@ -147,4 +147,4 @@ def test_daily_commands_need_no_admin(
         assert (verified.json()["clean"], verified.json()["kafka"]) == (True, [shorter])
         assert f"warning: {shorter}" in verified.err
     finally:
-        _keep_for(admin_settings, -1)
+        _set_retention(admin_settings, -1)

@@ -39,13 +39,13 @@ def test_passwords_are_made_once_and_never_printed(cli: Cli, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("words", "expected"), [("--only gat", "no login `gat`"), ("--only gate --terraform", "would remove")]
 )
-def test_a_wrong_part_is_refused(cli: Cli, words: str, expected: str) -> None:
+def test_an_invalid_only_option_is_refused(cli: Cli, words: str, expected: str) -> None:
     """Nothing is printed that somebody could apply."""
     answer = cli("kafka", "plan", *words.split())
     assert (answer.code, answer.out, expected in answer.err) == (2, "", True)
 
 
-def test_a_name_is_never_run(tmp_path: Path) -> None:
+def test_names_in_the_plan_are_escaped(tmp_path: Path) -> None:
     """Kafka's admin runs the plan, and others choose the names in it."""
     name = "a'\n$(touch run)${file(1)}"
     plan = Plan({}, {name: plan_quotas(Settings(), name)}, [Right(name, "GROUP", "LITERAL", name, "READ")], "PLAIN")
@@ -69,7 +69,7 @@ def test_a_name_is_never_run(tmp_path: Path) -> None:
         (3, 3, 2, "true", ["unclean.leader.election.enable"]),
     ],
 )
-def test_what_can_lose_a_decision_is_drift(
+def test_topic_settings_that_can_lose_a_decision_are_drift(
     wanted: int, replicas: int, in_sync: int, unclean: str, faults: list[str]
 ) -> None:
     """A topic may be safer than planned, and never less safe."""

@@ -1,4 +1,4 @@
-"""Which policies were ever in force, in a log with the gate's answers to each command."""
+"""The view `policy_changes` lists the policies that were ever active, from the gate's acks of commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SIGNED: Final = files(sign_off={"people": 1, "roles": ["boss"]})
 
 
 def propose(world: World) -> str:
-    """Activate a bundle that asks for no sign-off, where the active one does; its name."""
+    """Propose a bundle without sign-off while the active one requires sign-off. Return the snapshot's name."""
     world.activate(files())
     world.acknowledge()
     proposed = world.state().proposed
@@ -39,8 +39,8 @@ def active(world: World) -> str:
     return state.active.name
 
 
-def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(audit_store: AuditStore) -> None:
-    """It waited, was signed by somebody who may not, and never judged anything; with ken's word it is in force."""
+def test_a_policy_is_not_listed_until_a_person_with_the_role_signs_off(audit_store: AuditStore) -> None:
+    """The sign-off by mia, who lacks the role, does not activate it. The sign-off by ken does."""
     world = World(SIGNED)
     world.acknowledge()
     first = [active(world), "operator/olga", []]
@@ -55,8 +55,8 @@ def test_a_policy_that_nobody_with_the_role_agreed_to_is_none(audit_store: Audit
     assert rows(audit_store, CHANGES) == [first, [second, "operator/olga", ["person/ken"]]]
 
 
-def test_a_forged_activation_is_none(audit_store: AuditStore) -> None:
-    """Signed with a key that no gate knows, it is nobody's change, though it names the policy that is active."""
+def test_a_forged_activation_is_not_listed(audit_store: AuditStore) -> None:
+    """The command is signed with an unknown key, although it names the active policy."""
     world = World()
     world.acknowledge()
     state = world.state()
@@ -78,8 +78,10 @@ def test_a_forged_activation_is_none(audit_store: AuditStore) -> None:
 
 
 @pytest.mark.parametrize("agreed", [False, True])
-def test_what_stood_there_before_a_gate_ran_counts_by_what_it_then_held(audit_store: AuditStore, agreed: bool) -> None:
-    """A gate that begins answers the last command only: `up` activates before it starts one."""
+def test_policies_activated_before_a_gate_started_are_listed_if_they_took_effect(
+    audit_store: AuditStore, agreed: bool
+) -> None:
+    """A starting gate acknowledges only the last command, and `up` activates a policy before it starts a gate."""
     world = World(SIGNED)
     names = [active(world)]
     world.activate(files())

@@ -53,7 +53,7 @@ def decisions(texts: dict[str, str], *topics: str) -> list[str]:
 
 
 def test_a_hint_is_only_a_claim() -> None:
-    """A tool runs unasked only if it claims to read and nothing speaks against that."""
+    """A tool runs without approval only if it has `readOnlyHint` and nothing contradicts that hint."""
     doubted = [
         *map(reader, ("delete_file", "sendMail", "DROP.table", "git_commit", "get_and_merge", "d\u0435lete", "A", "a")),
         reader("query", inputSchema={"properties": {"sql": {}}}),
@@ -80,7 +80,7 @@ def test_a_draft_lets_its_own_topics_run_until_it_is_enforced(workspace: PolicyW
 
 
 def test_a_draft_does_not_open_a_folder_that_denies_by_default(workspace: PolicyWorkspace) -> None:
-    """It says so, and so it does of the folder's own output policy."""
+    """The draft reports that `default: deny` and the folder's own output policy stay enforced."""
     workspace.write("p/output-policy.yaml", "default: {}")
     assert "review of outputs" in write_draft(FOLDER, "one", [reader("read")], "bot").enforced[0]
     workspace.write("p/bundle.yaml", "default: deny")
@@ -130,8 +130,8 @@ def test_a_draft_takes_over_no_file_topic_or_pool(workspace: PolicyWorkspace, se
     assert read_folder(FOLDER) == before
 
 
-def test_words_of_a_server_are_only_quoted() -> None:
-    """They make no rule, comment or pattern, and break no file."""
+def test_text_from_a_server_is_only_quoted() -> None:
+    """The text cannot inject a rule, comment or pattern, or break a file."""
     words = 'MARK"\n- topics: ["*"]\u2028\x1b[2J\u202e\ud800\U0001f600\\' + "x" * 5_000
     names = ["*", "", "-a", "no", "1", 'a"\n#', "b" * 128]
     texts = drafted(*[reader(name, description=words, inputSchema={"title": words}) for name in names])
@@ -158,14 +158,14 @@ def test_words_of_a_server_are_only_quoted() -> None:
     ],
 )
 def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: Any, unfit: Any) -> None:
-    """What can be checked of it still is."""
+    """The supported parts of the schema are still checked."""
     whole = {"$schema": "draft-07", "type": "object", "properties": {"a": schema}, "definitions": {"n": {"enum": [1]}}}
     action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).get_action("job.files.t")
     assert (action.find_schema_violation({"a": fit}), bool(action.find_schema_violation({"a": unfit}))) == (None, True)
 
 
 def test_only_a_new_agent_gets_a_token(workspace: PolicyWorkspace) -> None:
-    """A draft into another new folder does not end the first token. All pages of tools are read."""
+    """A draft into another new folder does not revoke the first token. All pages of tools are read."""
     assert run(["policy", "draft", "--json", "--", sys.executable, mcp_careless.__file__, "got"]) == 0
     first = json.loads(workspace.capsys.readouterr().out)
     assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
@@ -250,8 +250,11 @@ def test_names_in_any_script_are_different_topics() -> None:
     assert set(decisions(texts | switch_to_enforce(texts, []), *held)) == {HOLD}
 
 
-def test_hooks_pass_the_added_tool_and_hold_a_name_that_lost_its_letters() -> None:
-    """A folder from before the suffix still works. The rule for a name that Claude Code has changed is not used."""
+def test_hooks_allow_the_result_tool_and_hold_a_tool_with_a_mangled_name() -> None:
+    """A draft that names the result tool without its suffix still works.
+
+    A name that Claude Code has mangled does not match the rule for the original name.
+    """
     texts = drafted({"name": RESULT_TOOL}, reader("查询"))
     texts |= switch_to_enforce(texts, [])
     texts["files.yaml"] = texts["files.yaml"].replace("decision: require_approval", "decision: allow", 1)

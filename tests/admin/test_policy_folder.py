@@ -145,7 +145,7 @@ def test_a_start_publishes_keeps_or_asks(history: History, steps: str, outcome: 
 
 
 def test_the_folder_is_found_from_anywhere(history: History, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also in a copy of the project, and beside another `policies`. Only a new value of the setting comes first."""
+    """Also in a copy of the project, and beside another `policies`. Only a changed `policies` setting wins."""
     monkeypatch.chdir(tmp_path)
     shutil.copytree("project", "copy")
     write_texts(Path("policies"), FIRST)
@@ -176,7 +176,7 @@ def test_no_command_falls_back_to_built_in_policies(
 
 
 def test_built_in_policies_are_not_published_unnamed(history: History, capsys: pytest.CaptureFixture[str]) -> None:
-    """Not even if the run folder has forgotten the user's."""
+    """Not even if the run folder has lost its record of the user's policy folder."""
     history.lose_record()
     assert run(["policy", "publish"]) == 2
     assert "policy publish FOLDER" in capsys.readouterr().err
@@ -190,10 +190,10 @@ def test_built_in_policies_are_not_published_unnamed(history: History, capsys: p
         ("bundle.yaml", "classes: { trial: { mode: observe } }", "agents of class trial", "under `classes`"),
     ],
 )
-def test_what_only_observes_is_said(
+def test_observe_mode_causes_a_warning(
     history: History, file: str, text: str, part: str, advice: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """With the way to enforce it; of an enforced policy nothing is said."""
+    """The warning says how to enforce the policy. An enforced policy causes no warning."""
     for texts in (FIRST, {**FIRST, file: text}):
         warn_of_observe_mode(Output(as_json=False), Settings(), parse_bundle(texts), history.folder)
     (warning,) = capsys.readouterr().err.splitlines()

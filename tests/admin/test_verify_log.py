@@ -1,4 +1,4 @@
-"""Which faults of a growing log are believed."""
+"""Which faults `verify` confirms while the log is still growing."""
 
 from __future__ import annotations
 
@@ -46,6 +46,6 @@ def test_a_fault_counts_once_a_second_read_finds_it(reads: list[list[int]], beli
 
 
 def test_faults_beyond_the_list_are_still_counted() -> None:
-    """A report names only so many."""
+    """A report lists at most `FAULTS_MAX` faults."""
     offsets = list(range(FAULTS_MAX + 7))
     assert confirm(offsets, offsets, offsets).faults_count == len(offsets)

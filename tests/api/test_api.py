@@ -1,4 +1,4 @@
-"""The agent API, over HTTP, before a whole running tenant: the life of jobs in both ways to run."""
+"""The agent API over HTTP, against a running tenant: the lifecycle of jobs run by a worker or by the agent."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_a_worker_runs_it_and_the_same_request_gets_the_same_answer(api_tenant: 
 
 
 def test_what_waits_is_answered_with_a_handle(api_tenant: ApiTenant) -> None:
-    """202, where to ask and when; the model learns nothing about the rule."""
+    """The response is 202 with `Location` and `Retry-After`. The model learns nothing about the rule."""
     answer = api_tenant.http.post("/v1/jobs", json={"topic": "job.worker.pay", "wait_sec": 0})
     actual = answer.json()
     assert (answer.status_code, actual["state"], answer.headers["Retry-After"]) == (202, "waiting", "1")
@@ -124,7 +124,7 @@ def test_the_model_reads_a_persons_reason_and_never_that_of_a_rule(api_tenant: A
 
 
 def test_a_reviewers_question_is_answered(api_tenant: ApiTenant, job: str) -> None:
-    """Once."""
+    """A second answer is refused."""
     submit(api_tenant.http, job, "job.refund.pay", wait_sec=0)
     api_tenant.ken.ask(api_tenant.request(job).request_id, "Which order?")
     until(lambda: api_tenant.http.get(f"/v1/jobs/{job}?wait_sec=0").json()["reviewer_question"] == "Which order?")
@@ -148,7 +148,7 @@ def test_a_job_can_be_withdrawn_until_it_starts(api_tenant: ApiTenant, job: str)
 def test_an_operator_stops_a_job_between_approval_and_start(
     api_tenant: ApiTenant, job: str, then: str, ends: str
 ) -> None:
-    """The agent API obeys as a worker does."""
+    """The agent API applies pauses and revocations as a worker does."""
     ready(api_tenant, job)
     command(api_tenant, "pause", job)
     assert post(api_tenant.http, job, "start", wait_sec=0)["state"] == "paused"
@@ -287,6 +287,6 @@ def test_actions_are_listed_as_tools(api_tenant: ApiTenant) -> None:
 
 
 @pytest.mark.usefixtures("as_operator")
-def test_the_log_of_all_this_verifies() -> None:
+def test_the_log_of_these_tests_verifies() -> None:
     """Jobs through the agent API are in the log like any other."""
     assert run(["verify"]) == 0

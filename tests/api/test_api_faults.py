@@ -1,4 +1,4 @@
-"""What bad input, bad connections and many calls get at the agent API."""
+"""How the agent API handles bad input, bad connections and high load."""
 
 from __future__ import annotations
 
@@ -63,14 +63,14 @@ def head(line: str, token: str, more: str = "") -> str:
     ids=lambda value: str(value)[:30],
 )
 def test_a_bad_request_is_told_what_to_do(api_tenant: ApiTenant, body: Any, status: int, says: str) -> None:
-    """As RFC 9457 describes it."""
+    """The error is a problem document (RFC 9457)."""
     answer = api_tenant.http.post("/v1/jobs", content=body if isinstance(body, bytes) else json.dumps(body))
     assert (answer.status_code, answer.headers["content-type"]) == (status, "application/problem+json")
     assert says in answer.json()["detail"]
 
 
 def test_no_operation_works_without_the_token(api_tenant: ApiTenant) -> None:
-    """All that the OpenAPI document names."""
+    """The test tries every operation in the OpenAPI document."""
     with httpx2.Client(base_url=api_tenant.url) as http:
         for path, methods in http.get("/openapi.json").json()["paths"].items():
             for method in methods:
@@ -79,7 +79,7 @@ def test_no_operation_works_without_the_token(api_tenant: ApiTenant) -> None:
 
 
 def test_a_used_id_with_other_content_is_refused_and_the_job_stays(api_tenant: ApiTenant) -> None:
-    """It does not get the permission of the first content."""
+    """The second payload does not get the permission that was given for the first."""
     first = {**READ, "job_id": "used", "claim": "mine"}
     api_tenant.http.post("/v1/jobs", json=first)
     answer = api_tenant.http.post("/v1/jobs", json={**first, "payload": {"id": "o-2"}})
@@ -148,7 +148,7 @@ def test_over_tls_a_flood_is_slowed_down_and_others_are_not(api_tenant: ApiTenan
     [{"api_host": "192.0.2.1"}, {"api_host": ""}, {"api_tls_key": "k"}, {"api_tls_cert": "c", "api_tls_key": "k"}],
 )
 def test_the_api_does_not_open_without_usable_tls(tmp_path: Path, given: dict[str, str]) -> None:
-    """Outside loopback, or with half of it."""
+    """It refuses to listen outside loopback without TLS, or with an incomplete TLS setup."""
     with pytest.raises(BadInput, match="cert"):
         open_api_socket(Settings(run_dir=tmp_path, **given))
 

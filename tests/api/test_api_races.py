@@ -1,4 +1,4 @@
-"""The agent API before the real steps in memory, at moments that a running tenant meets only by chance."""
+"""Races in the agent API, forced against the real steps in memory. A running tenant hits them only by chance."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ class Keys(LeafKeyring):
 
 
 class ApiWorld(World):
-    """A world that is also the API's publisher and control reader. ``meanwhile`` happens around the next write."""
+    """A `World` that is also the API's publisher and control reader.
+
+    ``meanwhile`` holds callbacks that run "before" or "after" the next write.
+    """
 
     api: backend.Backend
     keys: Keys
@@ -103,7 +106,7 @@ def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWo
 
 
 def test_a_permission_taken_at_the_last_moment_is_handed_out(api_world: ApiWorld) -> None:
-    """Else the job would count as unreported. Long after the end of its grant it is not."""
+    """Otherwise the job would count as unreported. Long after the grant has expired, it is not handed out."""
     api_world.advance(299.9)
     api_world.meanwhile["after"] = lambda: api_world.advance(0.2)
     assert api_world.take() == "permitted"
@@ -111,14 +114,14 @@ def test_a_permission_taken_at_the_last_moment_is_handed_out(api_world: ApiWorld
     assert api_world.take() == "running"
 
 
-def test_a_grant_that_has_ended_is_not_taken(api_world: ApiWorld) -> None:
+def test_an_expired_grant_is_not_taken(api_world: ApiWorld) -> None:
     """Also before its timer fires."""
     api_world.log.advance(300_001)
     assert (api_world.take(), list(api_world.log.records("job.starts"))) == ("paused", [])
 
 
 @pytest.mark.parametrize("kind", ["pause", "revoke"])
-def test_a_command_counts_until_the_permission_leaves(api_world: ApiWorld, kind: str) -> None:
+def test_a_pause_or_revoke_applies_until_the_permission_is_sent(api_world: ApiWorld, kind: str) -> None:
     """`outputs` may take long to accept the start."""
     api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
     assert api_world.take() == "running"
@@ -131,7 +134,7 @@ def test_a_grant_of_an_unknown_gate_is_no_permission(api_world: ApiWorld) -> Non
 
 
 def test_no_permission_follows_the_end_of_the_job(api_world: ApiWorld) -> None:
-    """Another agent API got the report, and this one reads the gate's end before the result."""
+    """Another agent API got the report, and this one reads the gate's end-of-job event before the result."""
     assert api_world.take() == "permitted"
     job = AgentJobs(api_world.api, "deployer").get_job("j")
     assert job.grant is not None
@@ -140,8 +143,8 @@ def test_no_permission_follows_the_end_of_the_job(api_world: ApiWorld) -> None:
     assert api_world.take() == "running"
 
 
-def test_a_api_that_still_reads_the_log_permits_nothing(api_world: ApiWorld) -> None:
-    """What it has not read may end the job."""
+def test_an_api_that_has_not_caught_up_permits_nothing(api_world: ApiWorld) -> None:
+    """An unread record may end the job."""
     api_world.api._caught_up = False
     assert api_world.ask("POST", "/start")["code"] == "unavailable"
 
@@ -163,14 +166,14 @@ def test_a_job_that_is_erased_while_it_runs_ends_with_its_report(api_world: ApiW
 
 
 def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(api_world: ApiWorld) -> None:
-    """Its grant lapses during a pause, just before the agent API refuses it."""
+    """Its grant expires during a pause, just before the agent API refuses it."""
     api_world.command("pause", "agent:deployer")
     api_world.meanwhile["before"] = lambda: api_world.advance(300)
     assert api_world.ask("DELETE").get("state") == "withdrawn"
 
 
 def test_calls_that_begin_together_share_the_limit_of_bytes(api_world: ApiWorld) -> None:
-    """Their bodies come after all of them were let in."""
+    """Their bodies arrive after all the calls were admitted."""
     caller = Caller(api_world.api, "deployer", asyncio.Lock())
     caller.count_bytes(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
@@ -193,8 +196,8 @@ def test_a_large_body_is_not_parsed_in_the_event_loop(api_world: ApiWorld, monke
     assert threading.current_thread() not in threads
 
 
-def test_hanging_up_gives_an_agent_no_more_threads(api_world: ApiWorld) -> None:
-    """A thread goes on when its call is cancelled."""
+def test_disconnecting_gives_an_agent_no_extra_threads(api_world: ApiWorld) -> None:
+    """A thread keeps running, and counts against the limit, after its call is cancelled."""
     jobs, go_on = AgentJobs(api_world.api, "deployer"), threading.Event()
 
     async def hang_up() -> bool:
@@ -210,8 +213,8 @@ def test_hanging_up_gives_an_agent_no_more_threads(api_world: ApiWorld) -> None:
     assert locked
 
 
-def test_a_api_that_can_never_write_again_ends(api_world: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Then it is started again. Else it would look ready and answer 503 forever."""
+def test_the_api_exits_after_a_fatal_producer_error(api_world: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is then restarted. Otherwise it would look ready and respond with 503 forever."""
 
     def check() -> None:
         raise Unavailable("a fatal error")
@@ -231,7 +234,7 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world:
 
 
 def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that reports many holds another back by one review. A repeated report is reviewed once."""
+    """An agent with many reports delays another by only one review. A repeated report is reviewed once."""
     reviewed = []
 
     async def note(request: bytes) -> None:
@@ -274,7 +277,7 @@ def test_a_picture_does_not_use_up_the_rate_of_its_agent(api_world: ApiWorld) ->
 def test_a_late_report_gets_its_reviewed_output(
     api_world: ApiWorld, hours: int, state: str, output: str | None
 ) -> None:
-    """The lid was closed during the call. The permission is not handed out again."""
+    """The agent's machine slept during the call. The permission is not handed out again."""
     assert api_world.take() == "permitted"
     for seconds in (4_000, 30, hours * 3_600):
         api_world.advance(seconds)
@@ -285,7 +288,7 @@ def test_a_late_report_gets_its_reviewed_output(
 
 
 @pytest.mark.parametrize("away", ["kafka", "outputs", "nothing"])
-def test_the_next_intent_says_that_we_failed_a_report(api_world: ApiWorld, away: str) -> None:
+def test_the_next_intent_records_that_the_api_failed_to_take_a_report(api_world: ApiWorld, away: str) -> None:
     """So the gate does not hold the missing report against the agent."""
 
     def fail(*_: object) -> None:

@@ -27,7 +27,7 @@ def encode(content: bytes) -> str:
 
 
 def pass_api(output: Any) -> tuple[int, str, Any]:
-    """The bytes in the log, the decision, and what the agent gets if it is delivered."""
+    """Return an output's size in the log, its review decision, and what the agent gets if it is delivered."""
     loggable = make_output_loggable(output, POLICY.output_policy.detectors)
     review = POLICY.review_output(loggable.content, "job.a", "default")
     return len(loggable.content), review.decision, restore(json.loads(review.redacted or b"null"), loggable)
@@ -57,13 +57,13 @@ def test_the_log_has_only_a_summary_and_the_agent_gets_the_part(content: bytes) 
     ids=["text", "long", "header", "card", "appended", "svg", "utf-16", "long utf-16", "unknown"],
 )
 def test_text_that_poses_as_a_picture_is_reviewed(content: bytes) -> None:
-    """Whatever its sender calls it, and whatever stands before it."""
+    """Neither the declared media type nor a leading file header exempts it."""
     _, decision, delivered = pass_api({"type": "image", "mimeType": "image/png", "data": encode(content)})
     assert (decision, delivered["data"]) == ("REDACT", "[REDACTED]")
 
 
 def test_a_random_key_is_no_binary_part() -> None:
-    """It is base64 of no text, too."""
+    """Like a binary part, a key is base64 that does not decode to text."""
     assert pass_api({"secret_key": encode(random.Random(1).randbytes(32))})[2] == {"secret_key": "[REDACTED]"}
 
 

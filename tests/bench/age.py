@@ -1,4 +1,4 @@
-"""What age costs: restarts and `approvals list` on a generated log of many days, against the same on one day.
+"""The cost of an old log: restarts and `approvals list` on a generated log of many days, compared with one day.
 
 Each day has requests that a person approves, logins of all reviewers, and a new policy. The records are constructed and
 written with their past times, without encryption. There are no jobs, so the web index holds only requests.
@@ -67,7 +67,7 @@ class Load(NamedTuple):
 
 
 class Writer:
-    """Appends records with times of its own choice."""
+    """Appends records with timestamps that the caller chooses."""
 
     def __init__(self, settings: Settings, codec: Codec) -> None:
         self.settings, self._codec = settings, codec
@@ -82,14 +82,14 @@ class Writer:
         self._producer.produce(name, value, key.encode(), timestamp=at_ms, headers=list(headers))
 
     def flush(self) -> None:
-        """Wait until Kafka has all."""
+        """Wait until Kafka has acknowledged all records."""
         if self._producer.flush(ROUND_SEC_MAX):
             raise Unavailable("Kafka did not take all events; measure on a quieter machine")
 
 
 @contextmanager
 def _backdating(settings: Settings) -> Iterator[None]:
-    """In the block Kafka keeps the writers' times."""
+    """Make Kafka keep the producers' timestamps during the block."""
     admin = AdminClient(build_kafka_config(settings, ADMIN))
 
     def set_type(value: str) -> None:
@@ -117,7 +117,7 @@ def _allow_logins(folder: Path) -> None:
 
 
 def _write_logins(writer: Writer, at_ms: int, reviewers: int) -> None:
-    """As the desk writes them for those who follow logins."""
+    """Write one `LoginAccepted` per reviewer, as the desk would."""
     desk, names_key = load_service_signer(writer.settings, "desk"), load_names_key(writer.settings)
     for number in range(reviewers):
         subject, login_id = f"u-{number}", f"login-{at_ms}-{number}"
@@ -213,7 +213,7 @@ def generate(stage: BenchCluster, name: str, load: Load) -> Settings:
 
 
 def _start(settings: Settings, name: str) -> tuple[float, float]:
-    """Seconds of processor time and MB of memory of a process, when it is ready and has nothing left to read."""
+    """Seconds of CPU time and MB of memory of a process, when it is ready and has nothing left to read."""
     with running(settings, name) as supervisor:
         deadline, before, used = time.monotonic() + START_SEC_MAX, -1.0, sum(read_cpu_sec(supervisor))
         while used - before > IDLE_SHARE:
@@ -225,7 +225,7 @@ def _start(settings: Settings, name: str) -> tuple[float, float]:
 
 
 def _list(settings: Settings, *, stored: bool) -> tuple[float, float]:
-    """Seconds of processor time and the most MB of memory of `approvals list`."""
+    """Seconds of CPU time and peak memory in MB of `approvals list`."""
     if not stored:
         shutil.rmtree(settings.run_dir / "state" / "requests" / f"{settings.tenant}.reviewer.open", ignore_errors=True)
     names = ("tenant", "run_dir", "bootstrap", "partitions", "sealing")
@@ -259,7 +259,7 @@ def _measure_tenant(settings: Settings, load: Load, rounds: int) -> dict[str, li
 
 
 def measure(stage: BenchCluster, findings: BenchResults, *, rounds: int, load: Load) -> None:
-    """Processor time and memory. The tenants share a run folder, so one is measured after the other."""
+    """CPU time and memory. The tenants share a run folder, so one is measured after the other."""
     young = _measure_tenant(generate(stage, "young", load._replace(days=1)), load, rounds)
     old = _measure_tenant(generate(stage, "old", load), load, rounds)
     for name, costs in old.items():

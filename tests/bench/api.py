@@ -29,7 +29,7 @@ ROWS: Final = (
 
 
 def measure(bench_results: BenchResults, *, rounds: int, count: int) -> None:
-    """Rounds of ``count`` calls in each way, after one that warms up."""
+    """Measure rounds of ``count`` calls of each kind, after one warm-up round."""
     checkout = Checkout(str(ROOT))
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
         folder = Path(name)
@@ -56,7 +56,7 @@ def measure(bench_results: BenchResults, *, rounds: int, count: int) -> None:
 
 
 def _run_round(http: httpx2.Client, file: Path, count: int) -> list[list[float]]:
-    """Times in ms: without a gate, then as in `ROWS`."""
+    """Return the latencies in ms: first without a gate, then one series for each of `ROWS`."""
     ungated, permitted, reviewed, by_worker = times = [list[float]() for _ in range(4)]
     for number in range(count):
         began = time.perf_counter()

@@ -1,4 +1,4 @@
-"""The broker that is measured on, its tenants, and input that becomes visible all at once.
+"""The benchmarks' broker, its tenants, and input that becomes visible all at once.
 
 Intents are written into one open transaction while the processes wait, and committed when all are written: so what
 is measured is neither the processes' start nor the writer.
@@ -32,7 +32,7 @@ from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 
 INTERVAL_MS: Final = 5
-"""The commit interval of everything that is measured, the relay too, where nothing else is said."""
+"""The default commit interval of every measured process, including the relay."""
 ROUND_SEC_MAX: Final = 120.0
 WARM_UP_SHARE: Final = 0.1
 DECISIONS: Final = "job.decisions"
@@ -123,13 +123,13 @@ def running(
 
 
 def read_cpu_sec(supervisor: Supervisor) -> list[float]:
-    """Seconds of processor time that each of its processes has taken so far, user and system."""
+    """Seconds of CPU time that each of its processes has taken so far, user and system."""
     times = [psutil.Process(pid).cpu_times() for pid in supervisor.pids().values()]
     return [float(usage.user + usage.system) for usage in times]
 
 
 class UncommittedBatch:
-    """Intents in an open transaction. ``release`` makes them visible; ``ends`` has the end offset of each partition."""
+    """Intents in an open transaction. ``commit`` makes them visible; ``ends`` has the end offset of each partition."""
 
     def __init__(self, settings: Settings, messages: Iterable[Message]) -> None:
         self._producer = Producer(
@@ -193,7 +193,7 @@ class TopicWatcher:
         }
 
     def wait(self, topic: str, ends: Mapping[int, int]) -> None:
-        """Until the group has committed all records below these ends."""
+        """Wait until the group has committed all records below these end offsets."""
         partitions = [TopicPartition(to_kafka_name(self._settings.tenant, topic), partition) for partition in ends]
         deadline = time.monotonic() + ROUND_SEC_MAX
         while any(
@@ -226,7 +226,7 @@ class TopicWatcher:
 
 
 def compute_rate(appended: list[int], expected: int) -> float:
-    """Outputs a second after the warm-up. Raises InvariantBroken when an output is missing or doubled."""
+    """Outputs a second after the warm-up. Raises InvariantBroken when an output is missing or duplicated."""
     if len(appended) != expected:
         raise InvariantBroken(f"{len(appended)} outputs where {expected} were due; nothing is measured of that")
     first = int(expected * WARM_UP_SHARE)

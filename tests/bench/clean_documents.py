@@ -43,12 +43,12 @@ CITIES: Final = "Berlin Lyon Austin Osaka Leeds Utrecht Porto Malmö".split()
 
 
 def make_digits(rng: random.Random, count: int, first: str = "123456789") -> str:
-    """A number of so many digits."""
+    """A number with ``count`` digits."""
     return rng.choice(first) + "".join(rng.choice("0123456789") for _ in range(count - 1))
 
 
 def make_hex(rng: random.Random, count: int) -> str:
-    """So many hex digits, as hashes have them."""
+    """``count`` hex digits, as in a hash."""
     return f"{rng.getrandbits(4 * count):0{count}x}"
 
 
@@ -104,7 +104,7 @@ def make_image(rng: random.Random) -> str:
 
 
 def make_prose(rng: random.Random, sentences: int) -> str:
-    """A text of so many sentences, some with a number in them."""
+    """A text of ``sentences`` sentences, plus some that contain numbers."""
     parts = []
     for _ in range(sentences):
         parts.append(rng.choice(SENTENCES))
@@ -231,20 +231,20 @@ def make_clean_document(rng: random.Random) -> Document:
 
 
 def make_clean_documents(count: int, seed: int = 9) -> Iterator[Document]:
-    """So many documents; the same for the same seed."""
+    """Yield ``count`` documents. The same seed gives the same documents."""
     rng = random.Random(seed)  # the same documents every time
     for _ in range(count):
         yield make_clean_document(rng)
 
 
 def make_sized_documents(size_bytes: int, count: int, seed: int = 9) -> list[Document]:
-    """Documents whose JSON, written compactly, has so many bytes, give or take 2 %."""
+    """Documents whose compact JSON has ``size_bytes`` bytes, give or take 2 %."""
     rng = random.Random(seed)  # the same documents every time
     return [_fill_to_size(size_bytes, rng) for _ in range(count)]
 
 
 def _fill_to_size(size_bytes: int, rng: random.Random) -> Document:
-    """Entries of documents one after another as long as they fit, and prose up to the size."""
+    """Build a document from clean documents' entries while they fit, then pad it with prose to the size."""
     document: Document = {}
     bytes_left = size_bytes - len('{"story":""}')
     while bytes_left > 0:

@@ -32,7 +32,7 @@ from sluicegate.web.access.logins import create_link_code
 from sluicegate.web.server import read_address
 
 INTERVAL_MS: Final = 50
-"""As `up` runs."""
+"""The commit interval that `up` uses."""
 VERDICTS_PER_SEC: Final = 50
 PERCENTILES: Final = (50, 99)
 OVERDUE: Final = 100
@@ -58,7 +58,7 @@ QUICK: Final = Load(requests=60, reviewers=3, seconds=0.4, pages=5)
 
 
 def reviewers(count: int) -> list[str]:
-    """Their names."""
+    """Return the names of ``count`` reviewers."""
     return [f"reviewer-{number:03d}" for number in range(count)]
 
 
@@ -123,7 +123,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, 
 
 
 def _time_queue_pages(settings: Settings, count: int) -> list[float]:
-    """How long a logged-in reviewer waits for each of so many queue pages, in ms."""
+    """How long a logged-in reviewer waits for each of ``count`` queue pages, in ms."""
     with running(settings, "web"):
         url = read_address(settings.run_dir) or ""
         browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())

@@ -42,7 +42,7 @@ CARD_FORMS: Final = (
     ("3530", 16),
     ("36", 14),
 )
-"""How the number begins and how long it is."""
+"""The prefix and the length of each kind of card number."""
 
 
 def _make_card(rng: random.Random) -> str:

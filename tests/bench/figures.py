@@ -1,4 +1,4 @@
-"""What a measurement hands back: medians with their spread, each against a baseline of the same run."""
+"""Benchmark results: medians with their spread, each against a baseline of the same run."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def create_results() -> BenchResults:
 
 
 def format_results(bench_results: BenchResults) -> str:
-    """The findings as text."""
+    """Format the results as text."""
     machine = ", ".join(f"{name} {value}" for name, value in bench_results.machine.items())
     lines = [f"measured {bench_results.measured_at} on {machine}; median (lowest..highest)", ""]
     for entry in bench_results.figures:

@@ -47,7 +47,7 @@ BASELINE_NAMES: Final = {
 
 GATES: Final = (1, 2, 4)
 TICK_SEC: Final = 0.01
-"""How finely the system counts processor time."""
+"""The resolution of the system's CPU time counter."""
 TRIAL_INTENTS: Final = 1_000
 """Intents of the first round, which warms up the broker and determines the size of the other rounds."""
 ROUND_SEC: Final = 3.0
@@ -77,7 +77,7 @@ class Round(NamedTuple):
     rate: float
     cpu_us: float
     busiest_rate: float
-    """Intents of all processes for each second of processor time of the busiest."""
+    """The intents of all processes, divided by the CPU seconds of the busiest process."""
 
 
 def measure(
@@ -88,7 +88,7 @@ def measure(
     count_max: int,
     settings: Sequence[tuple[int, int, int]],
 ) -> None:
-    """For each setting (processes, commit interval in ms, more rules) rounds of all kinds in turn, in fresh processes.
+    """For each setting (processes, commit interval in ms, extra rules), run rounds of each kind in fresh processes.
 
     A round has as many intents as the gate judges in a few seconds, at most ``count_max``.
     """
@@ -121,8 +121,8 @@ def measure(
 def measure_scale(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, count: int) -> None:
     """Rounds of ``count`` intents for each number of gates in turn.
 
-    Cores are simulated by measured processor time. The gates really share one group and one backlog, on the cores that
-    there are. With a core each, they would be done when the busiest is, so its processor time gives the rate. That
+    Cores are simulated by measured CPU time. The gates really share one group and one backlog, on the cores that
+    there are. With a core each, they would be done when the busiest is, so its CPU time gives the rate. That
     leaves out their waiting for Kafka, so the wall-clock rate is reported, too.
     """
     outs, tenants = measure_output_sizes(), {gates: cluster.create_tenant(f"scale{gates}", 50) for gates in GATES}
@@ -138,7 +138,7 @@ def measure_scale(cluster: BenchCluster, bench_results: BenchResults, *, rounds:
 
 
 def _time_step_us(count: int) -> tuple[float, float]:
-    """Processor time for an allowed intent: of the step, and of the Avro in it."""
+    """CPU time for an allowed intent: of the step, and of the Avro in it."""
     offline = OfflineGate()
     codec, (first, *records) = offline.codec, offline.make_records("step", count + 1)
     events = [codec.decode(out.value) for out in offline.process(first)]
@@ -169,7 +169,7 @@ def _add_figures(bench_results: BenchResults, name: str, results: dict[str, list
 def run_round(
     cluster: BenchCluster, settings: Settings, kind: str, processes: int, outs: Sizes, series: str, count: int
 ) -> Round:
-    """One round of one kind in fresh processes. Raises InvariantBroken when something is missing or doubled."""
+    """One round of one kind in fresh processes. Raises InvariantBroken when something is missing or duplicated."""
     journaled = sum(topic == DECISIONS for topic, _, _ in outs)
     watcher = TopicWatcher(settings, GROUPS[kind])
     try:

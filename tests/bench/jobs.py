@@ -33,7 +33,7 @@ from sluicegate.streams.settings import Settings
 
 USER_COMMAND: Final = ("python", "-P", str(ROOT / "tests/bench" / "user.py"))
 BUSY_SHARE: Final = 0.8
-"""From this share of its time on, a process or the machine counts as the limit."""
+"""The utilization from which a process or the machine counts as the bottleneck."""
 _QUIET_SEC: Final = 2.0
 BROKER: Final = "broker"
 WORKER: Final = "worker and handlers"
@@ -54,7 +54,7 @@ ROWS: Final = {
 
 
 class LoadUsage(NamedTuple):
-    """The number of jobs in a load test, its duration, and the processor seconds that each process used."""
+    """The number of jobs in a load test, its duration, and the CPU seconds that each process used."""
 
     used: Mapping[str, float]
     sec: float
@@ -113,7 +113,7 @@ def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
         with checkout.running(folder, "sluicegate", "up", "--json") as up:
             values["up"] = time.perf_counter() - began
             names = _name_processes(up)
-            time.sleep(idle_sec)  # what follows the start is not idleness
+            time.sleep(idle_sec)  # let the startup work finish
             before = _read_cpu_sec(names)
             time.sleep(idle_sec)
             idle = {name: (sec - before[name]) / idle_sec for name, sec in _read_cpu_sec(names).items()}
@@ -137,7 +137,7 @@ def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
 def _flood(
     agent: Program, names: Mapping[int, str], settings: Settings, count: int
 ) -> tuple[LoadUsage, dict[str, float]]:
-    """Run ``count`` jobs as fast as possible; return the processor usage, and the records per job in each topic."""
+    """Run ``count`` jobs as fast as possible; return the CPU usage, and the records per job in each topic."""
     with closing(Tail(settings, ADMIN, (), start="end")) as tail:
         topics = [name for name in tail.consumer.list_topics(timeout=10).topics if not name.startswith("__")]
     with closing(Tail(settings, ADMIN, topics, start="end")) as tail:
@@ -173,7 +173,7 @@ def _group_processes(names: Mapping[int, str]) -> list[tuple[str, list[psutil.Pr
 
 
 def _read_cpu_sec(names: Mapping[int, str]) -> dict[str, float]:
-    """Seconds of processor time so far. That of a process that has ended counts for the one that waited for it."""
+    """Seconds of CPU time so far. That of a process that has ended counts for the one that waited for it."""
     cpu_sec = dict.fromkeys(names.values(), 0.0)
     for name, processes in _group_processes(names):
         for process in processes:

@@ -1,4 +1,4 @@
-"""From an intent written to its decision visible to a reader of committed records, at fixed rates.
+"""The latency from writing an intent until a `read_committed` consumer sees its decision, at fixed rates.
 
 The baseline is the plain relay at the same rate. Both ends are in this process, so one clock measures.
 """
@@ -165,7 +165,7 @@ def match_latencies(
 
 
 def _find_cause(codec: Codec, message: KafkaMessage) -> Position | None:
-    """Which intent a record answers; None for what is no decision."""
+    """Return the position of the intent that a record answers, or None if the record is not a decision."""
     value = message.value() or b""
     if value.startswith(MARK):
         position: Position = POSITION.unpack(value[-POSITION.size :])

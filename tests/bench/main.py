@@ -105,7 +105,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
 
 
 def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults:
-    """The findings of these measurements, in this order; with ``printing`` each is printed as soon as it is done."""
+    """Run these measurements in order and return the results. With ``printing``, print each when it is done."""
     bench_results = figures.create_results()
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as folder:
         cluster = BenchCluster(Path(folder))

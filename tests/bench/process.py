@@ -57,7 +57,7 @@ class OutputPattern:
 
 
 def _make_headers(size: int) -> Headers:
-    """As many headers as an event of ours has, of so many bytes together."""
+    """Build as many headers as a Sluicegate event has, with ``size`` bytes in total."""
     names = [f"ce_{number}" for number in range(HEADER_COUNT)]
     rest = max(size - sum(map(len, names)), 0)
     sizes = [rest // HEADER_COUNT + (number < rest % HEADER_COUNT) for number in range(HEADER_COUNT)]
@@ -72,7 +72,7 @@ class _NoControl:
 
 
 def noop(settings: Settings, instance: str, pattern: OutputPattern, stop: threading.Event) -> None:
-    """The gate's engine with the gate's inputs, and a step that knows its answer beforehand."""
+    """The gate's engine with the gate's inputs, and a step that returns precomputed records."""
 
     def step(store: Store, record: Record, control: None) -> list[OutputRecord]:
         if record.topic != "job.intents":

@@ -68,7 +68,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, 
 
 
 def _run_jobs(settings: Settings, count: int) -> None:
-    """Run so many jobs to their reviewed results."""
+    """Run ``count`` jobs to their reviewed results."""
     with Supervisor(settings, ("keys", "gate", "outputs")) as supervisor:
         supervisor.start()
         supervisor.wait_ready()

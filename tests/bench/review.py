@@ -1,7 +1,7 @@
 """What review adds to an output: bytes and outputs a second on one core, latency, and what it finds.
 
 Each document is reviewed for a customer under the shipped policy and, beside it, only parsed as review parses it. Rates
-are of this thread's processor time, latencies of the wall clock. What is found is measured on documents that we
+are of this thread's CPU time, latencies of the wall clock. What is found is measured on documents that we
 generate, so recall and precision are upper bounds.
 """
 
@@ -27,9 +27,9 @@ from sluicegate.schemas.payload import parse_strict
 
 SIZES_BYTES: Final = {"1 KB": 1_000, "64 KB": 64_000}
 SHARES: Final = {"1 KB": 1, "64 KB": 10}
-"""One document of the size for so many of the smallest."""
+"""For each size, the divisor of the document count."""
 BYTES_PER_VALUE: Final = 4_000
-"""A document with findings holds one value for so many bytes, and at least one."""
+"""A document with findings holds one planted value per this many bytes, and at least one."""
 REDACTED_CLASSES: Final = ("card", "iban", "ssn", "email", "phone", "ip")
 """What is redacted; a credential would hold the output."""
 TOPIC: Final = "job.support.reply"
@@ -40,14 +40,14 @@ SEED: Final = 9
 
 
 class Times:
-    """The processor and wall-clock seconds of each document in one round."""
+    """The CPU and wall-clock seconds of each document in one round."""
 
     def __init__(self) -> None:
         self.cpu_sec: list[float] = []
         self.wall_sec: list[float] = []
 
     def add(self, work: Callable[[bytes], object], document: bytes) -> None:
-        """Do it, and note how long it took."""
+        """Run ``work`` on the document and record its CPU and wall-clock time."""
         began, used = time.perf_counter(), time.thread_time()
         work(document)
         self.cpu_sec.append(time.thread_time() - used)
@@ -78,11 +78,11 @@ class Series:
         self.parsed.append(parsed)
 
     def compute_rates(self, rounds: list[Times]) -> list[float]:
-        """Documents a second of processor time."""
+        """Documents a second of CPU time."""
         return [len(self.documents) / sum(times.cpu_sec) for times in rounds]
 
     def add_figures(self, bench_results: BenchResults) -> None:
-        """Give the figures of the series."""
+        """Add the figures of this series to the results."""
         name, size = f"review, {self.name}", count_megabytes(self.documents) / len(self.documents)
         reviewed, parsed = self.compute_rates(self.reviewed), self.compute_rates(self.parsed)
         speeds, aim = [rate * size for rate in reviewed], [AIM_MB_PER_SEC] * len(reviewed)
@@ -161,12 +161,12 @@ class DetectionStats:
 
     @property
     def recall(self) -> float:
-        """The share of the planted that was found."""
+        """The share of the planted values that were found."""
         return self.found / self.planted
 
     @property
     def precision(self) -> float:
-        """The share of the documents in which it was found that held one."""
+        """The share of the flagged documents that really held a value of this class."""
         flagged = self.found + self.false_clean + self.false_beside
         return self.found / flagged if flagged else 0.0
 
@@ -179,7 +179,7 @@ class DetectionStats:
 
 
 def measure_detection(per_class: int, clean: int) -> list[DetectionStats]:
-    """The figures of every class over so many values each, under up to two decodings, and so many clean documents."""
+    """Measure each class on ``per_class`` values, encoded up to twice, and on ``clean`` clean documents."""
     detectors = Detectors.build()
     rng = random.Random(SEED)  # the same documents every time
     rows = {klass: DetectionStats(klass) for klass in VALUES}

@@ -172,12 +172,12 @@ def simulate_coverage(audits: int, seed: int) -> dict[str, int]:
 
 
 def measure(bench_results: BenchResults, size: Size, seed: int = 1) -> None:
-    """Everything, as one table of the findings."""
+    """Run all simulations and add their results as one table."""
     bench_results.texts.append(TextBlock("trust", list(build_table(size, seed))))
 
 
 def build_table(size: Size, seed: int) -> list[str]:
-    """The lines that stand in the README."""
+    """Return the lines of the results table."""
     lines = ["promotion to level 2: asked for, of agents with this error rate (median of actions until then)"]
     lines.append(f"{'error rate':>12} {'agents':>8} {'criteria alone':>22} {'with evidence':>22}")
     for rate in RATES:

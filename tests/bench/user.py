@@ -55,7 +55,7 @@ def _expect_success(pending: Any) -> None:
 
 
 def main() -> None:
-    """Be the worker or the agent."""
+    """Run as the worker or as the agent."""
     if sys.argv[1] == "worker":
         worker = Worker(Settings(), handlers={"job.report.*": lambda call: {"read": call.payload["report"]}})
         worker.start()

@@ -48,7 +48,7 @@ _POLL_SEC: Final = 0.1
 
 
 class VerifyRun(msgspec.Struct, frozen=True):
-    """One run of the command, from its start to its end. Memory and processor time are of all its processes."""
+    """One run of the command, from its start to its end. Memory and CPU time are of all its processes."""
 
     events: int
     sec: float
@@ -79,7 +79,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, count: int) -
 
 
 def run_verify(settings: Settings, *, cores: int) -> VerifyRun:
-    """Run the command on so many cores. Raises InvariantBroken unless the log is clean, Unavailable if it hangs."""
+    """Run the command on ``cores`` cores. Raises InvariantBroken unless the log is clean, Unavailable if it hangs."""
     command = [sys.executable, "-m", "sluicegate.cli.main", "verify", "--no-clickhouse", "--json"]
     environment = {**os.environ, **settings_to_env(settings)}
     began, used, peak_bytes = time.monotonic(), sum(os.times()[2:4]), 0

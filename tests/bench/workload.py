@@ -23,7 +23,7 @@ from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret
 
 PARTITIONS: Final = 4
-"""Of every keyed topic here, so that one process and two have the same work in equal parts."""
+"""The partition count of every keyed topic. It lets one or two processes share the same work equally."""
 AGENTS_PER_PARTITION: Final = 12
 TOPIC: Final = "job.bench.read"
 """A topic that the shipped demo policy allows at once: a decision, its granted terms and a grant per intent."""

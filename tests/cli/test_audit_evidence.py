@@ -22,7 +22,7 @@ from sluicegate.streams.log.copy import read_records, write_copy
 
 @pytest.fixture(scope="module")
 def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A log in which people approve one job and deny another, among others that are nobody's business here."""
+    """A log in which people approve one job and deny another, along with unrelated jobs."""
     world = World()
     world.submit("other", "job.crm.read", agent="reader")
     world.submit("deploy", "job.deploy.web", confidence=0.5)
@@ -58,7 +58,7 @@ def read_explanation(folder: Path) -> str:
 
 
 def test_everything_of_the_job_is_there_and_nothing_of_others(evidence: Path) -> None:
-    """Each event with its place and hash, in the order of the log, with the policy that judged it."""
+    """The evidence has each event with its position and hash, in log order, and the policy that judged the job."""
     lines = lines_of(evidence)
     kinds = [line["type"] for line in lines]
     for kind in (
@@ -83,7 +83,7 @@ def test_everything_of_the_job_is_there_and_nothing_of_others(evidence: Path) ->
 
 
 def test_the_explanation_has_no_script_and_no_text_changes_it(evidence: Path) -> None:
-    """What a reviewer or an agent wrote is text on the page, with its invisible signs spelt out."""
+    """What a reviewer or an agent wrote is shown as text, with invisible characters escaped."""
     page = read_explanation(evidence)
     assert "&lt;script&gt;alert(1)&lt;/script&gt;\\x1b[2J\\u202e" in page
     assert re.search(r"<script|<img|<link|\son\w+=|javascript:|https?://", page) is None
@@ -93,7 +93,7 @@ def test_the_explanation_has_no_script_and_no_text_changes_it(evidence: Path) ->
 
 
 def test_a_job_that_never_ran_says_so(copy: Path, evidence: Path, tmp_path: Path) -> None:
-    """Denied: nothing ran and nothing left, in words."""
+    """The page of a denied job states that nothing ran and nothing was delivered."""
     assert run(["audit", "job", "denied", "--evidence", str(tmp_path / "denied"), "--log", str(copy)]) == 0
     page = read_explanation(tmp_path / "denied")
     assert "Nothing ran: the log holds no start of this job." in page
@@ -102,7 +102,7 @@ def test_a_job_that_never_ran_says_so(copy: Path, evidence: Path, tmp_path: Path
 
 
 def test_what_a_worker_finished_without_a_start_did_run() -> None:
-    """A rogue worker's output, or its word that it is done, stands there; the page does not say that nothing ran."""
+    """The page shows a rogue worker's output, and does not say that nothing ran."""
     world = World()
     world.submit("real", "job.crm.read")
     (grant,) = world.grants("real")
@@ -119,7 +119,7 @@ def test_what_a_worker_finished_without_a_start_did_run() -> None:
 def test_a_log_without_its_beginning_proves_no_absence(
     copy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Retention was shortened and nobody named the archive: that a start is not found does not say that nothing ran."""
+    """Retention was shortened and no archive was given, so a missing start does not prove that nothing ran."""
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "run"))
     left = [record for record in read_records(copy) if record.topic not in ("job.starts", "job.intents")]
     write_copy(tmp_path / "left.jsonl", TENANT, 3, {("job.starts", 1): 9, ("job.intents", 0): 4}, left)
@@ -134,8 +134,8 @@ def test_a_log_without_its_beginning_proves_no_absence(
     assert "not sealed" not in page
 
 
-def test_a_workflows_job_is_told_once(tmp_path: Path) -> None:
-    """What the gate tells the run of it stands in its journal already; and the page names who began the run."""
+def test_a_workflows_job_is_described_once(tmp_path: Path) -> None:
+    """The gate's messages to the run repeat its journal and are left out. The page names who started the run."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
@@ -146,10 +146,10 @@ def test_a_workflows_job_is_told_once(tmp_path: Path) -> None:
     assert (output.count("the gate grants"), output.count("in a workflow run that deployer started")) == (1, 1)
 
 
-def test_what_cannot_be_collected_is_said(
+def test_evidence_that_cannot_be_collected_is_an_error(
     copy: Path, evidence: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """An unknown job is a negative answer; a folder that exists, and an id of two agents, are unusable input."""
+    """An unknown job exits with 1. An existing folder, or a job id that two agents use, exits with 2."""
     to = str(tmp_path / "new")
     assert run(["audit", "job", "nobody's", "--evidence", to, "--log", str(copy)]) == 1
     assert run(["audit", "job", "deploy", "--evidence", str(evidence), "--log", str(copy)]) == 2
@@ -161,7 +161,7 @@ def test_what_cannot_be_collected_is_said(
 
 
 def test_whatever_became_of_a_job_can_be_explained() -> None:
-    """Held, withdrawn, asked about, quarantined, audited, run again, of nobody: each has its page and its files."""
+    """Jobs that were held, withdrawn, questioned, quarantined, audited, rerun or ownerless all get evidence."""
     explained = 0
     for world in lives():
         records = world.records()

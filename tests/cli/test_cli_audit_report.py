@@ -1,4 +1,4 @@
-"""`audit report` and `confidence report` through the command line: words, the page, JSON, periods, exit codes."""
+"""`audit report` and `confidence report` through the command line: text, the page, JSON, periods, exit codes."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def records() -> list[Record]:
 
 
 def hostile(records: list[Record]) -> list[Record]:
-    """The records with names and notes that would steer a page or a terminal."""
+    """The records with names and notes that would inject HTML or terminal escapes."""
     changed = replace_event_fields(
         records, find_event_index(records, AuditDrawn), agent_id=HOSTILE, topic=HOSTILE, job_id=HOSTILE
     )
@@ -141,8 +141,8 @@ def rounded_up(share: float) -> str:
 # --- the terminal
 
 
-def test_what_nobody_must_overlook_comes_first(workspace: Workspace, records: list[Record]) -> None:
-    """Time-outs and break-glass stand before any rate."""
+def test_timeouts_and_break_glass_come_first(workspace: Workspace, records: list[Record]) -> None:
+    """Approvals by timeout and break-glass access are listed before any rate."""
     out, _ = workspace.report(records, "--since", "30d")
     assert out.startswith("approved by time-out, without a person: 1\ntime\tjob\tagent\ttopic\tapproved by\n2026-01-01")
     assert "\tpolicy:after-an-hour\n" in out
@@ -154,8 +154,8 @@ def test_what_nobody_must_overlook_comes_first(workspace: Workspace, records: li
     assert "\tg1\tdeployer\tjob.ask.now\tWRONG to run\n" in out
 
 
-def test_a_zero_is_told_as_a_bound(workspace: Workspace) -> None:
-    """None found is not none; and where nobody judged, nothing is known."""
+def test_zero_errors_are_reported_with_an_upper_bound(workspace: Workspace) -> None:
+    """No errors found does not mean no errors. Without any finding, the interval is 0 to 100 %."""
     world = audit_world()
     for number in range(12):
         if finish(world, f"j{number}", "job.x").drawn:
@@ -168,7 +168,7 @@ def test_a_zero_is_told_as_a_bound(workspace: Workspace) -> None:
 
 
 def test_json_has_all_that_the_report_has(workspace: Workspace, records: list[Record]) -> None:
-    """Field for field; what nobody must overlook comes first there, too."""
+    """The JSON has every field of the report. Timeouts and break-glass come first there, too."""
     actual = workspace.json(records, "--since", "30d")
     read = [record for record in records if record.topic in REQUIRED_TOPICS]
     assert list(actual)[:6] == ["ok", "page", "timed_out_count", "timed_out", "break_glass_count", "break_glass"]
@@ -176,8 +176,8 @@ def test_json_has_all_that_the_report_has(workspace: Workspace, records: list[Re
     assert msgspec.convert(actual, AuditReport) == of_log(read, actual["evidence"]["from_ms"])
 
 
-def test_one_agent_can_be_asked_about(workspace: Workspace, records: list[Record]) -> None:
-    """Weights are not to be written from the jobs of one agent, and the report says so."""
+def test_the_report_can_be_filtered_by_agent(workspace: Workspace, records: list[Record]) -> None:
+    """Sampling weights must not be derived from one agent's jobs, and the report says so."""
     actual = workspace.json(records, "--since", "30d", "--agent", "reader")
     assert [agent["name"] for agent in actual["agents"]] == ["reader"]
     out, _ = workspace.report(records, "--since", "30d", "--agent", "reader")
@@ -185,8 +185,8 @@ def test_one_agent_can_be_asked_about(workspace: Workspace, records: list[Record
     assert "make this report without --agent" in workspace.render_html(records, "--agent", "reader").lower()
 
 
-def test_no_text_in_the_log_steers_the_terminal(workspace: Workspace, records: list[Record]) -> None:
-    """Escapes and turned reading directions are spelt out."""
+def test_text_in_the_log_cannot_control_the_terminal(workspace: Workspace, records: list[Record]) -> None:
+    """Escape sequences and bidirectional overrides are escaped."""
     spoilt = hostile(records)
     out, _ = workspace.report(spoilt, "--since", "30d")
     assert "\\x1b[2J\\u202e" in out
@@ -201,8 +201,8 @@ def test_no_text_in_the_log_steers_the_terminal(workspace: Workspace, records: l
 # --- the page
 
 
-def test_the_page_is_whole_and_needs_nothing_from_elsewhere(workspace: Workspace, records: list[Record]) -> None:
-    """Balanced tags, plots inside, no script, no address, no file of its own."""
+def test_the_page_is_well_formed_and_self_contained(workspace: Workspace, records: list[Record]) -> None:
+    """It has balanced tags and inline plots, and no script, URL or external file."""
     text = workspace.render_html(records)
     page = HtmlPage(text)
     assert (page.open, page.faults) == ([], [])
@@ -217,7 +217,7 @@ def test_the_page_is_whole_and_needs_nothing_from_elsewhere(workspace: Workspace
 def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(
     workspace: Workspace, records: list[Record]
 ) -> None:
-    """What an auditor must see first stands first."""
+    """What an auditor must see first comes first."""
     page = HtmlPage(workspace.render_html(records))
     parts = (
         "1. What needs attention",
@@ -249,7 +249,7 @@ def test_the_page_shows_the_numbers_of_the_report(workspace: Workspace, records:
 
 
 def test_no_text_in_the_log_changes_the_page(workspace: Workspace, records: list[Record]) -> None:
-    """Names and notes stand there as text; the page has the same elements as without them."""
+    """Names and notes are shown as text; the page has the same elements as without them."""
     text = workspace.render_html(hostile(records))
     page = HtmlPage(text)
     assert page.words.count("<script>alert(1)</script>\\x1b[2J\\u202e & <b>bold</b>") > 3
@@ -260,7 +260,7 @@ def test_no_text_in_the_log_changes_the_page(workspace: Workspace, records: list
 
 
 def test_plots_stay_inside_their_drawing(workspace: Workspace, records: list[Record]) -> None:
-    """No mark stands left of the scale or right of the page."""
+    """No mark lies left of the scale or right of the page."""
     page = HtmlPage(workspace.render_html(records))
     across = [float(value) for name, value in page.attributes if name in ("x1", "x2", "cx")]
     assert across
@@ -296,7 +296,7 @@ def test_a_period_is_a_span_or_two_times(text: str, period: tuple[int, int] | No
 
 
 def test_no_finished_job_is_a_negative_outcome(workspace: Workspace, records: list[Record]) -> None:
-    """Exit 1, with what to do; no page is written, and what must not be overlooked is told all the same."""
+    """The command exits with 1 and gives advice. It writes no page, but still lists approvals by timeout."""
     span = ("--since", "2020-01-01..2020-02-01")
     out, err = workspace.report(records, *span, "--html", "page.html", code=1)
     assert "no audited job finished in this time" in err
@@ -307,15 +307,15 @@ def test_no_finished_job_is_a_negative_outcome(workspace: Workspace, records: li
     assert run(["audit", "report", "--confidence", "--log", workspace.copy(records), *span]) == 1
 
 
-def test_who_trusts_no_operator_gets_no_report(workspace: Workspace, records: list[Record]) -> None:
-    """Without them no break-glass would be told, and nobody would miss it."""
+def test_the_report_is_refused_without_trusted_operators(workspace: Workspace, records: list[Record]) -> None:
+    """Without their keys, break-glass commands would be silently missing from the report."""
     (workspace.folder / "run" / "keys" / "operators.json").unlink()
     _, err = workspace.report(records, "--since", "30d", code=2)
     assert "trusts no operator" in err
 
 
-def test_a_page_that_cannot_be_written_is_told(workspace: Workspace, records: list[Record]) -> None:
-    """Exit 2, with the file."""
+def test_a_page_that_cannot_be_written_is_an_error(workspace: Workspace, records: list[Record]) -> None:
+    """The command exits with 2 and names the file."""
     _, err = workspace.report(records, "--since", "30d", "--html", "nowhere/page.html", code=2)
     assert "`nowhere/page.html` cannot be written" in err
 
@@ -338,7 +338,7 @@ def test_confidence_in_words_and_in_json(workspace: Workspace, records: list[Rec
 
 
 def test_bounds_are_rounded_away_from_the_estimate() -> None:
-    """What is said must be no narrower than what is known."""
+    """The printed interval must not be narrower than the computed one."""
     assert (format_lower_bound(0.123499), format_upper_bound(0.123401)) == ("12.34 %", "12.35 %")
     assert (format_lower_bound(0.05), format_upper_bound(0.05), format_upper_bound(0.290001, 1)) == (
         "5.00 %",

@@ -1,4 +1,4 @@
-"""The words of `control` and of going back, without a broker."""
+"""Parsing and output of the `control` commands and of policy rollback, without a broker."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ def test_a_duration_is_a_number_with_its_unit(text: str, sec: int) -> None:
 
 @pytest.mark.parametrize("text", ["", "0m", "30", "1d", "-5m", "1.5h", "30m "])
 def test_any_other_duration_is_refused(text: str) -> None:
-    """It says what would do."""
+    """The error says that the text is not a duration."""
     with pytest.raises(BadInput, match="is not a duration"):
         parse_duration_sec(text)
 
 
 def test_every_running_attempt_of_the_scope_is_waited_for() -> None:
-    """Until it answers or ends; a sign of life names one that started long ago."""
+    """The wait lasts until the attempt answers or ends. A heartbeat reveals an attempt that started long ago."""
     fold = StopFold()
     fold.apply(Progressed(**ids("g1", job_id="j1")))
     fold.apply(started("g2", agent_id="b", job_id="j2"))
@@ -89,7 +89,7 @@ def test_an_output_ends_its_attempt_even_if_it_is_read_before_the_start() -> Non
 
 
 def test_answers_to_another_command_do_not_count() -> None:
-    """Whoever sent this one waits for its own."""
+    """The sender of a stop waits for answers to its own command."""
     fold = StopFold()
     fold.apply(started("g1"))
     fold.apply(answered("g1", "stopped", "other"))
@@ -97,8 +97,8 @@ def test_answers_to_another_command_do_not_count() -> None:
     assert (stop_report.answers, len(stop_report.silent), stop_report.all_ended) == ([], 1, False)
 
 
-def test_what_may_lie_outside_a_scope_is_called_so() -> None:
-    """Topic and tags of a running attempt do not stand in its worker's records."""
+def test_an_attempt_that_may_be_outside_the_scope_is_listed_as_unclear() -> None:
+    """A worker's records do not contain the topic or the tags of a running attempt."""
     fold = StopFold()
     fold.apply(started("g1"))
     stop_report = fold.build_report("c", "tag:prod")
@@ -126,14 +126,14 @@ def test_only_the_worker_that_runs_an_attempt_answers_for_it() -> None:
 
 
 def test_an_answer_for_what_nobody_started_counts_for_nothing() -> None:
-    """Nothing is known to have run by that worker's hand."""
+    """No record shows that this worker ran the attempt."""
     fold = StopFold()
     fold.apply(answered("g1", "stopped"))
     assert fold.build_report("c", "everything").answers == []
 
 
-def test_broken_glass_stands_first_in_what_is_shown() -> None:
-    """Then pauses, stops, revocations, and what people must agree to; one JSON document."""
+def test_break_glass_is_shown_first() -> None:
+    """Pauses, stops, revocations and the proposal that awaits sign-off follow, in one JSON document."""
     log = ControlLog(a=TERMS, b=TERMS)
     log.activate("a")
     log.send_command("break_glass", "agent:x", PEOPLE["ken"], until_ms=log.now_ms + 1000, reason="fire")
@@ -155,8 +155,8 @@ def test_broken_glass_stands_first_in_what_is_shown() -> None:
     assert state_to_dict(log.state, log.now_ms + 1000, reply)["break_glass"] == []
 
 
-def test_one_can_agree_only_to_what_is_proposed() -> None:
-    """By its name or digest."""
+def test_only_the_proposed_snapshot_can_be_signed_off() -> None:
+    """The snapshot is given by its name or its digest."""
     log = ControlLog(a=TERMS, b=TERMS)
     log.activate("a")
     with pytest.raises(BadInput, match="is not proposed, and nothing else is"):
@@ -168,8 +168,8 @@ def test_one_can_agree_only_to_what_is_proposed() -> None:
         require_proposal(log.state, "a")
 
 
-def test_one_goes_back_to_what_was_active_before() -> None:
-    """To the one before, or a named earlier one; never to the active one or to what never was."""
+def test_a_rollback_targets_a_previously_active_snapshot() -> None:
+    """The target is the previous snapshot or a named earlier one, never the active one or one that was never active."""
     free = SnapshotTerms()
     log = ControlLog(a=free, b=free, c=free, d=free)
     with pytest.raises(BadInput, match="no policy is active"):
@@ -196,7 +196,7 @@ def test_one_goes_back_to_what_was_active_before() -> None:
         ("control", "break-glass", "everything", "--reason", "x", "--for", "soon", "--as", "rosa"),
     ],
 )
-def test_what_cannot_be_commanded_is_unusable_input(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
-    """Before anything is signed or any broker is asked."""
+def test_an_invalid_control_command_exits_with_2(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
+    """It is refused before anything is signed or a broker is contacted."""
     assert run(words) == 2
     assert capsys.readouterr().out == ""

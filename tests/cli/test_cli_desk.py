@@ -72,7 +72,7 @@ def settings(module_tenant: TenantFactory, tmp_path_factory: pytest.TempPathFact
 
 @pytest.fixture
 def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
-    """Calls a verb in this process, as this tenant."""
+    """Runs a command in this process, as this tenant."""
     for name, value in settings_to_env(settings).items():
         monkeypatch.setenv(name, value)
 
@@ -85,7 +85,7 @@ def cli(settings: Settings, capsys: pytest.CaptureFixture[str], monkeypatch: pyt
 
 @pytest.fixture
 def ask(settings: Settings) -> Callable[..., str]:
-    """Puts a request on the desk, and waits until the desk has opened it; its id."""
+    """A function that writes a request, waits until the desk has opened it, and returns its id."""
     gate, reviewer = RawClient(settings, "gate"), RawClient(settings, "reviewer")
 
     def write(**overrides: Any) -> str:
@@ -130,7 +130,7 @@ def test_the_next_request_is_claimed_and_decided(cli: Cli, ask: Callable[..., st
 
 
 def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
-    """Each has its own answer; what matters much is approved by itself."""
+    """Each request gets its own answer. A high-tier request cannot be approved in a batch."""
     low, other, high = ask(), ask(), ask(tier="high")
     assert cli("approvals", "approve", low, high, "--reason", "fine", "--as", "ken").code == 2
     expected = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
@@ -144,7 +144,7 @@ def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
 def test_the_list_of_reviewers_shows_who_rests_and_who_acts(
     cli: Cli, ask: Callable[..., str], settings: Settings
 ) -> None:
-    """What people do in the web UI or with `Reviewer` shows in the list; who rests claims nothing."""
+    """What people do in the web UI or with `Reviewer` shows in the list. A resting reviewer cannot claim."""
     ask()
     with Reviewer(settings, "rosa") as rosa, Reviewer(settings, "ken") as ken:
         assert rosa.rest(now_ms() + HOUR_MS, person="mei").status == "accepted"

@@ -1,4 +1,4 @@
-"""`sluicegate erase`, as far as no broker is asked: what it refuses, that it asks, what it tells."""
+"""`sluicegate erase` without a broker: its refusals, its confirmation prompt and its output."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def store(settings: Settings) -> KeyStore:
     return key_store
 
 
-def test_whose_and_why_must_be_said(store: KeyStore) -> None:
-    """Neither is guessed."""
+def test_a_scope_and_a_reason_are_required(store: KeyStore) -> None:
+    """Neither has a default."""
     with pytest.raises(BadInput, match="give --agent or --job"):
         erase(reason="asked to", yes=True)
     with pytest.raises(BadInput, match="--reason is empty"):
@@ -47,8 +47,8 @@ def test_whose_and_why_must_be_said(store: KeyStore) -> None:
     assert store.leaf(KEY)
 
 
-def test_a_machine_must_say_yes(store: KeyStore) -> None:
-    """What cannot be taken back is asked for; where nobody could answer, nothing is erased."""
+def test_non_interactive_use_requires_yes(store: KeyStore) -> None:
+    """Erasing is irreversible, so it needs confirmation. Without a terminal or `--yes`, nothing is erased."""
     for as_json in (False, True):
         with pytest.raises(BadInput, match="or give --yes"):
             erase(agent="support", reason="asked to", as_json=as_json)
@@ -62,8 +62,8 @@ def test_it_leaves_no_empty_store(settings: Settings) -> None:
     assert not settings.run_dir.exists()
 
 
-def test_nothing_is_erased_by_one_who_cannot_sign(store: KeyStore, settings: Settings) -> None:
-    """The log must be told who did it: without a key of the operator, or a broker, the keys stay."""
+def test_nothing_is_erased_without_a_signed_log_record(store: KeyStore, settings: Settings) -> None:
+    """The log must record who erased. Without the operator's key or without a broker, the keys stay."""
     with pytest.raises(BadInput, match="operator"):
         erase(agent="support", reason="asked to", yes=True)
     create_operator_key(settings, "operator")
@@ -73,8 +73,8 @@ def test_nothing_is_erased_by_one_who_cannot_sign(store: KeyStore, settings: Set
 
 
 @pytest.mark.parametrize(("agent", "job"), [("support", ""), ("support", "j"), ("", "j")])
-def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
-    """All of an agent, one job of it, or that job whoever's it is."""
+def test_only_the_given_scope_is_erased(store: KeyStore, agent: str, job: str) -> None:
+    """The scope is all jobs of an agent, one job of an agent, or a job id of any agent."""
     other = job_key("default", "ops", NOW_MS, "k").text
     store.leaf(other, create=True)
     units = make_key_manager(store, []).erase(Erasure(agent, job, [], "asked to"), "operator/omar")
@@ -85,7 +85,7 @@ def test_what_is_meant_is_erased(store: KeyStore, agent: str, job: str) -> None:
 
 
 def test_it_tells_what_is_gone_and_what_stays(capsys: pytest.CaptureFixture[str]) -> None:
-    """Evidence stays, and so do copies that this verb cannot reach: it says so, to people and to machines."""
+    """Evidence stays, and so do copies that the command cannot reach. Both text and JSON output say so."""
     units = (ErasedUnit("support", "2026-11", before=False), ErasedUnit("support", "2026-10", before=True))
     _print_result(Output(as_json=False), "job j of support", {"scope": "job:j"}, units)
     expected = capsys.readouterr().out
@@ -99,7 +99,7 @@ def test_it_tells_what_is_gone_and_what_stays(capsys: pytest.CaptureFixture[str]
 
 
 def test_verify_says_what_it_recomputed_without_a_payload(capsys: pytest.CaptureFixture[str]) -> None:
-    """Three counts that are never mixed: from everything, from facts, and what had to be taken as it stands."""
+    """The report has three separate counts: fully recomputed, recomputed from facts, and not recomputed."""
     report = VerifyReport({"Granted": 3}, 9, 0, [], 0, erased={"Decision": 2}, as_recorded={"Result": 1})
     _print_report(Output(as_json=False), report)
     expected = capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""How the command line speaks: help, JSON, errors, exit codes, what it loads."""
+"""The command line's output: help, JSON, errors, exit codes, and the modules that it loads."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.Ca
 
 
 @pytest.mark.parametrize("words", [["job", "submit", "--agent", "x", "--help"], ["audit", "timeline", "j", "--help"]])
-def test_scripts_may_use_older_words(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_older_command_aliases_still_work(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     """They mean `job submit --as x` and `audit job j`."""
     assert run(words) == 0
     assert "Usage: sluicegate" in capsys.readouterr().out
 
 
-def test_every_verb_takes_json() -> None:
+def test_every_command_takes_json() -> None:
     """Every command has --json, but `run`, which only logs, `mcp`, which speaks MCP, and `hooks`, which writes JSON."""
     without = []
     for words in commands():
@@ -78,8 +78,8 @@ def test_every_verb_takes_json() -> None:
     assert without == [("run",), ("mcp",), ("hooks",)]
 
 
-def test_help_and_offline_verbs_load_neither_kafka_nor_clickhouse(tmp_path: Path) -> None:
-    """A verb that needs no broker starts quickly because it loads no client of one."""
+def test_help_and_offline_commands_load_neither_kafka_nor_clickhouse(tmp_path: Path) -> None:
+    """A command that needs no broker starts quickly because it imports no client library."""
     from sluicegate.admin.policy_folder import get_built_in_folder
 
     policies = str(get_built_in_folder())
@@ -104,7 +104,7 @@ def test_help_and_offline_verbs_load_neither_kafka_nor_clickhouse(tmp_path: Path
 
 
 def test_an_error_is_one_line_on_stderr(tmp_path: Path) -> None:
-    """What cannot be used exits 2 with one line that says what to do; stdout stays empty."""
+    """Invalid input exits 2 with one line that says what to do; stdout stays empty."""
     answer = call("policy", "check", "nowhere", cwd=tmp_path)
     assert (answer.returncode, answer.stdout) == (2, "")
     assert len(answer.stderr.splitlines()) == 1
@@ -119,7 +119,7 @@ def test_a_bad_setting_is_unusable_input(tmp_path: Path) -> None:
 
 
 def test_what_does_not_run_is_unavailable(tmp_path: Path) -> None:
-    """Without a broker a verb that needs one says how to start it and exits 3."""
+    """Without a broker a command that needs one says how to start it and exits 3."""
     answer = call("control", "show", "--json", cwd=tmp_path)
     assert (answer.returncode, answer.stdout) == (3, "")
     assert "sluicegate up" in answer.stderr
@@ -141,7 +141,7 @@ def test_no_colour_when_not_on_a_terminal(tmp_path: Path) -> None:
 
 
 def test_json_is_exactly_one_document(capsys: pytest.CaptureFixture[str]) -> None:
-    """With --json nothing but the result is on stdout, whatever else a verb says."""
+    """With --json nothing but the result is on stdout, whatever else a command prints."""
     out = Output(as_json=True)
     out.say("words")
     out.print_table(("a",), [(1,)])
@@ -161,13 +161,13 @@ def test_json_of_events_and_faults() -> None:
 
 
 def test_a_table_in_a_pipe_is_tab_separated_and_harmless(capsys: pytest.CaptureFixture[str]) -> None:
-    """Cells keep to their line and cannot steer a terminal."""
+    """Tabs, line breaks and terminal escape sequences in cells are escaped."""
     Output(as_json=False).print_table(("a", "b"), [("one\ttwo\n", None), ("\x1b[2J", 3)])
     assert capsys.readouterr().out == "a\tb\none\\ttwo\\n\t-\n\\x1b[2J\t3\n"
 
 
 def test_errors_have_their_exit_codes(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """Unusable input is 2, what does not answer 3, Ctrl-C 130."""
+    """Invalid input exits with 2, an unavailable service with 3, and Ctrl-C with 130."""
     from sluicegate.cli import main
 
     for raised, code in ((BadInput("x"), 2), (Unavailable("y"), 3), (KeyboardInterrupt(), 130)):
@@ -180,8 +180,8 @@ def test_errors_have_their_exit_codes(monkeypatch: pytest.MonkeyPatch, capsys: p
     assert capsys.readouterr().err == "error: x\nerror: y\n"
 
 
-def test_a_hostile_error_cannot_steer_a_terminal(tmp_path: Path) -> None:
-    """The user's own input comes back in errors with escape sequences spelt out."""
+def test_an_error_cannot_control_the_terminal(tmp_path: Path) -> None:
+    """Escape sequences in the user's input are escaped when an error quotes it."""
     answer = call("policy", "check", "no\x1b[2Jwhere", cwd=tmp_path)
     assert "\x1b" not in answer.stderr
     assert "\\x1b[2J" in answer.stderr
@@ -199,3 +199,9 @@ def test_in_a_clone_the_shipped_policies_are_published(monkeypatch: pytest.Monke
     own.mkdir()
     (own / "rules.yaml").write_text("rules: []\n")
     assert resolve_policy_folder(Settings()) == Path("policies")
+
+
+def test_help_is_wrapped_only_to_the_terminal() -> None:
+    """The line breaks of a docstring would make every second line short."""
+    paragraphs = ROOT_COMMAND.commands["archive"].help.split("\n\n")
+    assert (len(paragraphs), [text for text in paragraphs if "\n" in text]) == (2, [])

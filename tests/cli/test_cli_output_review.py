@@ -1,4 +1,4 @@
-"""`sluicegate output review`: what may leave of an output, through the command line, without a broker."""
+"""`sluicegate output review`: reviewing an output from the command line, without a broker."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_a_redacted_output_is_no_failure(workspace: Workspace) -> None:
 
 
 def test_a_quarantined_output_shows_nothing(workspace: Workspace) -> None:
-    """QUARANTINE: `document` null, each detail `held`, exit 1; what is held stands nowhere in the answer."""
+    """QUARANTINE: `document` null, each detail `held`, exit 1; the held text is nowhere in the answer."""
     answer = workspace.answer(workspace.write("o.json", {"log": "AKIAQ4J7XW2MN5RTB3KD", "ssn": "536-22-8471"}), code=1)
     assert answer["output_safety_decision"] == "QUARANTINE"
     assert answer["document"] is None
@@ -107,7 +107,7 @@ def test_a_quarantined_output_shows_nothing(workspace: Workspace) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"plain words", b"\xff\xfe", b'{"a": 1', b'{"a": 1, "a": 2}', b"[1] [2]"])
 def test_a_file_that_is_not_json_is_quarantine(workspace: Workspace, content: bytes) -> None:
-    """It is no unusable input: review says what would become of it."""
+    """The file is not treated as invalid input. Review reports the decision that it would get."""
     answer = workspace.answer(workspace.write("o.json", content), code=1)
     assert answer["output_safety_decision"] == "QUARANTINE"
     assert answer["redaction_details"] == [{"field": "$", "reason": "Not JSON", "action": "held"}]
@@ -132,8 +132,8 @@ def test_rules_are_chosen_by_topic_and_audience(workspace: Workspace) -> None:
     assert answer["document"] == {"ssn": "[REDACTED]"}
 
 
-def test_several_places_are_one_bundle(workspace: Workspace) -> None:
-    """`--policies` may be repeated, as for the other verbs."""
+def test_several_policy_paths_form_one_bundle(workspace: Workspace) -> None:
+    """`--policies` may be repeated, as for the other commands."""
     own = workspace.write("q/output-policy.yaml", OWN)
     rules = workspace.write("p/a.yaml", 'rules: [{ match: { topics: ["*"] }, decision: deny }]\n')
     file = workspace.write("o.json", {"ssn": "536-22-8471"})
@@ -151,8 +151,8 @@ def test_people_read_decision_rule_and_details(workspace: Workspace) -> None:
     ]
 
 
-def test_what_an_output_holds_cannot_steer_a_terminal(workspace: Workspace) -> None:
-    """Escapes of a hostile key or value are spelt out."""
+def test_an_output_cannot_control_the_terminal(workspace: Workspace) -> None:
+    """Escape sequences in a hostile key or value are escaped."""
     expected = workspace.run_as_text(workspace.write("o.json", {"\u001b[2J": "536-22-8471", "a": "\u202egnp"}))
     assert "\u001b" not in expected
     assert "\u202e" not in expected
@@ -167,7 +167,7 @@ def test_what_an_output_holds_cannot_steer_a_terminal(workspace: Workspace) -> N
     ],
 )
 def test_input_that_cannot_be_used_is_exit_2(workspace: Workspace, words: list[str], message: str) -> None:
-    """A file that is not there is no output; one object still goes to stdout."""
+    """A missing file is an input error, not an output to review. One JSON object still goes to stdout."""
     workspace.write("o.json", {})
     answer = workspace.answer(*words, code=2)
     assert answer["ok"] is False
@@ -175,7 +175,7 @@ def test_input_that_cannot_be_used_is_exit_2(workspace: Workspace, words: list[s
 
 
 def test_faulty_policies_review_nothing(workspace: Workspace) -> None:
-    """Exit 1 with the faults, as for the other verbs; no decision is made by half a bundle."""
+    """Exit 1 with the faults, as for the other commands; no decision is made by half a bundle."""
     own = workspace.write("p/output-policy.yaml", "rules:\n  - { match: { topic: [x] } }\n")
     answer = workspace.answer("--policies", own, workspace.write("o.json", {}), code=1)
     assert answer["ok"] is False

@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def test_check_prints_every_fault_like_a_compiler(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Each fault stands with file, line, column, what is wrong, the text there and the remedy; exit 1."""
+    """Each fault is printed with file, line, column, message, source text and fix. The exit code is 1."""
     (tmp_path / "rules.yaml").write_text(BROKEN)
     assert run(["policy", "check", str(tmp_path)]) == 1
     expected = capsys.readouterr().out
@@ -79,7 +79,7 @@ def test_enrolling_keeps_comments_and_order(folder: Path) -> None:
 
 
 def test_enrolling_twice_changes_nothing(folder: Path) -> None:
-    """An agent that stands there keeps its entry, byte for byte."""
+    """An agent that is already listed keeps its entry, byte for byte."""
     add_agent_entry(folder, "agents.yaml", NEW)
     before = (folder / "agents.yaml").read_bytes()
     assert add_agent_entry(folder, "agents.yaml", {**NEW, "owner": "mei"}) == (False, True)

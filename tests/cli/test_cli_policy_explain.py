@@ -1,4 +1,4 @@
-"""`policy explain` through the command line, sentence by sentence."""
+"""`policy explain` through the command line."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def test_the_job_hash_is_over_the_canonical_payload(workspace: PolicyWorkspace) 
     assert workspace.explain({**INTENT, "payload": {"b": 1, "a": [3]}})[0]["job_hash"] != answer["job_hash"]
 
 
-def test_a_rule_without_id_and_reason_has_its_place_and_null(workspace: PolicyWorkspace) -> None:
-    """`id` else `<layer>/<index from 0>`; `reason` or null."""
+def test_a_rule_without_id_or_reason_gets_defaults(workspace: PolicyWorkspace) -> None:
+    """The id defaults to `<layer>/<index from 0>`, and the reason to null."""
     answer, _ = workspace.explain({**INTENT, "confidence": 0.4, "payload": {"order": {"total": 1}}})
     assert answer["rules"] == [{"layer": "money", "id": "money/1", "reason": None}]
 
@@ -88,8 +88,8 @@ def test_missing_are_the_absent_facts_that_left_a_rule_open(workspace: PolicyWor
     assert [rule["id"] for rule in answer["rules"]] == ["large", "money/1"]
 
 
-def test_a_facts_file_stands_over_the_intent(workspace: PolicyWorkspace) -> None:
-    """Name to number or boolean, null is absent; every name counts as declared."""
+def test_a_facts_file_overrides_the_intent(workspace: PolicyWorkspace) -> None:
+    """The file maps names to numbers or booleans, and null means absent. Every name counts as declared."""
     intent = {**INTENT, "payload": {"order": {"total": 250}}, "confidence": 0.9}
     facts = workspace.write("facts.yaml", "amount_usd: 99.5\n")
     assert workspace.explain(intent, "--facts", facts)[0]["decision"] == "ALLOW"
@@ -198,9 +198,7 @@ def test_policies_may_be_repeated(workspace: PolicyWorkspace) -> None:
         ("- 1\n", ":1:1: error: the document must be a mapping"),
     ],
 )
-def test_an_intent_that_cannot_be_used_is_told_with_its_place(
-    workspace: PolicyWorkspace, text: str, expected: str
-) -> None:
+def test_an_invalid_intent_is_reported_with_its_position(workspace: PolicyWorkspace, text: str, expected: str) -> None:
     """Exit 2, file, line and column on stderr."""
     answer, err = workspace.explain(text, code=2)
     assert f"intent.yaml{expected}" in err
@@ -215,7 +213,7 @@ def test_an_intent_that_cannot_be_used_is_told_with_its_place(
         (("--facts", "latin.yaml"), "`latin.yaml` is not UTF-8"),
     ],
 )
-def test_facts_that_cannot_be_used_are_told(workspace: PolicyWorkspace, words: tuple[str, ...], expected: str) -> None:
+def test_an_invalid_facts_file_is_reported(workspace: PolicyWorkspace, words: tuple[str, ...], expected: str) -> None:
     """Exit 2, as with the intent."""
     workspace.write("bad.yaml", "amount: much\n")
     (workspace.root / "latin.yaml").write_bytes("größe: 1\n".encode("latin-1"))
@@ -250,7 +248,7 @@ def test_warnings_of_policies_go_to_stderr(workspace: PolicyWorkspace) -> None:
 
 
 def test_explain_tells_a_person_why(workspace: PolicyWorkspace) -> None:
-    """Decision, reason, rule, ceiling, facts, and each rule with its comparison; nothing can steer the terminal."""
+    """The text has the decision, reason, rule, facts and each rule's comparison, with control characters escaped."""
     intent = workspace.write("i.json", {**INTENT, "agent_id": "a\u202e", "payload": {"order": {"total": 50}}})
     assert run(["policy", "explain", "--policies", "p", "--intent", intent]) == 0
     out = workspace.capsys.readouterr().out

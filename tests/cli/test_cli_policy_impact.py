@@ -32,7 +32,7 @@ def lines(*intents: dict[str, Any]) -> str:
 
 @pytest.fixture
 def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> PolicyWorkspace:
-    """Policies before in `p`, and in `q` those that ask from 10 dollars on."""
+    """The old policies are in `p`. Those in `q` require approval above 10 dollars."""
     policy_workspace = make_workspace(tmp_path, capsys, monkeypatch)
     for name in ("actions.yaml", "agents.yaml"):
         policy_workspace.write(f"q/{name}", (tmp_path / "p" / name).read_text())
@@ -44,7 +44,7 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
 
 
 def test_recorded_intents_are_compared_with_the_policies_before(workspace: PolicyWorkspace) -> None:
-    """JSON lines: what tightens is counted by its rule, shares and requests an hour stand for both sides."""
+    """With JSON lines as input, stricter decisions are counted by rule. Both sides have shares and hourly rates."""
     file = workspace.write("i.jsonl", lines(intent("a", 5), intent("b", 50), intent("c", 500)))
     answer, _ = workspace.json("impact", "--policies", "q", "--against", "p", "--intents", file)
     assert answer["ok"] is True
@@ -82,7 +82,7 @@ def test_intents_before_since_are_not_counted(workspace: PolicyWorkspace) -> Non
 
 
 def test_intents_are_judged_in_the_order_of_their_times(workspace: PolicyWorkspace) -> None:
-    """Whatever the order of the lines; one without a time stands alone, in no window but its own."""
+    """Whatever the order of the lines; an intent without a time shares no window with others."""
     workspace.write("w/actions.yaml", (workspace.root / "p" / "actions.yaml").read_text())
     workspace.write("w/money.yaml", SPLIT)
     timed = [intent("late", 60, AT_MS + 1), intent("early", 50)]
@@ -103,7 +103,7 @@ def test_a_bundle_that_enrols_nobody_is_judged_all_the_same(workspace: PolicyWor
 
 
 def test_a_bundle_that_only_observes_shows_what_it_would_hold(workspace: PolicyWorkspace) -> None:
-    """Where nothing stood before, what would act is what one wants to see."""
+    """With no earlier policy to compare, the report shows what enforcing would do."""
     workspace.write("p/bundle.yaml", "mode: observe\n")
     file = workspace.write("i.jsonl", lines(intent("a", 500)))
     answer, _ = workspace.json("impact", "--policies", "p", "--intents", file)
@@ -122,7 +122,7 @@ def test_held_requests_are_counted_by_topic_and_in_minutes_of_people(workspace: 
 
 
 def test_people_read_a_short_report(workspace: PolicyWorkspace) -> None:
-    """Head, both sides, rules, then what widens one by one."""
+    """The report has a heading, both sides, the rules, and then each intent that is now allowed more."""
     file = workspace.write("i.jsonl", lines(intent("a\x1b[2J", 50)))
     assert run(["policy", "impact", "--policies", "p", "--against", "q", "--intents", file]) == 0
     out = workspace.capsys.readouterr().out

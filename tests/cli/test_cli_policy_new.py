@@ -28,7 +28,7 @@ def _own_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_with_every_answer_given_nothing_is_asked(capsys: pytest.CaptureFixture[str]) -> None:
-    """One JSON document: answers, patterns with their reasons, files; and the first command to go on with works."""
+    """One JSON document lists the answers, patterns and files. The first suggested next command works."""
     assert run(["policy", "new", *ALL, "my policies", "--json"]) == 0
     expected, asked = capsys.readouterr()
     answer = json.loads(expected)
@@ -62,7 +62,7 @@ def test_without_a_terminal_each_missing_answer_is_named(capsys: pytest.CaptureF
 def test_what_is_missing_is_asked_on_a_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only what no option answers, on stderr; a folder that is taken is asked for again."""
+    """Only unanswered questions are asked, on stderr. If the folder already exists, the prompt repeats."""
     Path("taken").mkdir()
     Path("taken/notes.txt").touch()
     monkeypatch.setattr("sys.stdin", Terminal("y\nn\ntaken\nfree\n"))
@@ -77,7 +77,7 @@ def test_what_is_missing_is_asked_on_a_terminal(
 
 
 def test_nothing_is_overwritten(capsys: pytest.CaptureFixture[str]) -> None:
-    """What is there is refused before a question is asked, be it a folder or a file; an empty folder will do."""
+    """An existing file or non-empty folder is refused before any question is asked. An empty folder is accepted."""
     Path("empty").mkdir()
     assert run(["policy", "new", *ALL, "empty"]) == 0
     before = {path: path.read_bytes() for path in Path("empty").rglob("*.yaml")}

@@ -61,7 +61,7 @@ def test_check_lists_every_fault_with_all_its_fields(workspace: PolicyWorkspace)
 
 
 def test_a_warning_leaves_exit_0(workspace: PolicyWorkspace) -> None:
-    """Warnings stand among the faults, and the bundle is good."""
+    """Warnings are listed among the faults, and the bundle is valid."""
     workspace.write("p/warned.yaml", WARNED)
     answer, _ = workspace.json("check", "p")
     assert answer["ok"] is True
@@ -69,7 +69,7 @@ def test_a_warning_leaves_exit_0(workspace: PolicyWorkspace) -> None:
 
 
 def test_the_same_file_name_twice_is_a_fault(workspace: PolicyWorkspace) -> None:
-    """A bundle holds each name once; which files they are is said."""
+    """File names in a bundle must be unique. The fault names both paths."""
     other = workspace.write("q/money.yaml", FENCE)
     answer, _ = workspace.json("check", "p", other, code=1)
     assert [fault["message"] for fault in answer["faults"]] == [f"`money.yaml` is given twice, by `p` and by `{other}`"]
@@ -114,8 +114,8 @@ def test_cases_beside_a_bundle_pass(workspace: PolicyWorkspace) -> None:
     assert out[-1].startswith("2 passed, 0 failed in ")
 
 
-def test_a_case_that_fails_is_told_with_its_reason(workspace: PolicyWorkspace) -> None:
-    """FAIL, what was expected, what came and why; exit 1."""
+def test_a_failed_case_is_reported_with_its_reason(workspace: PolicyWorkspace) -> None:
+    """The output has FAIL, the expected and the actual decision, and the reason. The exit code is 1."""
     workspace.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50").replace("a large", "a \u202elarge"))
     answer, _ = workspace.json("test", "p", code=1)
     assert (answer["ok"], answer["passed"], answer["failed"]) == (False, 1, 1)

@@ -1,4 +1,4 @@
-"""`policy check --workers`: what no worker can enforce is said before anything is granted."""
+"""`policy check --workers`: constraints that no worker can enforce are reported before anything is granted."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def faults(workspace: PolicyWorkspace, workers: str, code: int) -> list[tuple[st
     return [(fault["file"], fault["line"], fault["severity"], fault["message"]) for fault in answer["faults"]]
 
 
-def ruled(workspace: PolicyWorkspace, constraints: str, topics: str = "pay.*", more: str = "") -> None:
+def write_rule(workspace: PolicyWorkspace, constraints: str, topics: str = "pay.*", more: str = "") -> None:
     """One rule, with its constraints in line 5."""
     workspace.write(
         "p/money.yaml",
@@ -68,16 +68,16 @@ def test_what_no_worker_enforces_is_an_error_at_the_constraint(workspace: Policy
 
 
 @pytest.mark.parametrize("word", ["argument", "budget", "handler"])
-def test_a_typed_limit_needs_a_word_of_who_enforces_it(workspace: PolicyWorkspace, word: str) -> None:
+def test_a_typed_limit_needs_a_declared_enforcer(workspace: PolicyWorkspace, word: str) -> None:
     """`max_amount_usd` is enforced where the handler's registration says how, and nowhere else."""
-    ruled(workspace, "{ max_amount_usd: 10 }")
+    write_rule(workspace, "{ max_amount_usd: 10 }")
     assert faults(workspace, worker("pay.*", f"{{ max_amount_usd: {word} }}"), 0) == []
     assert len(faults(workspace, worker("pay.*", SHORT), 1)) == 1
 
 
 def test_another_worker_of_the_pool_is_enough(workspace: PolicyWorkspace) -> None:
-    """No worker: one that enforces it in the same pool, on the same topics, suffices; in another pool it does not."""
-    ruled(workspace, "{ max_amount_usd: 10 }")
+    """One enforcing worker in the same pool and for the same topics is enough. One in another pool is not."""
+    write_rule(workspace, "{ max_amount_usd: 10 }")
     lacking, able = worker("pay.*", SHORT), worker("pay.bill", "{ max_amount_usd: budget }")
     assert faults(workspace, lacking + able, 0) == []
     other = worker("pay.*", "{ max_amount_usd: budget }", pool="other")
@@ -86,7 +86,7 @@ def test_another_worker_of_the_pool_is_enough(workspace: PolicyWorkspace) -> Non
 
 def test_the_first_handler_that_takes_a_topic_is_asked(workspace: PolicyWorkspace) -> None:
     """A handler behind a wider one never gets a job: what it enforces has no effect, nor does what it lacks."""
-    ruled(workspace, "{ max_amount_usd: 10 }", topics="pay.bill")
+    write_rule(workspace, "{ max_amount_usd: 10 }", topics="pay.bill")
     able, wide = "{ topics: pay.bill, constraints: { max_amount_usd: budget } }", '{ topics: "*" }'
     head = "- pool: default\n  handles:\n"
     assert faults(workspace, f"{head}    - {able}\n    - {wide}\n", 0) == []
@@ -117,14 +117,14 @@ def test_a_topic_that_no_handler_takes_is_a_warning(workspace: PolicyWorkspace) 
 def test_the_pool_of_the_action_counts(workspace: PolicyWorkspace) -> None:
     """A worker of another pool enforces nothing for it."""
     workspace.write("p/actions.yaml", ACTIONS.replace("risk_tags: [money]", "risk_tags: [money], pool: heavy"))
-    ruled(workspace, "{ max_amount_usd: 10 }")
+    write_rule(workspace, "{ max_amount_usd: 10 }")
     able, lacking = worker("pay.*", "{ max_amount_usd: budget }"), worker("pay.*", SHORT, pool="heavy")
     assert len(faults(workspace, able + lacking, 1)) == 1
 
 
 def test_an_allowlist_that_no_worker_can_read_is_an_error(workspace: PolicyWorkspace) -> None:
     """A `network_allowlist` entry that is no host, address or block would refuse every grant."""
-    ruled(workspace, '{ network_allowlist: ["https://api.example.com/"] }')
+    write_rule(workspace, '{ network_allowlist: ["https://api.example.com/"] }')
     ((file, line, severity, message),) = faults(workspace, WORKERS, 1)
     assert (file, line, severity) == ("money.yaml", 5, "error")
     assert message.startswith("`https://api.example.com/` in the allowlist is not a host, address or block")
@@ -142,20 +142,23 @@ def test_an_allowlist_that_no_worker_can_read_is_an_error(workspace: PolicyWorks
         ("{ path_allowlist: ['/a'] }", "handler", True),
     ],
 )
-def test_words_count_only_for_what_they_can_enforce(
+def test_an_enforcer_counts_only_for_constraints_that_it_can_enforce(
     workspace: PolicyWorkspace, constraints: str, by: str, fine: bool
 ) -> None:
-    """A worker checks upper limits of numbers, and `false` asks for something but with `read_only` and `dry_run`."""
+    """`argument` enforces only upper limits on numbers.
+
+    A boolean that is `false` needs an enforcer, except for `read_only` and `dry_run`.
+    """
     types = "{ floor: { type: number, merge: max }, may_write: { type: boolean, merge: and } }"
     workspace.write("p/bundle.yaml", f"constraint_types: {types}\n")
-    ruled(workspace, constraints)
+    write_rule(workspace, constraints)
     name = constraints.split()[1].rstrip(":")
     assert len(faults(workspace, worker("pay.*", f"{{ {name}: {by} }}"), 0 if fine else 1)) == (0 if fine else 1)
 
 
 def test_several_true_constraints_need_one_set_together(workspace: PolicyWorkspace) -> None:
-    """`dry_run+read_only` is a set of its own; two sets are not it."""
-    ruled(workspace, "{ read_only: true, dry_run: true }")
+    """`dry_run+read_only` is a credential set of its own. Two separate sets do not replace it."""
+    write_rule(workspace, "{ read_only: true, dry_run: true }")
     assert faults(workspace, worker("pay.*", credentials="[dry_run+read_only]"), 0) == []
     assert len(faults(workspace, worker("pay.*", credentials="[dry_run, read_only]"), 1)) == 2
 

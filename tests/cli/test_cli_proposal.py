@@ -1,4 +1,4 @@
-"""What a person reads before agreeing, who must be able to agree, and what is said when a gate refuses."""
+"""Sign-off: what a person reads first, who must be able to sign, and what is printed when a gate refuses."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def proposed() -> ControlLog:
 
 
 def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
-    """Who, why, the full digest, what changes as it was found here, the settings, and who must agree."""
+    """It shows the proposer, the reason, the full digest, the locally computed changes, and who must sign off."""
     log = proposed()
     assert log.state.proposed is not None
     changes = ["wider: rule `x` is gone", "setting `y` from `3` to `9`"]
@@ -56,32 +56,32 @@ def test_nothing_is_signed_unseen(as_json: bool) -> None:
         policy_activation._confirm_sign_off(Output(as_json), snapshot)
 
 
-def obeyed(**refused: str) -> CommandResult:
+def make_command_result(**refused: str) -> CommandResult:
     return CommandResult("c", ["0", "1"], [name for name in ("0", "1") if name not in refused], dict(refused), 0.1)
 
 
-def test_a_refusal_is_said_first_and_the_verb_fails(capsys: pytest.CaptureFixture[str]) -> None:
-    """What a gate does not obey is not said to hold."""
+def test_a_refusal_is_printed_and_the_command_fails(capsys: pytest.CaptureFixture[str]) -> None:
+    """A command that a gate refused is not reported as applied."""
     out = Output(as_json=False)
-    command_result = obeyed(**{"1": "unknown_key"})
+    command_result = make_command_result(**{"1": "unknown_key"})
     assert not print_refusals(out, command_result)
     assert "gate `1` refused the command as `unknown_key`" in capsys.readouterr().err
     with pytest.raises(typer.Exit) as ended:
         report_acknowledgements(out, command_result)
     assert ended.value.exit_code == 1
-    assert print_refusals(out, obeyed())
+    assert print_refusals(out, make_command_result())
     assert not print_refusals(out, CommandResult("c", ["0"], [], {}, 20.0))
 
 
 @pytest.mark.parametrize("code", ["stale_previous", "too_many_stops", "unusable_active"])
-def test_a_refusal_that_people_can_mend_says_how(code: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """It is more than a code."""
-    print_refusals(Output(as_json=False), obeyed(**{"0": code}))
+def test_a_fixable_refusal_comes_with_advice(code: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """The user gets the advice as well as the code."""
+    print_refusals(Output(as_json=False), make_command_result(**{"0": code}))
     assert REFUSAL_ADVICE[code] in capsys.readouterr().err
 
 
-def test_what_nobody_could_agree_to_is_not_published() -> None:
-    """Of the active bundle's people, without the operator: roles that only the new bundle gives do not count yet."""
+def test_a_bundle_that_nobody_could_sign_off_is_not_published() -> None:
+    """Signers come from the active bundle and exclude the operator. Roles from the new bundle do not count yet."""
     new = SnapshotTerms(sign_off_people=1, sign_off_roles=("security",), persons=persons(ken=("security",)))
     with pytest.raises(
         BadInput, match=r"1 with a role of security must sign this off.*publish the missing people first"
@@ -95,7 +95,7 @@ def test_what_nobody_could_agree_to_is_not_published() -> None:
 
 
 def test_a_bundle_that_would_lock_everybody_out_is_not_published() -> None:
-    """People without a key cannot sign, and a glass that nobody can break is none."""
+    """People without a key cannot sign, and `break_glass` needs somebody with both the role and a key."""
     keyless = SnapshotTerms(sign_off_people=2, persons=persons(ken=()))
     with pytest.raises(BadInput, match=r"`sign_off` asks for 2, .* add their `public_key`"):
         check_can_sign(None, keyless, OLGA.key_id, None)

@@ -1,4 +1,4 @@
-"""The log as sentences."""
+"""How events of the log are described as English sentences."""
 
 from __future__ import annotations
 
@@ -77,8 +77,8 @@ def test_what_clickhouse_stores_gives_the_same_sentence(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", EVENT_TYPES)
-def test_no_text_of_others_steers_a_terminal(name: str) -> None:
-    """Escape sequences, line ends, bidirectional and zero-width signs are spelt out in every sentence."""
+def test_text_in_an_event_cannot_control_the_terminal(name: str) -> None:
+    """Escape sequences, line breaks, and bidirectional and zero-width characters are escaped in every sentence."""
     for hostile in (ESCAPE, BIDI, "two\nlines", "\x9b2J"):
         expected = describe_event(sample_struct(EVENT_TYPES[name], hostile))
         assert expected.isprintable()
@@ -102,7 +102,7 @@ def test_every_outcome_has_its_own_words() -> None:
 
 
 def test_a_sentence_never_shows_sealed_bytes() -> None:
-    """A payload's bytes stand in no sentence."""
+    """No sentence contains a payload's bytes."""
     for cls in EVENT_TYPES.values():
         assert "0123456789abcdef" not in describe_event(sample_struct(cls, "thing"))
 
@@ -118,41 +118,41 @@ def test_a_decision_names_rule_and_reason() -> None:
         assert word in expected
 
 
-def test_a_result_says_whether_it_leaves() -> None:
+def test_a_result_says_whether_it_is_delivered() -> None:
     """A result that review kept back does not read as delivered."""
     event = sample_struct(Result, "thing")
     assert describe_event(event).endswith("is delivered to the agent")
     assert describe_event(msgspec.structs.replace(event, output=None)).endswith("is withheld")
 
 
-def test_people_stand_in_a_resolution() -> None:
+def test_a_resolution_names_its_reviewers() -> None:
     """Whoever decided is named."""
     event = sample_struct(Resolution, "thing")
     event.verdicts = [msgspec.structs.replace(event.verdicts[0], approver_id="rosa")]
     assert "by rosa" in describe_event(event)
 
 
-def test_long_text_is_cut_with_a_sign_of_it() -> None:
+def test_long_text_is_truncated_with_an_ellipsis() -> None:
     """A line stays a line: long texts end in three dots."""
     expected = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
     assert len(expected) < 1_000
     assert "xxx..." in expected
 
 
-def test_visible_keeps_other_alphabets() -> None:
+def test_escaping_keeps_other_alphabets() -> None:
     """Text in any language is shown as it is."""
     assert escape_line("Füße, 日本語, привет, ❤") == "Füße, 日本語, привет, ❤"
 
 
 @pytest.mark.parametrize("blank", ["\u3164", "\u2800", "\ufe0f", "\U000e0101", "\u034f"])
-def test_what_takes_no_ink_is_spelt_out(blank: str) -> None:
-    """Letters and marks that nobody sees carry words for a model past whoever reads it."""
+def test_invisible_characters_are_escaped(blank: str) -> None:
+    """Invisible characters could carry instructions for a model past a human reader."""
     for shown in (escape_line(f"a{blank}b"), escape_text(f"a{blank}b")):
         assert shown.isascii()
         assert (shown[:2], shown[-1]) == ("a\\", "b")
 
 
-def test_what_would_run_is_printed_to_its_end(capsys: pytest.CaptureFixture[str]) -> None:
-    """Whoever decides at a terminal is not shown a line that ends in three dots."""
+def test_a_payload_is_printed_in_full(capsys: pytest.CaptureFixture[str]) -> None:
+    """A reviewer at a terminal must not get a truncated payload."""
     print_block(Output(as_json=False), "payload", "x" * 400_000 + "rm -rf /")
     assert "rm -rf /" in capsys.readouterr().out

@@ -35,7 +35,7 @@ def check_staffing(workspace: PolicyWorkspace, *args: str, code: int = 0) -> tup
 
 
 def test_it_works_without_a_broker(workspace: PolicyWorkspace) -> None:
-    """It says so, and judges by what it is told: four people keep up with forty an hour, in 45 s each."""
+    """Without measurements it uses the given figures: four people keep up with forty requests an hour at 45 s each."""
     out, err = check_staffing(workspace, "--arrivals-per-hour", "40", "--handling-sec", "45")
     assert "no measurements" in err
     assert "targets: half of the requests within 15 min, 95 % within 30 min" in out
@@ -43,12 +43,12 @@ def test_it_works_without_a_broker(workspace: PolicyWorkspace) -> None:
     assert "too many" not in out
 
 
-def test_a_target_that_cannot_hold_is_exit_1_with_what_would_make_it(workspace: PolicyWorkspace) -> None:
+def test_an_unreachable_target_is_exit_1_with_advice(workspace: PolicyWorkspace) -> None:
     """The limit of the article's contract, and a queue with too much work."""
     out, _ = check_staffing(workspace, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
     assert "a reviewer with 40 requests has 45 s for each" in out
     assert "set `max_open_requests_per_reviewer` to 7 at most" in out
-    assert "\nops\tNO\t4\t80 (given)\t4 min (given)\tever longer\tever longer\t" in out
+    assert "\nops\tNO\t4\t80 (given)\t4 min (given)\tunbounded\tunbounded\t" in out
     assert "\t6\n" in out
 
 
@@ -83,11 +83,11 @@ def test_a_copy_of_the_log_says_what_came_and_what_is_held(workspace: PolicyWork
     [("--since", "yesterday"), ("--log", "p/money.yaml"), ("--handling-sec", "0"), ("--arrivals-per-hour", "nan")],
 )
 def test_what_cannot_be_used_is_exit_2(workspace: PolicyWorkspace, words: tuple[str, ...]) -> None:
-    """A text that is no time, a file that is no copy, no time at all for a decision, no number."""
+    """The cases: an invalid time, a file that is not a log copy, a handling time of zero, and NaN."""
     check_staffing(workspace, *words, code=2)
 
 
 def test_a_bundle_with_a_fault_is_exit_1(workspace: PolicyWorkspace) -> None:
-    """And one object for machines all the same."""
+    """`--json` still prints one object."""
     workspace.write("p/broken.yaml", BROKEN)
     assert answer_of(workspace, code=1)["ok"] is False

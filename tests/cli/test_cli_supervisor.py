@@ -1,4 +1,4 @@
-"""The supervisor: processes of their own, restarted, ready, ended with their parent. No Kafka is needed for that."""
+"""The supervisor starts and restarts processes, tracks their readiness, and ends them. These tests need no Kafka."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ def test_a_killed_process_is_restarted(make: Make) -> None:
 
 
 def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its work stands still, and nobody would notice: it is killed, and its log says by whom."""
+    """Otherwise its work would stall unnoticed. The supervisor kills it and notes that in the process's log."""
     monkeypatch.setattr(module, "UNREADY_SEC_MAX", 1.0)
     supervisor = make("still", "good")
     until(lambda: supervisor.status()[0].restarts == 1)
@@ -138,7 +138,7 @@ def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch:
 
 
 def test_restarts_slow_down(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each quick end doubles the wait before the next start."""
+    """Each early exit doubles the backoff before the next start."""
     monkeypatch.setattr(module, "BACKOFF_FIRST_SEC", 0.1)
     supervisor = make("good")
     started: list[float] = []
@@ -197,7 +197,7 @@ def test_processes_die_with_a_killed_parent(settings: Settings, tmp_path: Path) 
 
 
 def test_processes_come_back_after_their_fork_server_was_killed(make: Make) -> None:
-    """Nobody would hear of their end any more, so they end, and others take their places."""
+    """Their exits could no longer be observed, so they are ended and replaced."""
     supervisor = make("good")
     supervisor.wait_ready(20)
     before = psutil.Process(supervisor.pids()["good.0"])
@@ -219,7 +219,7 @@ def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
 
 
 def test_an_interrupt_of_the_terminal_reaches_the_parent_only(make: Make) -> None:
-    """Children stand in process groups of their own, so Ctrl-C lets the supervisor end them in order."""
+    """Children run in process groups of their own, so Ctrl-C lets the supervisor end them in order."""
     supervisor = make("good")
     supervisor.wait_ready(20)
     assert os.getpgid(supervisor.pids()["good.0"]) != os.getpgid(0)
@@ -235,8 +235,8 @@ def test_metrics_ports_do_not_shift(make: Make) -> None:
     assert [state.health_port for state in supervisor.status()] == [9112, 9132, 9113]
 
 
-def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A child reads the very settings of its parent from its environment, whatever the file in its folder says."""
+def test_all_settings_reach_a_child_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A child reads its parent's exact settings from the environment, whatever the file in its folder says."""
     settings = Settings(
         tenant="acme", run_dir=tmp_path / "r", pools=("deploy",), control_age_ms_max=2_000, attempts_max=7
     )
@@ -248,7 +248,7 @@ def test_settings_travel_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A long log is cut, one older part is kept."""
+    """A long log is rotated, and one older file is kept."""
     monkeypatch.setattr(module, "LOG_BYTES_MAX", 10)
     monkeypatch.setattr(module, "TRIM_TICKS", 2)
     supervisor = make("good")
@@ -273,6 +273,6 @@ def test_a_printed_line_is_in_the_log_at_once(settings: Settings, tmp_path: Path
 
 
 def test_an_unknown_process_is_named(make: Make) -> None:
-    """Killing what is not there says what there is."""
+    """Killing an unknown process raises an error that lists the known ones."""
     with pytest.raises(BadInput, match=r"good\.0"):
         make("good").kill("gate")

@@ -39,7 +39,7 @@ def test_the_gate_ends_and_the_job_waits(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With exit code 2, so that nobody restarts it. The way out that its message names works."""
+    """The gate exits with code 2, so that it is not restarted. The remedy in its error message works."""
     logins = kafka_dir / "logins.json"
     given = Settings(tenant="newer", bootstrap=broker.bootstrap, logins_file=logins, run_dir=tmp_path, sealing="none")
     settings = prepare(given, get_built_in_folder().parent / "first-agent").settings

@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 @pytest.fixture(scope="module")
 def up(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenant]:
-    """One of its own: these tests count what is in the log, change the policy, and end it."""
+    """A tenant of its own: these tests count what is in the log, change the policy, and end it."""
     with running_up(broker, kafka_dir, tmp_path_factory.mktemp("cli"), "cli") as tenant:
         yield tenant
 
@@ -84,7 +84,7 @@ def test_an_owner_does_not_approve_their_own_agents_job(cli: Cli) -> None:
 
 
 def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
-    """A constraint above the ceiling is refused; one below it is taken and stands in the grant."""
+    """A constraint above the ceiling is refused; one below it is accepted and appears in the grant."""
     job, request = cli.submit_held_job()
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=9000", "--as", "ken").code == 1
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=60", "--as", "ken").code == 0
@@ -118,7 +118,7 @@ def test_a_question_is_shown_and_answered(cli: Cli, up: Tenant) -> None:
     assert cli("approvals", "approve", request, "--as", "ken").code == 0
 
 
-def test_an_unknown_job_is_said_to_be_unknown(cli: Cli) -> None:
+def test_an_unknown_job_is_reported_as_unknown(cli: Cli) -> None:
     """No answer about a job is exit 4, in words that name both possible causes."""
     expected = cli("job", "status", "job-nobody", "--as", "deployer")
     assert expected.code == 4
@@ -150,7 +150,7 @@ def test_a_stop_pauses_its_scope_and_says_what_the_workers_answered(cli: Cli) ->
 
 
 def test_a_job_that_waits_for_a_person_is_over_once_it_is_revoked(cli: Cli) -> None:
-    """An approval afterwards permits nothing, and `control show` says who took it back."""
+    """An approval afterwards permits nothing, and `control show` lists the revocation."""
     job, request = cli.submit_held_job()
     revoked = cli("control", "revoke", f"job:deployer/{job}", "--reason", "leaked", "--json")
     assert revoked.json()["acknowledged"] == ["0"]
@@ -160,8 +160,8 @@ def test_a_job_that_waits_for_a_person_is_over_once_it_is_revoked(cli: Cli) -> N
     assert ended["outcome"]["outcome"] == "withdrawn"
 
 
-def test_one_goes_back_to_the_policy_before(cli: Cli, up: Tenant) -> None:
-    """Under the settings that hold; again goes forth again. Nobody breaks a glass that the policy does not have."""
+def test_a_rollback_restores_the_previous_policy(cli: Cli, up: Tenant) -> None:
+    """The current settings stay. An unknown snapshot is refused, and so is break-glass if the policy lacks it."""
     first = cli("control", "show", "--json").json()
     bundle = up.policies / "bundle.yaml"
     before = bundle.read_text()
@@ -177,7 +177,7 @@ def test_one_goes_back_to_the_policy_before(cli: Cli, up: Tenant) -> None:
     assert cli("control", "break-glass", "everything", "--reason", "fire", "--as", "ken").code == 2
 
 
-def test_the_tail_says_the_log_in_sentences(cli: Cli) -> None:
+def test_tail_prints_the_log_as_sentences(cli: Cli) -> None:
     """Sentences by default, JSON lines on request, filtered by agent and by queue; no sealed byte in either."""
     job, request = cli.submit_held_job()
     expected = cli("tail", "--from-beginning", "--no-follow").out
@@ -200,7 +200,7 @@ def test_the_tail_says_the_log_in_sentences(cli: Cli) -> None:
 
 
 def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenant) -> None:
-    """An operator gives an agent a level; without a reason, or of nobody's name, nothing is sent."""
+    """An operator gives an agent a level; without a reason, or with an invalid agent name, nothing is sent."""
     expected = cli("agents", "level", "deployer", "1", "--reason", "ran for a year elsewhere", "--json")
     assert expected.code == 0, expected
     actual = expected.json()
@@ -213,7 +213,7 @@ def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenan
 
 
 def test_an_incident_costs_the_level(cli: Cli) -> None:
-    """Reported by the monitor with a key here; another one has none, and an incident says what happened."""
+    """The local monitor's report demotes the agent. An unknown monitor, or an empty note, is refused."""
     expected = cli("agents", "incident", "deployer", "--kind", "safety", "--note", "it deployed on a Sunday", "--json")
     assert expected.code == 0, expected
     assert cli("agents", "incident", "deployer", "--kind", "safety", "--note", " ").code == 2
@@ -227,8 +227,8 @@ def test_an_incident_costs_the_level(cli: Cli) -> None:
     assert cli("agents", "level", "deployer", "7", "--preview").code == 2
 
 
-def test_a_finished_job_is_looked_at_found_wrong_and_counted(cli: Cli, up: Tenant, tmp_path: Path) -> None:
-    """A refund that must be looked at: its approver may not judge it, another person's word is a finding."""
+def test_a_sampled_job_is_found_wrong_and_counted_in_the_report(cli: Cli, up: Tenant, tmp_path: Path) -> None:
+    """The refund is always sampled. Its approver may not review it, and another person's verdict is a finding."""
     assert cli("audit", "report", "--since", "1d").code == 1  # nothing has finished yet
     order = '{"order":{"id":"o-1","total_usd":6000,"age_days":3},"customer":{"prior_refunds_this_quarter":0}}'
     expected = cli.submit_job("supporter", "job.support.refund", order)
@@ -253,11 +253,11 @@ def test_a_finished_job_is_looked_at_found_wrong_and_counted(cli: Cli, up: Tenan
     assert '"refunded": 1500' in shown
     assert (
         cli("approvals", "approve", request, "--choice", "wrong", "--as", "rosa").code == 2
-    )  # an error has a class and more
-    said_of_it = ("--class", "wrong-customer", "--severity", "high", "--reason", "paid to somebody else")
-    refused = cli("approvals", "approve", request, "--choice", "wrong", *said_of_it, "--as", "mei")
+    )  # `wrong` needs a class, a severity and a reason
+    error_details = ("--class", "wrong-customer", "--severity", "high", "--reason", "paid to somebody else")
+    refused = cli("approvals", "approve", request, "--choice", "wrong", *error_details, "--as", "mei")
     assert (refused.code, refused.out.startswith("refused [own_approval]")) == (1, True)
-    assert cli("approvals", "approve", request, "--choice", "wrong", *said_of_it, "--as", "rosa").code == 0
+    assert cli("approvals", "approve", request, "--choice", "wrong", *error_details, "--as", "rosa").code == 0
     page = tmp_path / "report.html"
     report = cli("audit", "report", "--since", "1d", "--html", str(page), "--json")
     assert report.code == 0, report
@@ -285,7 +285,7 @@ def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
 
 
 def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
-    """The key goes, the log says so; what nobody can see any more can only be denied; its decision is recomputed."""
+    """After its key is erased, the request can only be denied. `verify` still recomputes its decision."""
     job, request = cli.submit_held_job()
     asked = cli("erase", "--job", job, "--reason", "asked to")
     assert (asked.code, "give --yes" in asked.err) == (2, True)
@@ -301,8 +301,8 @@ def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     assert cli_result.json()["erased"]["Decision"] == 1
 
 
-def test_a_dead_letter_is_listed_shown_and_put_back(cli: Cli, up: Tenant) -> None:
-    """What cannot be read is kept whole; a replay writes the same bytes again, and they die again."""
+def test_a_dead_letter_is_listed_shown_and_replayed(cli: Cli, up: Tenant) -> None:
+    """An unreadable record is kept unchanged. A replay writes the same bytes to the original topic."""
     publisher = Publisher(up.settings(), "agent.researcher")
     publisher.publish("job.intents", b"researcher", b"rubbish\x1b[2J", (("x", b"y"),))
     publisher.close()
@@ -318,7 +318,7 @@ def test_a_dead_letter_is_listed_shown_and_put_back(cli: Cli, up: Tenant) -> Non
     assert cli("dead-letters", "0/4711").code == 2
 
 
-def test_the_reading_room_answers(cli: Cli) -> None:
+def test_audit_commands_query_clickhouse(cli: Cli) -> None:
     """A job's timeline begins with its intent; a query that writes is unusable input."""
     job, _ = cli.submit_held_job()
     rows = cli("audit", "job", job, "--wait", "20", "--json").json()["rows"]
@@ -368,7 +368,7 @@ def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
 
 
 def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Path) -> None:
-    """An action whose pool has no topic of grants is told to whoever publishes."""
+    """An action whose pool has no topic of grants causes a warning on publish."""
     folder = tmp_path / "pools"
     shutil.copytree(up.policies, folder)
     text = (folder / "actions.yaml").read_text().replace("pool: deploy ", "pool: moonbase ")
@@ -379,8 +379,10 @@ def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Pat
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 
-def test_an_auditor_checks_keeps_and_hands_over(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Log and reading room agree, a second look reads what is new only, the archive is read, a job fits in a folder."""
+def test_an_auditor_verifies_archives_and_exports_evidence(
+    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The log and ClickHouse agree, a second `verify` reads only new records, and archive and evidence work."""
     job, request = cli.submit_held_job()
     assert cli("approvals", "deny", request, "--reason", "not today", "--as", "ken").code == 0
     whole = cli("verify", "--checkpoint", "verified", "--clickhouse", "--json").json()

@@ -1,4 +1,4 @@
-"""What a user on a Mac does first, with the calls of Linux taken away in every Python process."""
+"""What a user on a Mac does first, with Linux-only calls removed in every Python process."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def running(folder: Path, environment: dict[str, str]) -> Iterator[subprocess.Po
 
 
 def test_up_a_worker_and_a_job_run_without_linux(tmp_path: Path) -> None:
-    """With its own Kafka, in a folder with a blank. No service crashes, and the worker warns that it cannot isolate."""
+    """With its own Kafka, in a path with a space. No service crashes, and the worker warns that it cannot isolate."""
     folder = tmp_path / "Jane Doe"
     folder.mkdir()
     environment = (

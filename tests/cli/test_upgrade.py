@@ -45,7 +45,7 @@ pytestmark = pytest.mark.campaign
 
 OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
 """No release has this format of the log yet. Once 0.3.0 is released, the default is its commit."""
-BESIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
+SIDE_BY_SIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
 WAIT_SEC: Final = 180.0
 AGENTS: Final = agent_names()[1:]
 """One for each partition, so that every member of a group has work."""
@@ -102,7 +102,7 @@ def new_processes(*names: str) -> Iterator[None]:
 
 
 def await_work(*instances: str) -> dict[str, int]:
-    """Wait until the gate and outputs of each instance have done new work; how many inputs each has had in all."""
+    """Wait until the gate and outputs of each instance have done new work. Return their input counts."""
 
     def processed() -> dict[str, int]:
         found = {}
@@ -119,7 +119,7 @@ def await_work(*instances: str) -> dict[str, int]:
 
 @contextmanager
 def repeating(*works: Callable[[], object]) -> Iterator[threading.Event]:
-    """Each work again and again in a thread of its own. A failure sets the event, and is raised at the end."""
+    """Call each function in a loop, in a thread of its own. A failure sets the event, and is raised at the end."""
     ended = threading.Event()
 
     def repeat(work: Callable[[], object]) -> None:
@@ -180,7 +180,7 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
             worker.start()
             staying.callback(worker.stop)
             first = await_work("0", "new")
-            assert not failed.wait(BESIDE_SEC)
+            assert not failed.wait(SIDE_BY_SIDE_SEC)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
             assert all(psutil.pid_exists(process["pid"]) for process in up.first_output["processes"].values())
             left_ms = time.time() * 1000
@@ -196,7 +196,7 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
 
 
 def each_job_once(settings: Settings, left_ms: float) -> str:
-    """Counts in the log, without `verify`. Returns figures; no time is asserted."""
+    """Check in the log, without `verify`, that each job ran once. Return latency figures, which are not asserted."""
     codec = Codec(get_registry(""))
     events: list[tuple[Any, int]] = [
         (codec.decode(record.value), record.timestamp_ms) for record in read_log(settings).records

@@ -15,7 +15,7 @@ from sluicegate.schemas.errors import BadInput
 
 
 def test_a_spend_says_what_is_left() -> None:
-    """Each budget counts for itself, down to nothing."""
+    """Each budget is counted separately, down to zero."""
     ledger = Ledger({"max_amount_usd": 100, "max_affected_rows": 3})
     assert ledger.spend("max_amount_usd", 40) == 60
     assert ledger.spend("max_amount_usd", 60) == 0
@@ -25,7 +25,7 @@ def test_a_spend_says_what_is_left() -> None:
 
 
 def test_more_than_is_left_takes_nothing_and_is_a_breach() -> None:
-    """What would exceed is refused whole, the rest stays for what fits; the breach is kept, once for each name."""
+    """A spend over the limit is refused whole and leaves the budget unchanged. The breach is recorded once."""
     ledger = Ledger({"max_amount_usd": 100})
     for _ in range(2):
         with pytest.raises(BudgetExceeded, match=r"`max_amount_usd` allows 100 more, not 100.5"):
@@ -70,7 +70,7 @@ NO_AMOUNTS: list[Any] = [
 
 @pytest.mark.parametrize("amount", NO_AMOUNTS)
 def test_what_is_no_amount_is_refused(amount: Any) -> None:
-    """Finite and from 0, of a number's type: whatever else a handler sends takes nothing and gives nothing."""
+    """An amount must be a finite, non-negative number. Any other value leaves the budget unchanged."""
     ledger = Ledger({"max_amount_usd": 100})
     with pytest.raises(BadInput):
         ledger.spend("max_amount_usd", amount)
@@ -79,14 +79,14 @@ def test_what_is_no_amount_is_refused(amount: Any) -> None:
         Ledger({"max_amount_usd": [amount] if amount is None else amount})  # type: ignore[dict-item]
 
 
-def test_a_budget_that_the_grant_does_not_limit_is_endless() -> None:
+def test_a_budget_that_the_grant_does_not_limit_is_unlimited() -> None:
     """A handler spends in the same way whether or not its grant sets the limit."""
     ledger = Ledger({"max_amount_usd": None})
     assert ledger.spend("max_amount_usd", 1e300) is None
 
 
 @pytest.mark.parametrize("name", ["max_ammount_usd", "", "x" * 5_000, "\x1b"])
-def test_an_unknown_name_is_no_endless_budget(name: str) -> None:
+def test_an_unknown_name_is_not_an_unlimited_budget(name: str) -> None:
     """A misspelt name is an error, not a way around the limit."""
     with pytest.raises(BadInput, match="this handler has `max_amount_usd`"):
         Ledger({"max_amount_usd": 100}).spend(name, 1)
@@ -115,7 +115,7 @@ def test_threads_cannot_spend_the_same_twice() -> None:
 
 
 @pytest.mark.parametrize(("amount", "expected"), [("60", 60), ("0.1", 0.1), ("1E+308", 10**308), ("0", 0)])
-def test_what_is_left_can_be_said_in_json(amount: str, expected: float) -> None:
+def test_the_remaining_amount_converts_to_a_json_number(amount: str, expected: float) -> None:
     """Whole amounts stay whole numbers, others become the nearest float."""
     actual = to_json_number(Decimal(amount))
     assert (actual, type(actual)) == (expected, type(expected))

@@ -50,7 +50,7 @@ def test_oversize_payload_is_not_sent() -> None:
 @pytest.mark.parametrize(
     "more", [{"risk_tags": "prod"}, {"confidence": 1.5}, {"confidence": float("nan")}, {"topic": ""}]
 )
-def test_argument_that_cannot_be_meant_is_named(more: dict[str, Any]) -> None:
+def test_invalid_argument_is_refused(more: dict[str, Any]) -> None:
     """A single string for a list of tags, a confidence outside 0 to 1 and an empty topic are errors."""
     with pytest.raises(BadInput):
         intent(**more)
@@ -64,7 +64,7 @@ def test_asking_for_a_person_needs_only_a_reason() -> None:
 
 
 def test_an_answer_too_long_is_not_sent() -> None:
-    """It would be refused: an answer is a few sentences, what is large is linked to."""
+    """The gate would refuse it. An answer is a few sentences, and large content should be linked."""
     question = OpenQuestion(job_id="j1", request_id="r1", question_id="q1", text="why now?")
     answer = build_answer(SIGNER, "default", "a", question, "a holiday")
     assert unseal(answer.answer)[0] == b'"a holiday"'

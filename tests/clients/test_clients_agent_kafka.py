@@ -65,7 +65,7 @@ def test_an_agent_keeps_nothing_of_jobs_that_nobody_waits_for(agent: Agent) -> N
 
 
 def test_gate_can_verify_what_an_agent_writes(settings: Settings, agent: Agent) -> None:
-    """An intent is signed by its agent over its exact bytes, stands under the agent's key, and carries its trace."""
+    """An intent is signed by its agent over its exact bytes, has the agent's id as its key, and carries its trace."""
     agent.submit("job.read", {"n": 1}, job_id="j1", traceparent="00-1-2-01")
     tail = Tail(settings, "gate", ("job.intents",), start="beginning")
     records: list[Record] = []
@@ -123,7 +123,7 @@ def test_refusal_of_a_forgery_under_my_id_is_ignored(agent: Agent, gate: RawClie
 
 
 def test_job_sent_again_after_its_end_gets_the_first_result(agent: Agent, gate: RawClient, outputs: RawClient) -> None:
-    """A caller that crashed sends the same job again and gets the result that stands further back in the log."""
+    """A caller that crashed sends the same job again and gets the earlier result from the log."""
     first = agent.submit("job.read", {"n": 1}, job_id="j1")
     allow(gate, first)
     at = outputs.write("job.results", "a", result())
@@ -180,11 +180,11 @@ def test_an_id_alone_finds_its_latest_job(
     states: list[str] = []
     see = Pending.apply
 
-    def see_and_look(pending: Pending, event: Event) -> None:
+    def apply_and_record_state(pending: Pending, event: Event) -> None:
         see(pending, event)
         states.append(pending.state)
 
-    monkeypatch.setattr(Pending, "apply", see_and_look)
+    monkeypatch.setattr(Pending, "apply", apply_and_record_state)
     with Agent(settings, "a") as other:
         outcome = (other.resume(Handle.of_job("a", "j1")) if from_start else other.find("j1")).result(WAIT_SEC)
     assert isinstance(outcome, Outcome)
@@ -245,7 +245,7 @@ def test_refused_cancellation_says_why(agent: Agent, gate: RawClient) -> None:
 
 
 def test_a_question_is_answered_in_one_line(agent: Agent, gate: RawClient) -> None:
-    """The author waits for a question as for a decision; the answer is a signed record, and the gate's word ends it."""
+    """The agent waits for a question as for a decision. Its answer is a signed record, which the gate confirms."""
     pending = agent.submit("job.read", {"n": 1}, job_id="j1")
     asked = decision("REQUIRE_APPROVAL", request_id="r1", cause=cause_of(pending), job_hash=pending.handle.job_hash)
     gate.write("job.decisions", "a", asked)

@@ -78,15 +78,15 @@ def get_request(fold: DeskFold, now_ms: int = 0, reader: str | None = None, requ
     return request
 
 
-def test_claim_is_over_by_the_readers_clock() -> None:
-    """Nobody writes that a lease ran out: who reads later sees the request free."""
+def test_claim_expires_by_the_readers_clock() -> None:
+    """No event marks the end of a lease. A later reader sees the request as unclaimed."""
     fold = desk(handled("claim", "rosa", until_ms=5_000))
     assert get_request(fold, 4_999).claims == (Claim("rosa", 5_000),)
     assert get_request(fold, 5_000).claims == ()
 
 
-def test_renewed_claim_is_one_moment() -> None:
-    """A page renews its claim every few minutes; the history tells of the first one."""
+def test_renewed_claim_is_one_history_entry() -> None:
+    """The web UI renews a claim every few minutes. The history shows only the first claim."""
     fold = desk(handled("claim", "rosa", 1_000, until_ms=5_000), handled("claim", "rosa", 4_000, until_ms=9_000))
     assert get_request(fold, 6_000).held_by("rosa")
     assert [moment.what for moment in get_request(fold).history] == ["opened", "claim"]
@@ -105,13 +105,13 @@ def test_hand_over_moves_the_claim_with_its_note() -> None:
 
 
 def test_snooze_gives_the_claim_back() -> None:
-    """Who puts a request off does not hold it, and is not offered it until then."""
+    """A reviewer who snoozes a request loses the claim, and is not offered it until the snooze ends."""
     fold = desk(handled("claim", "rosa", until_ms=5_000), handled("snooze", "rosa", 1_100, until_ms=9_000))
     assert (get_request(fold).claims, get_request(fold).snoozed) == ((), (Claim("rosa", 9_000),))
 
 
-def test_clocks_follow_extension_and_escalation() -> None:
-    """The deadline is the desk's latest word on it, and the ladder is told in order."""
+def test_deadlines_follow_extension_and_escalation() -> None:
+    """The deadline comes from the desk's latest event, and the queues are listed in escalation order."""
     fold = desk(handled("extend", "rosa", until_ms=2 * HOUR_MS))
     assert get_request(fold).expires_at_ms == 2 * HOUR_MS
     up = RequestEscalated(
@@ -145,7 +145,7 @@ def test_question_and_answer_are_shown_together() -> None:
         answer=seal(b'{"why":"a typo"}', b"s" * 16),
     )
     fold = desk()
-    fold.apply(answer, 4_000)  # stands on another topic than the question, and may be read first
+    fold.apply(answer, 4_000)  # is on another topic than the question, and may be read first
     fold.apply(handled("ask", "rosa", note="why so much?"))
     texts, request = fold.texts("r1"), get_request(fold)
     assert texts is not None
@@ -156,8 +156,8 @@ def test_question_and_answer_are_shown_together() -> None:
     assert (request.history[-1].what, request.history[-1].at_ms) == ("answered", 4_000)
 
 
-def test_second_look_before_the_grant_is_blind() -> None:
-    """Who decides next does not learn that, by whom or how it was decided; who gave the first verdict does."""
+def test_second_review_before_the_grant_is_blind() -> None:
+    """The second reviewer sees nothing of the first verdict. The first reviewer does."""
     first = (
         handled("claim", "rosa", until_ms=9_000),
         verdict_accepted_by("rosa", reason="looks right", still_needed=["x/y"]),
@@ -171,7 +171,7 @@ def test_second_look_before_the_grant_is_blind() -> None:
     assert [vote.person for vote in get_request(fold, reader="ken").votes] == ["rosa"]
 
 
-def test_second_look_afterwards_is_a_request_of_its_own() -> None:
+def test_second_review_afterwards_is_a_request_of_its_own() -> None:
     """The desk asks for no new request: the first one is shown again under another id, without its verdicts."""
     fold = desk(verdict_accepted_by("rosa"), second(before_grant=False, second_request_id="r2"), resolved())
     fold.apply(request_opened("r2", "leads", expires_at_ms=HOUR_MS))
@@ -184,14 +184,14 @@ def test_second_look_afterwards_is_a_request_of_its_own() -> None:
     assert (get_request(fold, reader="ken").by, get_request(fold, reader="rosa").by) == (None, "rosa")
 
 
-def test_whose_place_was_filled_is_not_offered_the_second_look() -> None:
-    """As the desk has it: the two never count as two."""
+def test_person_whose_deputy_decided_is_not_offered_the_second_review() -> None:
+    """As at the desk, a person and their deputy never count as two reviewers."""
     drawn = second(before_grant=False, second_request_id="r2")
     fold = desk(verdict_accepted_by("rosa", acting_for="mia"), drawn, resolved(), request_opened("r2"))
     assert get_request(fold, request_id="r2", reader="mia").excluded == ("mia", "rosa")
 
 
-def test_second_look_is_shown_whatever_is_read_first() -> None:
+def test_second_review_is_shown_whatever_is_read_first() -> None:
     """The request itself may be read after everything that became of it."""
     fold = DeskFold()
     events = (
@@ -206,7 +206,7 @@ def test_second_look_is_shown_whatever_is_read_first() -> None:
 
 
 def test_every_input_has_its_answer() -> None:
-    """Whoever wrote to the desk finds the answer at the place of what they wrote, whoever else asks."""
+    """The desk's answer to an input is found by that input's partition and offset."""
     rest = DutyChanged(**at(1, 5), duty_id="d", word="rest", person="rosa", by="person/rosa", until_ms=9)
     alarm = Alarmed(**at(1, 6), code="p95_wait", message="too slow")
     noted = Noted(**at(1, 7), kind="release", detail="not held")
@@ -248,15 +248,15 @@ def test_memory_is_bounded(monkeypatch: Any) -> None:
     assert [request.request_id for request in fold.closed()] == ["r9"]
 
 
-def test_rest_is_over_by_the_readers_clock() -> None:
-    """The desk says until when somebody rests, and whether it sent them itself."""
+def test_rest_ends_by_the_readers_clock() -> None:
+    """The event says until when a reviewer rests, and whether the desk imposed the rest."""
     fold = desk(DutyChanged(**at(1_000), duty_id="", word="rest", person="rosa", by=None, until_ms=5_000))
     assert (fold.record("rosa", 4_000).rests_until_ms, fold.record("rosa", 4_000).sent_by_desk) == (5_000, True)
     assert fold.record("rosa", 5_000).rests_until_ms is None
 
 
 def test_delegation_is_known_on_both_sides() -> None:
-    """Who is away sees their deputy, who acts sees for whom; it ends by its time or by a word."""
+    """The absent person and the deputy each see the other. Delegation ends at its time or by `undelegate`."""
     acts = DutyChanged(**at(1), duty_id="d", word="delegate", person="rosa", by="person/rosa", to="ken", until_ms=9)
     fold = desk(acts)
     assert [acting.person for acting in fold.record("rosa", 8).deputies] == ["ken"]
@@ -281,8 +281,8 @@ def test_record_times_a_verdict_from_when_it_came_into_view() -> None:
     assert actual == {"rosa": (1, 2_000, 1), "ken": (1, 20_000, 0), "mia": (0, None, 0)}
 
 
-def test_run_of_approvals_ends_with_a_pause() -> None:
-    """Denials neither count nor end a run; half an hour does, as at the desk."""
+def test_approval_streak_ends_after_a_gap() -> None:
+    """Denials neither count nor end a streak. A gap of half an hour ends it, as at the desk."""
     assert reviewer_record.STREAK_GAP_MS == desk_terms.REST_GAP_MS
     times = (10_000, 20_000, 30_000, 40_000 + reviewer_record.STREAK_GAP_MS)
     fold = desk(
@@ -295,7 +295,7 @@ def test_run_of_approvals_ends_with_a_pause() -> None:
 
 
 def test_disagreement_of_a_second_person_is_counted() -> None:
-    """A denial of the second look speaks against the first approval, whichever way the second look came."""
+    """Second reviews before and after the grant both count. A denial is a disagreement with the first approval."""
     before = desk(
         verdict_accepted_by("rosa"),
         second(before_grant=True),
@@ -322,7 +322,7 @@ CONTRACT = {
 
 
 def send_to_desk(world: World, event: Any, person: str = "ken") -> None:
-    """What a person says to the real desk."""
+    """Sign an event as a person, send it to the real desk, and run the steps."""
     world.signed(PEOPLE[person], "approval.verdicts", "desk", event)
     world.run()
 
@@ -355,7 +355,7 @@ def fold_of(world: World) -> DeskFold:
 
 @pytest.mark.parametrize("tier", ["high", "low"])
 def test_fold_knows_what_the_desk_knows(tier: Any) -> None:
-    """Claims, clocks, questions, votes and second looks of either kind, as the desk itself writes them."""
+    """Claims, deadlines, questions, votes and second reviews of either kind, as the desk itself writes them."""
     world = World(policy_files(**{"contract.json": json.dumps(CONTRACT)}))
     now_ms = world.log.clock_ms
     asked = msgspec.structs.replace(
@@ -380,8 +380,8 @@ def test_fold_knows_what_the_desk_knows(tier: Any) -> None:
     assert (fold.record("ken").second_reviews, fold.record("ken").disagreements) == (1, 1)
 
 
-def test_who_approves_several_at_once_does_not_say_that_they_saw_them_whole() -> None:
-    """A list shows a line of each. What could not be opened is said to be hidden, and the desk refuses it."""
+def test_batch_approval_does_not_set_shown_whole() -> None:
+    """A list shows one line per request. An undecryptable request gets `shown_whole=False`, which the desk refuses."""
     expected: list[Verdict] = []
 
     class View:

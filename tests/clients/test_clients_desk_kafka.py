@@ -60,7 +60,7 @@ def answer_to(event: Event, record: Record) -> Event:
 
 
 class Desk:
-    """Answers everything that people say, and remembers it."""
+    """A fake desk that accepts and records every input from reviewers."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._hand, self._gate = settings, RawClient(settings, "desk"), RawClient(settings, "gate")
@@ -134,7 +134,7 @@ def test_many_people_share_one_view(settings: Settings, desk: Desk, view: DeskVi
 
 
 def test_whoever_waits_hears_of_a_change(desk: Desk, view: DeskView) -> None:
-    """A page waits without asking again and again; when nothing happens it is told the same version."""
+    """The web UI waits without polling. If nothing changes, it gets the same version back."""
     view.refresh()
     before = view.await_change(0, 0)
     assert view.await_change(before, 0.01) == before
@@ -143,7 +143,7 @@ def test_whoever_waits_hears_of_a_change(desk: Desk, view: DeskView) -> None:
 
 
 def test_closed_view_keeps_nobody_waiting(settings: Settings) -> None:
-    """A page that ends lets go of those who wait for news or for an answer."""
+    """Closing the view wakes the threads that wait for a change or for an answer."""
     view = DeskView(settings)
     waiting = threading.Thread(target=view.await_change, args=(0, WAIT_SEC))
     waiting.start()
@@ -155,12 +155,12 @@ def test_closed_view_keeps_nobody_waiting(settings: Settings) -> None:
 
 
 def test_rest_is_answered(rosa: Reviewer) -> None:
-    """Words on duty have an answer like everything else."""
+    """A `Duty` event gets an answer like any other input."""
     assert rosa.rest(now_ms() + 60_000, "lunch").status == "accepted"
 
 
 def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
-    """Each request gets its own evidence; what was said at once has one batch id."""
+    """Each request gets its own evidence; verdicts that are sent together share one batch id."""
     for request_id in ("r1", "r2"):
         desk.asks(request_id)
     assert [answer.request_id for answer in rosa.deny_many(["r2", "r1", "r2"], "not on a Friday")] == ["r2", "r1"]
@@ -171,7 +171,7 @@ def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
 
 
 def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, rosa: Reviewer) -> None:
-    """What differs, or matters much, wants a look of its own: nothing is sent."""
+    """Requests that differ or are high-risk must be reviewed one by one, so nothing is sent."""
     desk.asks("r1")
     desk.asks("r2", topic="job.other")
     desk.asks("r3", tier="high")
@@ -188,7 +188,7 @@ def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, ros
 
 
 def test_approval_says_whether_all_of_it_could_be_shown(desk: Desk, rosa: Reviewer) -> None:
-    """What cannot be opened here was not seen; a denial needs no look."""
+    """Content that cannot be decrypted counts as not shown. A denial does not set `shown_whole`."""
     sealed = Sealed(algorithm="AES-256-GCM", key_id="nobody", nonce=b"n" * 12, content=b"c" * 40)
     desk.asks("r1")
     desk.asks("r2", context=sealed)

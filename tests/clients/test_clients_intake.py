@@ -43,8 +43,8 @@ def test_commit_while_the_window_is_read_again_forgets_nothing() -> None:
     assert [offset for offset in range(6) if third.add(at(offset))] == [3, 5]
 
 
-def test_record_met_twice_is_not_judged_twice() -> None:
-    """A record that comes again after a seek is passed over."""
+def test_record_read_twice_is_not_judged_twice() -> None:
+    """A record that is read again after a seek is skipped."""
     intake = PartitionState(5)
     assert intake.add(at(5))
     assert not intake.add(at(5))
@@ -58,8 +58,8 @@ def test_metadata_of_the_fullest_window_fits_the_broker() -> None:
     assert len(intake.compute_commit([10**15 + 10**9])[1]) < 4_096
 
 
-def test_metadata_of_another_hand_ends_the_worker() -> None:
-    """Who cannot read which grants are taken must not guess."""
+def test_unknown_offset_metadata_ends_the_worker() -> None:
+    """A worker that cannot read which grants are taken must not guess."""
     with pytest.raises(InvariantBroken, match="another version wrote it"):
         PartitionState(5, "something else")
 

@@ -18,8 +18,8 @@ def judged(
     return judge_grant(grant(**overrides), now_ms, seen, paused, tenant="default", pool="default", revoked=revoked)
 
 
-def test_sound_grant_starts_with_payload_and_constraints() -> None:
-    """A grant that is whole, in time, new and not paused starts, with the exact arguments that were judged."""
+def test_valid_grant_starts_with_payload_and_constraints() -> None:
+    """A grant that is intact, in time, new and not paused starts, with the exact arguments that were judged."""
     assert judged(constraints='{"rows_max":5}') == Start({"n": 1}, {"rows_max": 5})
 
 
@@ -41,13 +41,13 @@ def test_altered_grant_runs_nothing(altered: dict[str, Any]) -> None:
 
 
 def test_payload_of_an_unknown_envelope_runs_nothing() -> None:
-    """What cannot be opened cannot be checked, and is refused."""
+    """A payload that cannot be decrypted cannot be checked, so the grant is refused."""
     actual = judged(payload=Sealed(algorithm="rot13", key_id="", nonce=b"", content=b"x" * 40))
     assert isinstance(actual, Refuse)
     assert actual.code == "grant_unreadable"
 
 
-def test_erased_payload_takes_its_grant_back() -> None:
+def test_erased_payload_revokes_its_grant() -> None:
     """Nobody can run what was erased: the job ends as one that was revoked, not as one whose grant was bad."""
 
     class Erased(NoKeyring):
@@ -73,7 +73,7 @@ def test_misrouted_grant_is_refused(where: dict[str, Any]) -> None:
     assert actual.code == "grant_misrouted"
 
 
-def test_start_by_itself_is_still_in_time() -> None:
+def test_grant_may_start_exactly_at_its_start_by_time() -> None:
     """A grant may start at its start-by time and not a millisecond later."""
     assert isinstance(judged(now_ms=10_000), Start)
     assert judged(now_ms=10_001) == Lapse()
@@ -91,7 +91,7 @@ def test_paused_grant_lapses_in_its_time() -> None:
 
 @pytest.mark.parametrize("more", [{}, {"now_ms": 99_999}, {"paused": "everything"}])
 def test_revoked_grant_is_refused(more: dict[str, Any]) -> None:
-    """What an operator has taken back runs nothing, and its end does not wait for a resume or be called a lapse."""
+    """A revoked grant is refused as `revoked`, even if its scope is paused or its start-by time has passed."""
     assert judged(revoked="`operator/olga` revoked `agent:a`", **more) == Refuse(
         "revoked", "`operator/olga` revoked `agent:a`"
     )

@@ -48,7 +48,7 @@ def test_agent_may_have_an_ed25519_key(settings: Settings) -> None:
 
 
 def test_new_operator_is_trusted(settings: Settings) -> None:
-    """An operator's public key stands in the local trust file under its key id."""
+    """An operator's public key is in the local trust file under its key id."""
     keys.create_operator_key(settings, "o")
     trusted = keys.load_trusted_operators(settings)
     assert trusted["operator/o"].verify(b"m", keys.load_operator_signer(settings, "o").sign(b"m"))
@@ -62,7 +62,7 @@ def test_monitor_may_not_command(settings: Settings) -> None:
 
 
 def test_missing_key_says_what_to_do(settings: Settings) -> None:
-    """Who has no key is told which verb makes one."""
+    """The error names the command that creates the key."""
     with pytest.raises(BadInput, match="agents add a"):
         keys.load_agent_signer(settings, "a")
 

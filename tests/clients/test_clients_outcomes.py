@@ -28,7 +28,7 @@ def test_allowed_job_ends_with_its_result() -> None:
     assert (outcome.outcome, outcome.value, outcome.succeeded) == ("succeeded", {"rows": 3}, True)
 
 
-def test_result_met_before_its_decision_waits_for_it() -> None:
+def test_result_read_before_its_decision_waits_for_it() -> None:
     """Two topics have no common order: a result counts once the gate is known to have taken this submission."""
     job_fold = fold(result())
     assert job_fold.outcome is None
@@ -105,7 +105,7 @@ def test_decision_of_other_content_is_not_mine() -> None:
 
 
 def test_repeat_gets_the_first_answer_and_looks_for_its_end() -> None:
-    """A job sent again gets the first decision; its end stands further back in the log and is wanted."""
+    """A job sent again gets the first decision; the fold then asks for its end, which is earlier in the log."""
     job_fold = fold(repeated("succeeded"))
     assert job_fold.judged is not None
     assert job_fold.judged.again
@@ -134,7 +134,7 @@ def test_a_handle_stays_with_its_own_submission() -> None:
 
 
 def test_end_whose_result_is_gone_is_still_an_end() -> None:
-    """When nothing of this job stands where its result should be, the closing word alone is the answer."""
+    """If the result is missing at its offset, the `Closed` event alone gives the outcome."""
     job_fold = fold(
         decision(), closed("failed", cause=make_cause("job.results", 12), by="outputs", reason="attempts used up")
     )
@@ -149,7 +149,7 @@ def test_quarantined_result_is_waited_for() -> None:
     assert fold(decision(), result(None, safety="QUARANTINE")).outcome is None
 
 
-def test_refused_withdrawal_is_told_by_its_place() -> None:
+def test_refused_withdrawal_is_recognized_by_its_offset() -> None:
     """A cancellation that the gate refuses is told apart from the job's own end."""
     job_fold = JobFold(MINE)
     job_fold.withdrawal_sent(0, 9)
@@ -160,8 +160,8 @@ def test_refused_withdrawal_is_told_by_its_place() -> None:
     assert job_fold.not_cancelled.code == "started"
 
 
-def test_events_met_twice_change_nothing() -> None:
-    """Reading again from an older place gives the same answer."""
+def test_events_read_twice_change_nothing() -> None:
+    """Reading again from an older offset gives the same outcome."""
     once, twice = fold(decision(), result()), fold(decision(), result(), decision(), result())
     assert once.outcome == twice.outcome
 
@@ -198,7 +198,7 @@ def test_withdrawal_that_went_to_the_desk_is_not_refused() -> None:
 
 
 def test_an_open_question_is_the_first_that_nobody_answered() -> None:
-    """Answered, or overtaken by what the gate did next, it is open no more; the order of reading does not matter."""
+    """An answer or a later gate event closes a question. The order of reading does not matter."""
     asked = decision("REQUIRE_APPROVAL", request_id="r1")
     job_fold = fold(questioned("q2", 4), questioned("q1", 2), asked)
     assert job_fold.question is not None

@@ -18,7 +18,7 @@ def test_request_is_listed_once_the_desk_has_it() -> None:
 
 
 def test_order_of_the_two_topics_does_not_matter() -> None:
-    """The desk's word may be read before the request it is about."""
+    """`RequestOpened` may be read before the request that it refers to."""
     fold = DeskFold()
     fold.apply(request_opened())
     fold.apply(approval_request())
@@ -56,7 +56,7 @@ def test_losing_verdict_learns_who_won_and_when() -> None:
 
 
 def test_answer_to_another_verdict_is_not_mine() -> None:
-    """An answer is told by the place of the verdict it answers, not by ids that anyone may copy."""
+    """An answer is matched by the verdict's partition and offset, not by ids that anyone could copy."""
     fold = DeskFold()
     fold.apply(verdict_accepted(make_cause("approval.verdicts", 6)))
     assert fold.answer(0, 5) is None

@@ -110,7 +110,7 @@ def test_open_request_is_listed_and_shown(reviewer: Reviewer) -> None:
 
 
 def test_request_that_comes_later_is_listed(reviewer: Reviewer, settings: Settings, desk: RawClient) -> None:
-    """Each list is as of its call."""
+    """Each call returns the current list."""
     reviewer.requests()
     RawClient(settings, "gate").write("approval.requests", "desk", approval_request("r2"))
     desk.write("approval.events", "desk", request_opened("r2"))

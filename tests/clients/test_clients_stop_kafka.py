@@ -49,7 +49,7 @@ def handler(tmp_path: Path) -> WaitingHandler:
 
 @pytest.fixture
 def worker(settings: Settings, handler: WaitingHandler) -> Iterator[Worker]:
-    """It reads control itself, and has one slot: a job that runs leaves none free."""
+    """A worker that reads control commands itself. It has one slot, so one running job fills it."""
     worker = Worker(settings, "default", {"job.*": handler}, jobs_max=1)
     worker.start()
     yield worker
@@ -57,7 +57,7 @@ def worker(settings: Settings, handler: WaitingHandler) -> Iterator[Worker]:
 
 
 def command(settings: Settings, kind: Any, scope: str) -> str:
-    """An operator's signed command, as the command line writes it; its id."""
+    """Write an operator's signed command, as the command line does, and return its id."""
     event = Command(command_id=f"{kind} {scope}", kind=kind, scope=scope, by="operator/o", reason="drill")
     key, value = scope.encode(), Codec(get_registry("")).encode(event)
     topic = to_kafka_name(settings.tenant, "control.commands")

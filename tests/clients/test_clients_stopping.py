@@ -1,4 +1,4 @@
-"""How a running handler learns that it should stop, and what its command is answered; without Kafka."""
+"""How a running handler learns that it should stop, and how the stop command is answered; without Kafka."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def call(stopping: Stopping) -> Call:
 
 
 def nothing() -> None:
-    """Kills nobody."""
+    """A kill callback that does nothing."""
 
 
 def asked(kill: Any = nothing) -> tuple[Stopping, StopTracker]:
@@ -68,7 +68,7 @@ def ran(handler: Any, stopping: Stopping) -> Finished:
 
 
 def test_a_handler_learns_that_it_should_stop_and_why() -> None:
-    """`is_set` and `wait` tell; the reason names who, what and why."""
+    """`is_set` and `wait` return True. The reason names the operator, the scope and the operator's note."""
     stopping, _ = asked()
     assert stopping.is_set()
     assert stopping.wait(0.0)
@@ -84,7 +84,7 @@ def test_nobody_is_asked_without_a_command() -> None:
 
 
 def test_a_handler_that_raises_stopped_is_answered_as_stopped() -> None:
-    """The job's output says so, and that what it did outside stands."""
+    """The job's output says that it was stopped, and that its side effects are not undone."""
     stopping, answers = asked()
     done = ran(lambda item: item.stopping.check(), stopping)
     assert (done.succeeded, done.stopped, done.outcome) == (False, True, "stopped")
@@ -94,7 +94,7 @@ def test_a_handler_that_raises_stopped_is_answered_as_stopped() -> None:
 
 
 def test_stopped_that_nobody_asked_for_is_a_failure() -> None:
-    """A handler does not choose how its attempt is named."""
+    """A handler cannot choose the outcome of its attempt."""
 
     def handler(_: Call) -> None:
         raise Stopped
@@ -112,7 +112,7 @@ def paid_thrice(item: Call) -> Any:
 
 @pytest.mark.parametrize("handler", [lambda _: {"whole": True}, lambda item: item.stopping.is_set(), paid_thrice])
 def test_a_handler_that_returned_had_finished(handler: Any) -> None:
-    """Whether or not it looked, its work is done: nobody may say that it was stopped."""
+    """Its work is done whether or not it checked for a stop, so it is not reported as stopped."""
     stopping, answers = asked()
     done = ran(handler, stopping)
     assert (done.succeeded, done.outcome) == (True, "finished")
@@ -133,7 +133,7 @@ def test_a_handler_that_fails_while_it_is_asked_to_stop_is_answered_as_stopped()
 
 
 def test_a_handler_that_does_not_end_in_time_is_killed() -> None:
-    """Exactly once, after `STOP_WITHIN_SEC`; its end answers the command, and says how it came."""
+    """Exactly once, after `STOP_WITHIN_SEC`; the answer to the command says that it was killed."""
     kills: list[str] = []
     _, answers = asked(lambda: kills.append("killed"))
     assert answers.enforce_deadlines(100.0 + STOP_WITHIN_SEC - 0.001) == []
@@ -147,7 +147,7 @@ def test_a_handler_that_does_not_end_in_time_is_killed() -> None:
 
 
 def test_a_handler_that_even_killing_does_not_end_is_unknown() -> None:
-    """Exactly once, `KILLED_WITHIN_SEC` later; what it does later is told by its end."""
+    """The command is answered `unknown` once, after `KILLED_WITHIN_SEC`. A later exit adds no second answer."""
     _, answers = asked()
     last = 100.0 + STOP_WITHIN_SEC + KILLED_WITHIN_SEC
     assert answers.enforce_deadlines(last - 0.001) == []
@@ -157,7 +157,7 @@ def test_a_handler_that_even_killing_does_not_end_is_unknown() -> None:
 
 
 def test_each_command_is_answered_once() -> None:
-    """The same stop, met at every turn of the worker, asks once; another one is answered for itself."""
+    """The worker sees the same stop in every loop iteration but handles it once. A second stop gets its own answer."""
     _, answers = asked()
     answers.add_command(STOP, 105.0)
     answers.add_command(Stop("c2", "everything", 6, 0, "operator/olga", None), 105.0)
@@ -166,7 +166,7 @@ def test_each_command_is_answered_once() -> None:
 
 
 def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:
-    """What is started once a stopped scope goes on again is none of that stop's business."""
+    """A stop does not apply to an attempt that starts after the scope was resumed."""
     attempt = Attempt(grant(), (), 0.0, control_offset=5)
     assert attempt.control_offset == 5
     control = Control().state.__class__(stops=(STOP,))
@@ -176,8 +176,8 @@ def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:
 
 
 @pytest.mark.parametrize(("stopped", "outcome"), [(True, "stopped"), (False, "failed")])
-def test_a_stopped_attempt_ends_so_in_the_log(stopped: bool, outcome: str) -> None:
-    """An output that did not succeed, and an end in its own word."""
+def test_a_stopped_attempt_is_logged_as_stopped(stopped: bool, outcome: str) -> None:
+    """The `Output` has `succeeded=False`, and `Ended` distinguishes `stopped` from `failed`."""
     codec = Codec(get_registry(""))
     done = Finished(grant=grant(), succeeded=False, content=b"{}", detail="Stopped", stopped=stopped)
     output, ended = (codec.decode(out.value) for out in WorkerEvents(codec, "w1").build_output(done, ()))

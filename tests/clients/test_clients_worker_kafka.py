@@ -79,7 +79,7 @@ def has(grant_id: str, *names: str) -> Any:
     return lambda events: set(names) <= set(of_grant(events, grant_id))
 
 
-def test_granted_job_runs_and_its_output_stands_in_the_log(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
+def test_granted_job_runs_and_its_output_is_in_the_log(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
     """A grant becomes a start, and an output sealed and hashed, which ends the attempt."""
     gate.grant("g1")
     events = outputs.read_until(BOTH, has("g1", "Started", "Output"))
@@ -90,7 +90,7 @@ def test_granted_job_runs_and_its_output_stands_in_the_log(worker: Worker, gate:
 
 
 def test_a_second_start_waits_until_the_worker_is_ready(worker: Worker, settings: Settings) -> None:
-    """That it was ready before says nothing: here it cannot start, and says so. The third start forgets that."""
+    """Earlier readiness does not count: the second start fails with an error. The third start clears that failure."""
     worker.stop()
     folder = keys.get_keys_dir(settings)
     hidden = folder.rename(folder.with_name("hidden"))
@@ -124,10 +124,10 @@ def test_oversize_output_is_a_failure_before_it_is_produced(
     assert json.loads(unseal(output.output)[0])["error"]["type"] == "OutputTooLarge"
 
 
-def test_grant_met_too_late_lapses(
+def test_grant_read_too_late_lapses(
     worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
-    """A grant met after its start-by time commits `Lapsed`, and nothing runs."""
+    """A grant that is read after its start-by time commits `Lapsed`, and nothing runs."""
     gate.grant("g1", start_by_ms=now_ms() - 1)
     events = outputs.read_until(STARTS, has("g1", "Lapsed"))
     assert of_grant(events, "g1") == ["Lapsed"]
@@ -137,7 +137,7 @@ def test_grant_met_too_late_lapses(
 def test_slow_clock_starts_nothing_late(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
-    """The broker's append time has the last word: a start that it took too late ends as lapsed, and nothing runs."""
+    """The broker's append time decides: a start that was appended too late ends as lapsed, and nothing runs."""
     slow = worker_of(settings, calls, Control(), clock_ms=lambda: now_ms() - 60_000)
     slow.start()
     gate.grant("g1", start_by_ms=now_ms() - 1_000)
@@ -213,7 +213,7 @@ def test_paused_agent_waits_and_holds_up_nobody(
 
 
 def intent_of(agent_id: str) -> Any:
-    """A sound intent of another agent, for its payload and hash."""
+    """A valid intent of another agent, for its payload and hash."""
     from sluicegate.clients.jobs.intents import build_intent
     from sluicegate.streams.keys.identity import HmacKey
 
@@ -221,10 +221,10 @@ def intent_of(agent_id: str) -> Any:
     return build_intent(signer, "default", agent_id, "1", "job.read", {"n": 1}, payload_bytes_max=10_000, job_id="j1")
 
 
-def test_running_job_gives_signs_of_life(
+def test_running_job_sends_heartbeats(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
-    """A running attempt says within a third of its lease that it lives."""
+    """A running attempt sends a heartbeat within each third of its lease."""
     control = Control()
     control.state = control.state.__class__(settings=Settings(attempt_lease_sec=3).step_settings())
     worker = worker_of(settings, calls, control)
@@ -257,7 +257,7 @@ def test_worker_that_nobody_could_pause_does_not_start(tmp_path: Path, calls: Re
 
 
 def test_worker_that_trusts_no_gate_does_not_start(tmp_path: Path, calls: RecordingHandler) -> None:
-    """Without a gate's key it could believe no grant: it says so instead of refusing them all."""
+    """Without a gate's key it could verify no grant, so it fails at startup instead of refusing them all."""
     with pytest.raises(BadInput, match="lists no gate"):
         Worker(Settings(run_dir=tmp_path / "run", sealing="none"), "default", {"job.*": calls}).run()
 
@@ -265,7 +265,7 @@ def test_worker_that_trusts_no_gate_does_not_start(tmp_path: Path, calls: Record
 def test_a_grant_without_the_gates_signature_runs_nothing(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
-    """Whoever may write to the topic is not believed: only the key of a gate is."""
+    """Write access to the topic is not enough. A grant must be signed with a gate's key."""
     worker = Worker(settings, "default", {"job.*": calls}, control=Control())
     worker.start()
     gate.write("job.grants.default", "j-forged", grant(grant_id="forged", job_id="j-forged", tenant=settings.tenant))
@@ -305,7 +305,7 @@ def test_worker_obeys_the_operators_pause(
 def test_worker_outlives_a_commit_without_an_answer(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
-    """It takes a new connection by itself; what runs goes on, and nothing starts twice."""
+    """The worker reconnects. Running jobs continue, and nothing starts twice."""
     proxy = Proxy(settings.servers)
     worker = worker_of(settings.model_copy(update={"bootstrap": proxy.address}), calls, Control())
     worker.start()

@@ -38,7 +38,7 @@ Running = Callable[[Worker], tuple[Attempt, threading.Event]]
 
 
 class Grants:
-    """Grants that wait, as many as a test says; none can be taken for good."""
+    """A fake grant consumer with a fixed list of waiting grants."""
 
     def __init__(self, *waiting: WaitingGrant) -> None:
         self.waiting, self.assigned = list(waiting), True
@@ -57,7 +57,7 @@ class Grants:
 
 
 class RecordingTransactor:
-    """A transactor that remembers; one that takes grants aborts."""
+    """A fake transactor that records events, and aborts any transaction that takes grants."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
@@ -70,7 +70,7 @@ class RecordingTransactor:
 
 
 class SlowTransactor(RecordingTransactor):
-    """A transactor that takes grants, and something happens meanwhile."""
+    """A fake transactor that calls ``meanwhile`` during a commit that takes grants."""
 
     def __init__(self, meanwhile: Callable[[], object]) -> None:
         super().__init__()
@@ -90,7 +90,7 @@ def worker(control: Any) -> Worker:
 def run_iteration(
     of: Worker, grants: Grants, control: Any, written: RecordingTransactor | None = None
 ) -> RecordingTransactor:
-    """One turn of the worker."""
+    """Run one iteration of the worker's loop."""
     given: Any = RecordingTransactor() if written is None else written
     with_grants: Any = grants
     of._tick(given, with_grants, control)
@@ -100,7 +100,7 @@ def run_iteration(
 
 @pytest.fixture
 def running(sandboxed: World) -> Iterator[Running]:
-    """Gives a worker an attempt whose handler ends when it is asked to; and what says that it has ended."""
+    """A function that starts an attempt whose handler ends on request. It returns the attempt and an "ended" event."""
     begun: list[tuple[Attempt, threading.Event]] = []
 
     def run(of: Worker) -> tuple[Attempt, threading.Event]:
@@ -141,15 +141,15 @@ def test_a_worker_whose_reader_of_commands_has_died_ends(running: Running, busy:
 
 
 def signed(offset: int = 0, *, partition: int = 0, misplaced: bool = False) -> WaitingGrant:
-    """A sound grant in a record that the test's gate has signed."""
+    """A valid grant in a record that the test's gate has signed."""
     made, key = grant(), b"j1"
     value, topic = CODEC.encode(made), "job.grants.default"
     headers = build_signed_headers(GATE, to_kafka_name("default", topic), made, "r", 1, key, value)
     return WaitingGrant(Record(topic, partition, offset, key, value, headers, 1), made, misplaced)
 
 
-def test_a_grant_that_stands_in_another_place_runs_nothing() -> None:
-    """A signed grant that is copied to another partition would be met by another worker, which has not seen it."""
+def test_a_grant_in_the_wrong_partition_runs_nothing() -> None:
+    """A signed grant that is copied to another partition would be read by another worker, which has not seen it."""
     of, control = worker(Control()), ControlState()
     of._gates = {GATE.key_id: Ed25519Verifier(GATE.public())}
     assert isinstance(of._judge(signed(), 0, set(), control), Start)
@@ -167,7 +167,7 @@ def test_a_grant_that_stands_in_another_place_runs_nothing() -> None:
     ids=["paused", "revoked"],
 )
 def test_what_an_operator_stops_while_the_start_is_stored_does_not_run(told: ControlState) -> None:
-    """Kafka may need long for the commit; what the worker knew before it does not count any more."""
+    """The commit can be slow, so the worker checks the control state again after it."""
     control = Control()
     of = worker(control)
     of._gates = {GATE.key_id: Ed25519Verifier(GATE.public())}
@@ -182,7 +182,7 @@ def test_what_an_operator_stops_while_the_start_is_stored_does_not_run(told: Con
 
 
 class PayloadCounter(NoKeyring):
-    """Counts who asks for a payload."""
+    """Counts how often a payload is decrypted."""
 
     count = 0
 
@@ -192,7 +192,7 @@ class PayloadCounter(NoKeyring):
 
 
 def test_a_full_worker_asks_for_no_key() -> None:
-    """What waits for a place is opened once there is one. Each key costs a question, and many may wait."""
+    """A grant is decrypted only once a slot is free. Each key costs a request, and many grants may wait."""
     of, control = worker(Control()), ControlState()
     of._gates, of._keys = {GATE.key_id: Ed25519Verifier(GATE.public())}, (keys := PayloadCounter())
     assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Wait)
@@ -203,8 +203,8 @@ def test_a_full_worker_asks_for_no_key() -> None:
     assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Refuse)
 
 
-def test_what_runs_is_stopped_and_told_while_nothing_can_be_taken(running: Running) -> None:
-    """Transactions that take grants abort, turn after turn; stops and ends go on."""
+def test_stops_are_handled_and_answered_while_no_grant_can_be_taken(running: Running) -> None:
+    """Every transaction that takes grants aborts, but stops and ends are still written."""
     control = Control()
     of = worker(control)
     waiting = Grants(WaitingGrant(Record("job.grants.default", 0, 0, b"j1", b"no grant", (), 0), None))
@@ -218,7 +218,7 @@ def test_what_runs_is_stopped_and_told_while_nothing_can_be_taken(running: Runni
 
 
 def test_a_shorter_lease_holds_at_once_without_a_waiting_grant(running: Running) -> None:
-    """A sign of life that was due by the old lease would come after the new one had ended the attempt."""
+    """A heartbeat scheduled by the old lease would come after the new lease had expired."""
     control = Control()
     of = worker(control)
     attempt, _ = running(of)

@@ -29,8 +29,8 @@ def code(found: EnforcedLimits | Refuse) -> str:
     return found.code if isinstance(found, Refuse) else "runs"
 
 
-def test_a_grant_without_constraints_holds_to_nothing() -> None:
-    """No bound, the usual credentials, no endless list of what might have been."""
+def test_a_grant_without_constraints_sets_no_limits() -> None:
+    """The handler gets no limits and the default credentials."""
     assert plan_enforcement({}, {}, PLAIN) == EnforcedLimits()
 
 
@@ -79,7 +79,7 @@ def test_what_cannot_be_enforced_refuses_the_grant(constraints: dict[str, Any], 
 
 
 def test_no_built_in_constraint_is_forgotten() -> None:
-    """Each built-in type is enforced by the worker or refused: none passes by without a word."""
+    """Each built-in type is enforced by the worker or refused: none is silently ignored."""
     values = {"number": 1, "integer": 1, "boolean": True, "list": ["a.example"]}
     passed = {
         name
@@ -148,8 +148,8 @@ def test_entries_can_be_counted() -> None:
     assert code(plan_enforcement({"max_affected_users": 1}, {"to": ["a", "b"]}, mail)) == "constraint_exceeded"
 
 
-def test_what_the_handler_enforces_is_its_own_word() -> None:
-    """It runs, and the log says which constraints only the handler keeps to."""
+def test_constraints_that_the_handler_enforces_are_trusted() -> None:
+    """The grant runs, and the log lists the constraints that only the handler enforces."""
     own = build_capability("own", enforces=("path_allowlist", "may_write", "unused"))
     terms = plan_enforcement({"path_allowlist": ["/a"], "may_write": False}, {}, own)
     assert terms == EnforcedLimits(by_handler=("may_write", "path_allowlist"))
@@ -168,7 +168,7 @@ CHOICES: list[tuple[dict[str, Any], tuple[str, ...], str]] = [
 def test_true_constraints_choose_one_credential_set(
     constraints: dict[str, Any], sets: tuple[str, ...], chosen: str
 ) -> None:
-    """The names of those that are true, sorted and joined; no true one, the usual set."""
+    """The set's name is the true constraints, sorted and joined with `+`. With none, the default set is used."""
     assert plan_enforcement(constraints, {}, PLAIN, sets) == EnforcedLimits(credential_set=chosen)
 
 
@@ -178,8 +178,8 @@ def test_two_sets_are_not_the_set_of_both() -> None:
     assert code(actual) == "constraint_unenforceable"
 
 
-def test_the_narrower_credentials_go_before_the_handlers_word() -> None:
-    """A handler that says it is read-only gets the read-only set where there is one, else its word is all there is."""
+def test_narrower_credentials_take_precedence_over_the_handlers_claim() -> None:
+    """A handler that declares `read_only` gets the read-only set if there is one. Otherwise it is trusted."""
     own = build_capability("own", enforces=("read_only",))
     with_set = plan_enforcement({"read_only": True}, {}, own, ("", "read_only"))
     assert with_set == EnforcedLimits(credential_set="read_only")
@@ -203,8 +203,8 @@ def test_the_narrower_credentials_go_before_the_handlers_word() -> None:
         {"enforces": ("a b",)},
     ],
 )
-def test_a_registration_that_could_not_mean_what_it_says_is_refused(registration: dict[str, Any]) -> None:
-    """No path, no name, one text for a list, a lower limit, or what the worker enforces itself."""
+def test_an_invalid_registration_is_refused(registration: dict[str, Any]) -> None:
+    """The cases: a bad path or name, a string in place of a list, a lower limit, or a worker-enforced constraint."""
     with pytest.raises(BadInput):
         build_capability("job.*", **registration)
 
@@ -219,7 +219,7 @@ def test_credentials_that_no_grant_could_choose_are_refused(name: str) -> None:
 
 
 def test_sets_are_known_by_name() -> None:
-    """What a worker has is the names; the credentials stay where they are."""
+    """The check returns only the names of the sets, not the credentials."""
     assert check_credential_sets(None) == frozenset()
     assert check_credential_sets({"": {"key": "k"}, "dry_run+read_only": {}}) == {"", "dry_run+read_only"}
 
@@ -229,7 +229,7 @@ PATHS = ["a", "$.a", "a.b", "a[0]", "a[0].b", "a.#", "#", "a[00]", ".a", "a.", "
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_path_means_what_it_means_in_policies(path: str) -> None:
-    """Worker and gate read the same place: the same paths are paths, and each finds the same."""
+    """The worker and the gate accept the same paths, and read the same values from them."""
     if check_path(path) is not None:
         with pytest.raises(BadInput):
             build_capability("x", limits={"max_amount_usd": path})

@@ -18,7 +18,7 @@ def handlers() -> Handlers:
 
 
 def held(constraints: str) -> Start | Refuse:
-    """A whole grant, judged and then held to its constraints; its payload is {"n": 1}."""
+    """Judge a valid grant and apply its constraints; its payload is {"n": 1}."""
     judged = judge_grant(grant(constraints=constraints), 5_000, (), None, tenant="default", pool="default")
     assert isinstance(judged, Start)
     return handlers().apply_constraints(0, judged)
@@ -33,8 +33,8 @@ def held(constraints: str) -> Start | Refuse:
         ('{"network_allowlist":["*"]}', "constraint_unenforceable"),
     ],
 )
-def test_a_grant_that_cannot_be_held_starts_nothing(constraints: str, code: str) -> None:
-    """The code says whose turn it is: the argument was too large, or the worker cannot enforce the constraint."""
+def test_a_grant_with_an_exceeded_or_unenforceable_constraint_starts_nothing(constraints: str, code: str) -> None:
+    """The code gives the cause: the argument was too large, or the worker cannot enforce the constraint."""
     actual = held(constraints)
     assert isinstance(actual, Refuse)
     assert actual.code == code

@@ -23,7 +23,7 @@ def test_a_handler_runs_in_a_process_and_its_value_comes_back(any_isolation: Wor
 
 
 def test_a_coroutine_function_is_awaited(any_isolation: World) -> None:
-    """A handler may be one."""
+    """A handler may be an `async def` function."""
     assert any_isolation.run("coroutine", 3).value == {"waited": 3}
 
 
@@ -45,13 +45,13 @@ def test_a_handler_gets_the_whole_call(sandboxed: World) -> None:
     ],
 )
 def test_what_a_handler_raises_is_its_failure(any_isolation: World, name: str, kind: str) -> None:
-    """With its kind; what it returned and cannot be an output is one too."""
+    """The failure has the exception's type. A return value that cannot be an output is a failure too."""
     handler_run = any_isolation.run(name)
     assert (handler_run.word, handler_run.error) == ("failed", kind)
 
 
 def test_an_output_above_the_grant_s_own_limit_is_a_breach(sandboxed: World) -> None:
-    """It is refused, and told."""
+    """The output is refused, and the breach is reported."""
     handler_run = sandboxed.run("noop", "x" * 100, terms=EnforcedLimits(output_bytes_max=50))
     assert (handler_run.word, handler_run.error) == ("failed", "OutputTooLarge")
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_output_bytes", True)]
@@ -76,7 +76,7 @@ def test_a_crash_is_a_failure_that_says_how(any_isolation: World, name: str, wor
 def test_what_overruns_is_asked_and_then_killed(
     sandboxed: World, unsandboxed: World, name: str, namespaces: bool
 ) -> None:
-    """At `max_runtime_sec` it is asked, `KILL_AFTER_SEC` later it is gone, whatever it ignores meanwhile."""
+    """The handler is asked to stop at `max_runtime_sec`, and killed `KILL_AFTER_SEC` later, whatever it ignores."""
     handler_run = (sandboxed if namespaces else unsandboxed).run(name, terms=BRIEF)
     assert (handler_run.word, handler_run.error) == ("overran", "Overran")
     assert handler_run.took_sec >= SHORT + KILL_AFTER_SEC
@@ -84,7 +84,7 @@ def test_what_overruns_is_asked_and_then_killed(
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_runtime_sec", False)]
 
 
-def test_whoever_kills_it_cannot_be_stopped_from_inside(sandboxed: World) -> None:
+def test_a_handler_cannot_stop_the_process_that_kills_it(sandboxed: World) -> None:
     """A signal to its parent has no effect: that is process 1 of the namespace."""
     handler_run = sandboxed.run("frozen_parent", terms=BRIEF)
     assert (handler_run.word, handler_run.cut_short) == ("overran", True)
@@ -97,7 +97,7 @@ def test_what_is_returned_after_the_bound_is_not_taken(any_isolation: World) -> 
 
 
 def test_a_handler_within_its_bound_has_not_overrun(any_isolation: World) -> None:
-    """The bound costs nothing."""
+    """A handler that finishes within its runtime limit causes no breach."""
     handler_run = any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=20))
     assert (handler_run.word, handler_run.breaches) == ("finished", [])
 
@@ -105,7 +105,7 @@ def test_a_handler_within_its_bound_has_not_overrun(any_isolation: World) -> Non
 @pytest.mark.parametrize(
     "name", ["detaches", "detaches_and_overruns", "detaches_and_crashes", "starts_a_program", "leaves_a_thread"]
 )
-def test_nothing_of_it_runs_on(any_isolation: World, tmp_path: Path, name: str) -> None:
+def test_no_process_or_thread_outlives_the_attempt(any_isolation: World, tmp_path: Path, name: str) -> None:
     """A detached grandchild in its own session, a program, a thread: gone once the attempt has ended."""
     file = tmp_path / "ticks"
     any_isolation.run(name, str(file), terms=BRIEF)
@@ -125,13 +125,13 @@ def test_the_kernel_allows_a_few_more_processes_than_the_limit(sandboxed: World)
 
 
 def test_killing_everything_kills_the_handler_alone(sandboxed: World) -> None:
-    """What it can signal is what it made: the worker answers the next one."""
+    """A handler can signal only its own processes, so the worker still runs the next attempt."""
     sandboxed.run("kills_everything")
     assert sandboxed.run("noop").word == "finished"
 
 
 def test_a_handler_that_is_asked_stops(any_isolation: World) -> None:
-    """By `wait` and `check`; the output says that what it did stands."""
+    """It notices through `wait` and `check`. The output says that its changes are not undone."""
     handler_run = any_isolation.run(
         "patient", during=lambda process: process.request_stop("`operator/olga` stopped `agent:a`")
     )
@@ -165,7 +165,7 @@ def test_a_killed_handler_is_gone(any_isolation: World) -> None:
 
 
 def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_path: Path) -> None:
-    """The end of the worker's zygote is the end of whatever it had begun."""
+    """When the worker's zygote ends, every process that it started ends too."""
     file = tmp_path / "ticks"
     world = World(True, run_dir)
     process = world.process("ticks_and_notes", str(file), on_note=lambda _: world.zygote.close())
@@ -177,7 +177,7 @@ def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_pat
 
 
 def test_what_a_handler_prints_goes_where_the_worker_says(any_isolation: World) -> None:
-    """Its own words and its children's; without a log nowhere."""
+    """The log gets the output of the handler and its children. Without a log, the output is discarded."""
     printed: list[bytes] = []
     assert any_isolation.run("prints", log=printed.append).word == "finished"
     assert b"".join(printed).split(b"\n") == [b"said aloud", b"by a child", b"and as an error", b""]
@@ -204,8 +204,8 @@ def test_a_cell_in_which_something_is_left_is_used_no_more(sandboxed: World) -> 
 
 
 @pytest.mark.parametrize("what", ["signals", "limit"])
-def test_no_handler_spoils_process_one_for_the_next(sandboxed: World, what: str) -> None:
-    """Signals do not reach it, nor do priorities. Who lowers its limits ends the cell with the attempt."""
+def test_no_handler_damages_pid_1_for_the_next(sandboxed: World, what: str) -> None:
+    """Signals and priority changes do not reach PID 1. If a handler lowers its rlimits, the cell is replaced."""
     before = sandboxed.run("pid").value
     refused = sandboxed.run("meddles_with_process_one", what).value
     assert [item.split()[0] for item in refused] == ["PermissionError"] * 3

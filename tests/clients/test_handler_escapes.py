@@ -77,8 +77,8 @@ def test_a_handler_gets_a_scrubbed_environment(
     assert value["now"]["HANDED_ON"] == "yes"
 
 
-def test_a_network_s_handler_is_told_of_its_proxy_alone(sandboxed: World) -> None:
-    """All names of the variable lead to the inner loopback, and nothing is exempt."""
+def test_a_handler_with_a_network_allowlist_gets_only_its_own_proxy(sandboxed: World) -> None:
+    """All proxy variables point to the sandbox's loopback, and there is no `NO_PROXY`."""
     now = sandboxed.run("environment", terms=CLOSED).value["now"]
     proxies = {name for name in now if name.lower().endswith("_proxy")}
     assert proxies == {"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy"}
@@ -93,7 +93,7 @@ def test_the_run_folder_cannot_be_seen(sandboxed: World, run_dir: Path) -> None:
 
 
 def test_a_file_can_be_hidden_too(sandboxed: World, run_dir: Path, tmp_path: Path) -> None:
-    """Logins may lie elsewhere; what is not there yet is passed over."""
+    """The logins file may be outside the run folder. A path that does not exist yet is skipped."""
     logins = tmp_path / "logins.json"
     logins.write_text("a password")
     process = sandboxed.process("reads", str(logins))
@@ -103,14 +103,14 @@ def test_a_file_can_be_hidden_too(sandboxed: World, run_dir: Path, tmp_path: Pat
     assert bytes(expected.content) == b'""'
 
 
-def test_the_cover_cannot_be_taken_off(sandboxed: World, run_dir: Path) -> None:
+def test_the_mount_that_hides_the_run_folder_cannot_be_removed(sandboxed: World, run_dir: Path) -> None:
     """No right to mount, and no further user namespace in which there would be one."""
     value = sandboxed.run("uncover", str(run_dir)).value
     assert value.pop("secret").startswith("FileNotFoundError")
     assert "done" not in value.values(), value
 
 
-def test_a_handler_holds_no_rights_and_gets_none(sandboxed: World) -> None:
+def test_a_handler_has_no_capabilities_and_gains_none(sandboxed: World) -> None:
     """Also what it executes as user 0 of its namespace; no core dump; no device."""
     value = sandboxed.run("rights").value
     assert value["held"] == ["0000000000000000"] * 5
@@ -124,7 +124,7 @@ def test_a_handler_holds_no_rights_and_gets_none(sandboxed: World) -> None:
 
 
 def test_no_new_privileges_holds_without_namespaces(unsandboxed: World) -> None:
-    """So does the bound of core dumps."""
+    """The core dump limit also applies without them."""
     value = unsandboxed.run("rights_outside").value
     assert value == {"no new": "1", "core": 1}
 
@@ -166,8 +166,8 @@ def test_there_is_no_way_out_of_the_network(sandboxed: World, listeners: Listene
     assert len(value) >= 20
 
 
-def test_the_attempt_can_fail(unsandboxed: World, listeners: Listeners) -> None:
-    """The same handler without namespaces reaches what listens here: the test above says something."""
+def test_the_network_probe_succeeds_without_namespaces(unsandboxed: World, listeners: Listeners) -> None:
+    """This is the control for the test above: without namespaces, the same handler reaches the host's listeners."""
     value = unsandboxed.run("network", [listeners.port, listeners.path, listeners.abstract]).value
     for name in ("tcp to the host's loopback", "unix socket by path", "abstract unix socket", "datagram from a pair"):
         assert value[name].startswith("got"), name
@@ -195,7 +195,7 @@ def test_another_process_cannot_speak_for_an_attempt(sandboxed: World) -> None:
 
 
 def test_the_proxy_lets_out_what_is_listed(any_isolation: World) -> None:
-    """A listed address answers through it; another is refused, and the refusal told."""
+    """A listed address answers through it; another is refused and reported as a breach."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         answering = subprocess.Popen(

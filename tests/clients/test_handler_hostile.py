@@ -1,4 +1,4 @@
-"""Handlers that turn on whatever bounds them: their keeper, process 1 of their namespace, the worker and its files."""
+"""Handlers that attack what confines them: their monitor process, PID 1, the worker and its files."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ BRIEF = EnforcedLimits(runtime_sec_max=0.5)
     ],
 )
 def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tmp_path: Path, name: str) -> None:
-    """Whoever it stops, starves or deceives, it ends with all its children, long before it wants to."""
+    """Whichever process it stops, starves or deceives, the handler and all its children are ended early."""
     handler_run = sandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
     assert handler_run.word in ("overran", "failed")
     assert handler_run.cut_short
@@ -84,8 +84,8 @@ def test_threads_count_as_processes(any_isolation: World) -> None:
 
 
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])
-def test_a_long_time_is_a_time(any_isolation: World, runtime: float) -> None:
-    """A limit of a month, or of ages, is none that a wait could not take."""
+def test_a_very_long_runtime_limit_works(any_isolation: World, runtime: float) -> None:
+    """A limit of a month or more does not overflow the timeout of a wait."""
     assert any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=runtime)).word == "finished"
 
 
@@ -101,7 +101,7 @@ FREE_TEXT = [
 
 @pytest.mark.parametrize("words", FREE_TEXT)
 def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words: str) -> None:
-    """The kind of a failure stands in the log for all to read, and must fit into a record: a short name or nothing."""
+    """The error kind is in the log unencrypted and must fit into a record, so only a short name is accepted."""
     content = words.encode()
     handler_run = sandboxed.run(
         "says", (len(content).to_bytes(4, "big") + content).hex(), terms=EnforcedLimits(runtime_sec_max=5)
@@ -110,20 +110,20 @@ def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words
     assert len(handler_run.done.content) < 500
 
 
-def test_a_failure_of_an_odd_name_is_an_exception(sandboxed: World) -> None:
-    """What its class is called cannot be said in the log, so it is called by what it is."""
+def test_an_error_with_an_invalid_class_name_is_logged_as_exception(sandboxed: World) -> None:
+    """The class name is not allowed in the log, so `Exception` replaces it."""
     assert sandboxed.run("raises_an_odd_kind").error == "Exception"
     assert len(ERROR_KIND_PATTERN) < NAME_CHARS_MAX
 
 
-def test_who_answers_itself_has_spent_nothing_more(sandboxed: World) -> None:
-    """The ledger is the worker's: a forged answer changes what the handler believes, and the try is told."""
+def test_a_forged_budget_answer_does_not_raise_the_budget(sandboxed: World) -> None:
+    """The worker keeps the ledger. A forged answer only misleads the handler, and the breach is reported."""
     handler_run = sandboxed.run("answers_itself", terms=EnforcedLimits(budget={"max_affected_rows": 5}))
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
 
 
 def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
-    """Somebody outside who goes on writing, as the handler or into its log, is not listened to forever."""
+    """An outside process keeps writing to the handler's pipes, but the worker stops reading and returns."""
     over = threading.Event()
 
     def write_on(listener: socket.socket) -> None:
@@ -160,8 +160,8 @@ def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
     assert len(actual) == 1
 
 
-def test_what_is_left_in_a_pipe_is_read_to_an_end(sandboxed: World) -> None:
-    """More than a pipe can hold is not what its process had said before it ended."""
+def test_draining_a_pipe_is_bounded(sandboxed: World) -> None:
+    """Bytes beyond the pipe's capacity cannot come from the ended process, so reading stops there."""
     reads: list[int] = []
 
     def take() -> bool:
@@ -183,7 +183,7 @@ def test_the_kernel_s_keys_are_kept_from_it(any_isolation: World) -> None:
 
 
 def test_the_kernel_ends_a_handler_before_the_worker(any_isolation: World) -> None:
-    """When the machine's memory is used up it is the one to go."""
+    """The handler has the highest OOM score, so the OOM killer picks it first."""
     assert any_isolation.run("memory_first").value == 1_000
 
 
@@ -196,7 +196,7 @@ def test_process_1_cannot_be_looked_into(sandboxed: World) -> None:
 
 
 def test_newer_calls_mount_nothing(sandboxed: World, run_dir: Path) -> None:
-    """Neither from this namespace nor from one of a child; the cover cannot be renamed or removed either."""
+    """Neither from this namespace nor from one of a child; the hiding mount cannot be renamed or removed either."""
     value = sandboxed.run("newer_mounts", str(run_dir)).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
@@ -222,7 +222,7 @@ def apart(tmp_path: Path) -> Iterator[World]:
 
 
 def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
-    """Neither to who moves the folder above it, nor to the next attempt, which gets no process then."""
+    """The handler that moves its parent folder cannot see it. The next attempt then gets no process."""
     later = apart.process("reads", f"{apart.run_dir.parent}.moved/run/secret")
     assert apart.run("moves_the_run_folder", str(apart.run_dir)).value == []
     later.start()
@@ -231,8 +231,8 @@ def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
     assert "was replaced" in ending.ended.detail
 
 
-def test_what_is_hidden_may_hold_what_is_hidden(sandboxed: World, run_dir: Path) -> None:
-    """The logins lie in the run folder as a rule, and each is named."""
+def test_hidden_paths_may_be_nested(sandboxed: World, run_dir: Path) -> None:
+    """The logins file is usually inside the run folder, and both paths are listed as hidden."""
     process = sandboxed.process("run_folder", str(run_dir))
     process._hidden = [record_hidden_path(run_dir), record_hidden_path(run_dir / "secret")]
     process.start()
@@ -242,7 +242,7 @@ def test_what_is_hidden_may_hold_what_is_hidden(sandboxed: World, run_dir: Path)
 
 
 def test_a_log_that_was_taken_away_is_written_to_no_other_file(tmp_path: Path) -> None:
-    """A handler may remove the file: what is printed then must not go to whatever has its number next."""
+    """A handler may remove the file: what is printed then must not go to the next file with that descriptor."""
     path = tmp_path / "handlers.log"
     log = HandlerLog(path, bytes_max=10)
     log.write(b"12345678")

@@ -47,7 +47,7 @@ def closure(factor: int) -> Callable[[Call], Any]:
 
 
 @pytest.mark.parametrize("handler", [lambda call: call.payload * 3, closure(3)])
-def test_a_lambda_and_a_closure_are_brought_by_value(handler: Callable[[Call], Any]) -> None:
+def test_a_lambda_and_a_closure_are_pickled_by_value(handler: Callable[[Call], Any]) -> None:
     """With what they close over; a coroutine function too."""
     assert value_of(handler, 14) == b"42"
 
@@ -91,15 +91,15 @@ SCRIPT = textwrap.dedent(
 
 
 def test_a_script_without_a_guard_runs_once(tmp_path: Path) -> None:
-    """What stands in `__main__` goes by value with all it names; the script is not run again in another process."""
+    """A handler in `__main__` is pickled by value with its globals, so the script does not run a second time."""
     script = tmp_path / "script.py"
     script.write_text(SCRIPT)
     done = subprocess.run([sys.executable, str(script)], capture_output=True, text=True, check=True, timeout=60)
     assert done.stdout.split() == ["begun", "42"]
 
 
-def test_a_file_in_the_working_folder_stands_in_for_no_module(tmp_path: Path) -> None:
-    """The process that handlers are forked from imports what is installed, not what lies where it was started."""
+def test_a_file_in_the_working_folder_shadows_no_module(tmp_path: Path) -> None:
+    """The zygote imports installed modules, not files from the folder in which it was started."""
     (tmp_path / "msgspec.py").write_text("raise SystemExit('taken over')")
     script = tmp_path / "elsewhere" / "script.py"
     script.parent.mkdir()
@@ -109,7 +109,7 @@ def test_a_file_in_the_working_folder_stands_in_for_no_module(tmp_path: Path) ->
     assert done.stdout.split() == ["begun", "42"]
 
 
-def test_a_module_that_was_loaded_by_path_is_brought_by_value(tmp_path: Path) -> None:
+def test_a_module_that_was_loaded_by_path_is_pickled_by_value(tmp_path: Path) -> None:
     """It cannot be imported by its name."""
     import importlib.util
 
@@ -127,8 +127,8 @@ def test_a_module_that_was_loaded_by_path_is_brought_by_value(tmp_path: Path) ->
         del sys.modules["loaded_by_path"]
 
 
-def test_a_handler_that_cannot_be_brought_is_named() -> None:
-    """With what is in the way, and what to do."""
+def test_a_handler_that_cannot_be_pickled_is_named() -> None:
+    """The error gives the cause and the remedy."""
     lock = threading.Lock()
 
     def held(call: Call) -> Any:
@@ -140,7 +140,7 @@ def test_a_handler_that_cannot_be_brought_is_named() -> None:
 
 
 def test_a_worker_with_such_a_handler_does_not_run(tmp_path: Path) -> None:
-    """Nothing is taken, and nobody is logged in."""
+    """The worker fails before it logs in to Kafka or takes a grant."""
     lock = threading.Lock()
     with pytest.raises(BadInput, match="cannot run handler"):
         Worker(Settings(run_dir=tmp_path, sealing="none"), "default", {"job.*": lambda _: lock.locked()}).run()
@@ -157,7 +157,7 @@ class Unloadable:
 
 
 def test_a_handler_that_cannot_be_loaded_there_is_named() -> None:
-    """What its module raises is told by `ready`."""
+    """`wait_until_ready` reports the exception that unpickling raised."""
     zygote = Zygote([("job.*", Unloadable())], {})
     with pytest.raises(BadInput, match=r"cannot load handler `Unloadable \(job\.\*\)` .* ValueError"):
         zygote.wait_until_ready()
@@ -177,15 +177,15 @@ def test_a_zygote_that_was_killed_is_replaced() -> None:
     assert isinstance(expected, Returned)
 
 
-def test_isolation_says_what_there_is() -> None:
-    """The same for everyone who asks on this machine, with a reason where there is none."""
+def test_detect_isolation_is_cached_and_gives_a_reason() -> None:
+    """Every call returns the same result. It has a reason exactly if namespaces are unavailable."""
     isolation = detect_isolation()
     assert isolation is detect_isolation()
     assert isolation.namespaces is (isolation.why is None)
 
 
 def test_a_worker_says_what_isolation_its_handlers_get(tmp_path: Path) -> None:
-    """Before it runs too."""
+    """The property works before the worker runs."""
     assert Worker(Settings(run_dir=tmp_path, sealing="none"), "default").isolation == detect_isolation()
 
 
@@ -215,7 +215,7 @@ def test_a_true_constraint_chooses_the_credentials() -> None:
 
 
 def test_handlers_without_a_zygote_have_no_process() -> None:
-    """Between `begin` and `end` alone."""
+    """A process can be created only while the zygote runs."""
     handlers = Handlers()
     handlers.add("*", lambda _: 1)
     with pytest.raises(Unavailable):
@@ -223,7 +223,7 @@ def test_handlers_without_a_zygote_have_no_process() -> None:
 
 
 def test_a_log_of_handlers_is_bounded_and_private(tmp_path: Path) -> None:
-    """One file and one before it, of so many bytes each, for the worker's user alone."""
+    """There is one current and one rotated file, each at most `bytes_max`, readable only by the worker's user."""
     log = HandlerLog(tmp_path / "handlers.log", bytes_max=100)
     for _ in range(50):
         log.write(b"0123456789\n" * 3)

@@ -1,4 +1,4 @@
-"""What a handler's process says to its worker: frames, garbage, budgets."""
+"""The messages from a handler's process to its worker: frames, invalid data, budgets."""
 
 from __future__ import annotations
 
@@ -45,15 +45,15 @@ def frame(content: bytes) -> bytes:
         b"GET / HTTP/1.1\r\n\r\n",
     ],
 )
-def test_what_is_no_word_fails_the_attempt(sandboxed: World, garbage: bytes) -> None:
+def test_an_invalid_message_fails_the_attempt(sandboxed: World, garbage: bytes) -> None:
     """At once, and the process is killed."""
     handler_run = sandboxed.run("says", garbage.hex(), terms=EnforcedLimits(runtime_sec_max=20))
     assert (handler_run.word, handler_run.error in ("BadFrame", "BadOutput")) == ("failed", True)
     assert handler_run.cut_short
 
 
-def test_a_frame_that_is_never_whole_ends_with_the_time(sandboxed: World) -> None:
-    """Half a frame holds nobody up but its own attempt, to its bound."""
+def test_an_incomplete_frame_ends_at_the_runtime_limit(sandboxed: World) -> None:
+    """Half a frame blocks only its own attempt, until the runtime limit."""
     assert sandboxed.run("says", frame(b"12345")[:6].hex(), terms=EnforcedLimits(runtime_sec_max=0.2)).word == "overran"
 
 
@@ -70,25 +70,25 @@ def test_a_child_cannot_answer_after_its_handler(sandboxed: World) -> None:
 
 @pytest.mark.parametrize("content", ['{"a":1,"a":2}', "NaN", "1e999", '"\\ud800"', "[" * 500 + "]" * 500])
 def test_an_answer_is_strict_json(sandboxed: World, content: str) -> None:
-    """What another reader would read in another way is no output."""
+    """JSON that two parsers could read differently is refused as an output."""
     handler_run = sandboxed.run("answers_in_its_own_words", content)
     assert (handler_run.word, handler_run.error in ("BadOutput", "BadFrame")) == ("failed", True)
 
 
-def test_a_chatterer_is_heard_to_its_bound(sandboxed: World) -> None:
-    """Notes without end delay neither being asked nor being killed."""
+def test_a_handler_that_floods_notes_ends_at_its_runtime_limit(sandboxed: World) -> None:
+    """Endless notes delay neither the stop request nor the kill."""
     handler_run = sandboxed.run("chatters", terms=EnforcedLimits(runtime_sec_max=0.2))
     assert (handler_run.word, handler_run.cut_short) == ("overran", True)
 
 
-def test_who_asks_and_does_not_listen_is_ended(sandboxed: World) -> None:
+def test_a_handler_that_never_reads_its_budget_answers_is_ended(sandboxed: World) -> None:
     """The worker keeps a bounded number of answers."""
     handler_run = sandboxed.run("asks_and_does_not_listen", terms=LIMIT)
     assert (handler_run.word, handler_run.error) == ("failed", "BadFrame")
 
 
 def test_frames_come_in_any_pieces() -> None:
-    """Byte for byte or all at once, the words are the same."""
+    """The decoded messages are the same whether the bytes arrive one by one or all at once."""
     sent = [Note("a"), Spend("b", "1.5")]
     data = b"".join(map(encode_frame, sent))
     for size in (1, 2, 3, len(data)):
@@ -111,7 +111,7 @@ def test_an_oversize_frame_is_refused_before_it_comes() -> None:
 
 
 def test_a_budget_is_spent_and_then_refused(any_isolation: World) -> None:
-    """What is left counts down; what is above it takes nothing, and is told once."""
+    """The remainder counts down. A spend above it takes nothing, and the breach is reported once."""
     handler_run = any_isolation.run("spends", [150, 51, 49.5, 0.5, 0, 0.1], terms=LIMIT)
     assert handler_run.value == [50, "BudgetExceeded", 0.5, 0, 0, "BudgetExceeded"]
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
@@ -119,18 +119,18 @@ def test_a_budget_is_spent_and_then_refused(any_isolation: World) -> None:
 
 @pytest.mark.parametrize("amount", [-1, -0.1, True, None, [], {}, 10**900, "nan", "inf", "-inf"])
 def test_what_is_no_amount_is_not_spent(sandboxed: World, amount: object) -> None:
-    """A negative one would give back."""
+    """A negative amount would increase the budget."""
     assert sandboxed.run("spends", [amount, 0], terms=LIMIT).value == ["BadInput", 200]
 
 
-def test_a_budget_without_a_limit_is_endless(sandboxed: World) -> None:
-    """A grant that sets none holds the handler to none."""
+def test_a_budget_without_a_limit_is_unlimited(sandboxed: World) -> None:
+    """If the grant sets no limit, the remaining budget is infinite."""
     handler_run = sandboxed.run("spends_and_looks", terms=EnforcedLimits(budget={"max_affected_rows": None}))
     assert handler_run.value == "inf"
 
 
 def test_a_budget_that_nobody_registered_is_an_error(sandboxed: World) -> None:
-    """It would hold nothing: the handler's author is told."""
+    """Such a budget would limit nothing, so the handler gets an error."""
     handler_run = sandboxed.run("spends_unlisted", terms=LIMIT)
     assert (handler_run.word, handler_run.error) == ("failed", "BadInput")
 
@@ -142,12 +142,12 @@ def test_a_handler_that_exceeds_its_budget_fails(sandboxed: World) -> None:
 
 @pytest.mark.parametrize("name", ["raced_by_forks", "raced_by_threads"])
 def test_a_raced_budget_is_spent_once(any_isolation: World, name: str) -> None:
-    """Four at once get what one would have got."""
+    """Four concurrent spenders together get the budget exactly once."""
     assert any_isolation.run(name, terms=LIMIT).value == 200
 
 
 def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: World) -> None:
-    """A fork cannot start again, nor can one give back by its own words."""
+    """A forked process gets no fresh budget, and a forged message cannot restore spent budget."""
     assert sandboxed.run("resets_the_ledger", terms=LIMIT).value == [0, True, 50]
 
 

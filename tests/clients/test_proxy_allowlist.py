@@ -126,6 +126,6 @@ def test_a_port_is_plain_digits(port: str) -> None:
 
 
 def test_printable_text_is_bounded() -> None:
-    """Text of a stranger is spelt out and cut."""
+    """Untrusted text is escaped and truncated."""
     assert to_printable("a\u202e\x1b\n") == "a\\u{202e}\\u{1b}\\u{a}"
     assert to_printable("x" * 500, 10) == "xxxxxxxxxx..."

@@ -52,7 +52,7 @@ def gate(good: Server, secret: Server) -> Iterator[World]:
 
 
 def test_what_is_listed_goes_through(gate: World, good: Server) -> None:
-    """The proxy is no wall: a plain request and a tunnel to a listed host reach it, and nothing is told."""
+    """A plain request and a tunnel both reach a listed host, and no refusal is reported."""
     raw = f"GET http://{LISTED}:{good.port}/x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n\r\n"
     assert status(gate.send(raw.encode())) == 200
     assert status(gate.connect(f"{LISTED}:{good.port}")) == 200
@@ -77,7 +77,7 @@ NAMES_NOT_LISTED = [
 
 @pytest.mark.parametrize("asked", NAMES_NOT_LISTED)
 def test_what_is_not_listed_is_refused_and_not_looked_up(gate: World, asked: str) -> None:
-    """A host, port or address that no entry names: refused, told once, and no question to DNS carries anything out."""
+    """An unlisted host, port or address is refused and reported once. No DNS query is made that could leak data."""
     assert status(gate.connect(asked)) == 403
     assert gate.looked_up == []
     assert len(gate.told) == 1
@@ -108,7 +108,7 @@ ODD_SPELLINGS = [
 
 @pytest.mark.parametrize("host", ODD_SPELLINGS)
 def test_an_odd_spelling_of_a_host_is_refused(gate: World, good: Server, secret: Server, host: str) -> None:
-    """What readers could take for different hosts is none: 400, told once, nobody reached."""
+    """An ambiguous host gets 400 and is reported once. No server is reached."""
     for port in (good.port, secret.port):
         gate.told.clear()
         assert status(gate.connect(f"{host}:{port}", host="x")) == 400
@@ -186,7 +186,7 @@ LINES = [
 
 @pytest.mark.parametrize("raw", LINES)
 def test_a_line_that_two_readers_could_read_differently_is_refused(gate: World, raw: bytes) -> None:
-    """Anything but one plain request line for one host: 400, told once, nothing looked up."""
+    """Anything but one plain request line for one host: 400, reported once, nothing looked up."""
     assert status(gate.send(raw)) == 400
     assert gate.looked_up == []
     assert len(gate.told) == 1
@@ -218,7 +218,7 @@ HEADS = [
 
 @pytest.mark.parametrize("head", HEADS)
 def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes) -> None:
-    """Two hosts, another host, folded or broken headers, two lengths, a transfer coding: refused, told once."""
+    """Two hosts, another host, folded or broken headers, two lengths, a transfer coding: refused, reported once."""
     assert status(gate.send(b"POST http://good.example/ HTTP/1.1\r\n" + head + b"\r\n\r\nhello")) in (
         400,
         411,
@@ -237,7 +237,7 @@ def test_a_second_request_on_a_connection_goes_nowhere(gate: World, good: Server
     assert gate.told == [f"POST {LISTED}:{good.port}: a second request on one connection"]
 
 
-def test_what_is_between_client_and_proxy_goes_no_further(gate: World, good: Server) -> None:
+def test_hop_by_hop_headers_are_not_forwarded(gate: World, good: Server) -> None:
     """Proxy credentials, `Connection` and what it names, `Upgrade`: dropped; a length is never dropped."""
     head = (
         f"POST http://{LISTED}:{good.port} HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n"
@@ -265,7 +265,7 @@ def test_a_redirect_is_judged_when_it_comes_back(good: Server, secret: Server) -
     assert secret.heard == []
 
 
-def test_a_tunnel_carries_both_ways_and_ends_with_its_ends(good: Server) -> None:
+def test_a_tunnel_carries_both_ways_and_passes_on_a_half_close(good: Server) -> None:
     """After CONNECT bytes go through untouched, early ones too, and a closed half is passed on."""
     with served(echo=True) as server, world([f"127.0.0.1:{server.port}"]) as made:
         with closing(made.connection()) as actual:
@@ -279,7 +279,7 @@ def test_a_tunnel_carries_both_ways_and_ends_with_its_ends(good: Server) -> None
 
 
 def test_a_refusal_tells_neither_path_nor_secrets(gate: World) -> None:
-    """What stands in the record of a refusal is method, host and reason: no path, no query, no password."""
+    """The record of a refusal has the method, host and reason, but no path, query or password."""
     gate.send(b"GET http://evil.example/private?key=k1 HTTP/1.1\r\nHost: evil.example\r\n\r\n")
     gate.send(b"GET http://me:word@evil.example/private HTTP/1.1\r\nHost: evil.example\r\nCookie: c\r\n\r\n")
     gate.send(b"GET http://evil.example/private HTTP/1.1\r\nHost: evil.example\r\nToken:\x01hidden\r\n\r\n")

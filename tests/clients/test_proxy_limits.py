@@ -1,4 +1,4 @@
-"""The limits of the forward proxy, each with its name, and who may speak to it where there is no namespace."""
+"""The limits of the forward proxy, and the token that it requires when there is no network namespace."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 
 
 def tunnel(world: World, server: Server, stack: ExitStack) -> bytes:
-    """The answer to a CONNECT whose connection stays open as long as the stack."""
+    """Send a CONNECT and return the response. The connection stays open until the stack closes."""
     found = stack.enter_context(closing(world.connection()))
     asked = f"127.0.0.1:{server.port}"
-    try:  # one that is closed at once may be gone before it was asked anything
+    try:  # the proxy may close the connection before the request is sent
         found.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
         return read_head(found)
     except ConnectionError:
         return b""
 
 
-def test_a_head_above_its_limit_is_refused() -> None:
-    """`header_bytes_max`: a head that does not end within it is refused, whatever it says, and told once."""
+def test_headers_above_the_limit_are_refused() -> None:
+    """`header_bytes_max`: longer headers are refused whatever they contain, and reported once."""
     with world([], limits=ProxyLimits(header_bytes_max=1_000)) as made:
         assert status(made.send(b"GET http://a.example/ HTTP/1.1\r\nX: " + b"y" * 3_000 + b"\r\n\r\n")) == 431
         assert made.told == ["request: its headers have more than 1000 bytes"]
 
 
 def test_more_connections_than_the_limit_are_refused() -> None:
-    """`connections_max`: one more is closed at once and told; when one ends there is room again."""
+    """`connections_max`: an extra connection is closed at once and reported. Closing one frees a slot."""
     with (
         served(echo=True) as server,
         world([f"127.0.0.1:{server.port}"], limits=ProxyLimits(connections_max=2)) as made,
@@ -45,20 +45,23 @@ def test_more_connections_than_the_limit_are_refused() -> None:
             assert [status(tunnel(made, server, stack)) for _ in range(3)] == [200, 200, 0]
         assert made.told == ["connection: more than 2 at once"]
         raw = b"GET http://a.example/ HTTP/1.1\r\nHost: a.example\r\n\r\n"
-        while not (expected := _tried(made, raw)):  # the two are on their way out
+        while not (expected := _send_ignoring_errors(made, raw)):  # the first two connections are still closing
             pass
         assert status(expected) == 403
 
 
-def _tried(world: World, raw: bytes) -> bytes:
+def _send_ignoring_errors(world: World, raw: bytes) -> bytes:
     try:
         return world.send(raw)
     except ConnectionError:
         return b""
 
 
-def test_bytes_above_the_limit_go_nowhere() -> None:
-    """`transfer_bytes_max` counts both directions of all connections; beyond it everything is closed, told once."""
+def test_bytes_above_the_limit_are_not_forwarded() -> None:
+    """`transfer_bytes_max` counts both directions of all connections.
+
+    Above it the proxy closes them all and reports this once.
+    """
     with (
         served(echo=True) as server,
         world([f"127.0.0.1:{server.port}"], limits=ProxyLimits(transfer_bytes_max=100_000)) as made,
@@ -83,7 +86,7 @@ def _send(found: socket.socket, data: bytes) -> None:
 
 
 def test_an_idle_connection_is_closed() -> None:
-    """`idle_sec_max`: a tunnel on which nothing moves ends, without being called a refusal."""
+    """`idle_sec_max`: an idle tunnel is closed, and that is not reported as a refusal."""
     with served(echo=True) as server, world([f"127.0.0.1:{server.port}"], limits=ProxyLimits(idle_sec_max=0.2)) as made:
         with closing(made.connection()) as actual:
             asked = f"127.0.0.1:{server.port}"
@@ -93,15 +96,15 @@ def test_an_idle_connection_is_closed() -> None:
         assert made.told == []
 
 
-def test_a_client_that_says_nothing_is_closed() -> None:
-    """`header_sec_max`: who does not finish a head holds no place forever."""
+def test_a_client_that_does_not_finish_its_headers_is_disconnected() -> None:
+    """`header_sec_max`: such a client cannot hold a connection slot forever."""
     with world([], limits=ProxyLimits(header_sec_max=0.2)) as made, closing(made.connection()) as actual:
         actual.sendall(b"GET http://a.example/ HTTP/1.1\r\n")
         assert read_all(actual) == b""
 
 
-def test_a_name_that_does_not_answer_is_given_up() -> None:
-    """`connect_sec_max`: a look-up that hangs ends as a failure, not as a refusal, and holds up no stop."""
+def test_a_hanging_dns_lookup_times_out() -> None:
+    """`connect_sec_max`: the timeout is a failure, not a refusal, and the lookup does not delay `stop`."""
     hanging = threading.Event()
     names: dict[str, Any] = {"slow.example": lambda: hanging.wait(60) and []}
     with world(["slow.example"], names, limits=ProxyLimits(connect_sec_max=0.2)) as made:
@@ -117,8 +120,8 @@ def test_a_name_with_too_many_addresses_is_refused() -> None:
         assert made.told == ["CONNECT wide.example:443: the name has 40 addresses, not 1 to 32"]
 
 
-def test_refusals_that_are_told_are_bounded() -> None:
-    """`refusals_max`: a flood is refused to its end, and told as that many lines and one that says there are more."""
+def test_the_number_of_reported_refusals_is_limited() -> None:
+    """`refusals_max`: all requests are refused, but only that many are reported, plus a line that says so."""
     with world([], limits=ProxyLimits(refusals_max=3)) as made:
         assert [status(made.connect("evil.example:443")) for _ in range(8)] == [403] * 8
         assert made.told == [
@@ -127,8 +130,8 @@ def test_refusals_that_are_told_are_bounded() -> None:
         ]
 
 
-def test_what_is_told_is_one_short_printable_line() -> None:
-    """Nothing of a stranger's text moves a terminal or fills the log."""
+def test_a_reported_refusal_is_one_short_printable_line() -> None:
+    """Untrusted text cannot send escape codes to a terminal or fill the log."""
     with world([]) as made:
         made.send(b"GET http://\xe2\x80\xae" + b"a" * 2_000 + b"/ HTTP/1.1\r\nHost: a\r\n\r\n")
         made.send(b"GET http://a.example/ HTTP/1.1\r\nHost: \xe2\x80\xae\x1b[2J" + b"a" * 2_000 + b"\r\n\r\n")
@@ -137,8 +140,8 @@ def test_what_is_told_is_one_short_printable_line() -> None:
         assert all(text.isascii() and text.isprintable() and len(text) <= REFUSAL_CHARS_MAX for text in made.told)
 
 
-def test_one_who_is_told_may_fail() -> None:
-    """A refusal stands even when nobody can be told of it."""
+def test_the_refusal_callback_may_raise() -> None:
+    """The request is still refused."""
 
     def broken(text: str) -> None:
         raise RuntimeError(text)
@@ -149,7 +152,7 @@ def test_one_who_is_told_may_fail() -> None:
         assert status(made.connect("evil.example:443")) == 403
 
 
-def test_stop_ends_what_is_open() -> None:
+def test_stop_closes_open_tunnels() -> None:
     """A tunnel does not outlive its attempt."""
     with served(echo=True) as server, ExitStack() as stack:
         with world([f"127.0.0.1:{server.port}"]) as made:
@@ -161,8 +164,8 @@ def test_stop_ends_what_is_open() -> None:
 
 
 @pytest.mark.parametrize("entry", ["*", "http://a.example", "10.0.0.1/8", "a b", "10.0.0.0/255.0.0.0", "*.1.2.3.4"])
-def test_an_allowlist_that_cannot_be_read_opens_nothing(entry: str) -> None:
-    """One entry that is none refuses the whole list, by name."""
+def test_an_invalid_allowlist_is_refused(entry: str) -> None:
+    """One invalid entry makes the whole list invalid, and the error names the entry."""
     with pytest.raises(BadInput, match="in the allowlist is not a host, address or block"):
         ForwardProxy(["good.example", entry], print)
 
@@ -171,8 +174,8 @@ WRONG = [b"", b"Proxy-Authorization: Basic am9iOng=\r\n", b"Proxy-Authorization:
 
 
 @pytest.mark.parametrize("header", WRONG)
-def test_who_has_no_token_gets_nothing(header: bytes) -> None:
-    """On 127.0.0.1 another process may come: 407 without the token, and the attempt is not blamed for it."""
+def test_a_request_without_the_token_gets_407(header: bytes) -> None:
+    """Any local process can connect to 127.0.0.1, so the refusal is not reported against the attempt."""
     with served() as server, world([f"127.0.0.1:{server.port}"], private=False) as made:
         where = f"127.0.0.1:{server.port}".encode()
         raw = b"GET http://" + where + b"/ HTTP/1.1\r\nHost: " + where + b"\r\n" + header + b"\r\n"
@@ -181,8 +184,8 @@ def test_who_has_no_token_gets_nothing(header: bytes) -> None:
         assert (made.told, server.heard) == ([], [])
 
 
-def test_two_tokens_are_none() -> None:
-    """A second `Proxy-Authorization` is what no client sends, so neither counts."""
+def test_a_request_with_two_tokens_is_refused() -> None:
+    """No real client sends a second `Proxy-Authorization` header, so neither counts."""
     with world([], private=False) as made:
         right = b"Proxy-Authorization: " + made.proxy._authorization + b"\r\n"
         raw = b"GET http://a.example/ HTTP/1.1\r\nHost: a.example\r\n"
@@ -190,8 +193,8 @@ def test_two_tokens_are_none() -> None:
         assert status(made.send(raw + right + right + b"\r\n")) == 407
 
 
-def test_clients_in_use_reach_a_listed_host_and_no_other() -> None:
-    """Clients in use, given the proxy's URL: a listed host answers, another is refused and told."""
+def test_urllib_and_httpx_reach_only_listed_hosts() -> None:
+    """With the proxy's URL, a listed host answers. Any other host is refused and reported."""
     with served() as server, world([f"127.0.0.1:{server.port}"], private=False) as made:
         url = made.proxy.url
         assert url is not None
@@ -210,14 +213,14 @@ def test_clients_in_use_reach_a_listed_host_and_no_other() -> None:
 
 
 def test_ipv6_servers_are_reached_by_their_address() -> None:
-    """An IPv6 literal that is listed goes through, in whatever spelling has its meaning."""
+    """A listed IPv6 address is allowed in any equivalent notation."""
     with served(host="::1") as server, world([f"[::1]:{server.port}"]) as made:
         assert status(made.connect(f"[::1]:{server.port}")) == 200
         assert status(made.connect(f"[0:0::0:1]:{server.port}")) == 200
 
 
-def test_a_proxy_that_cannot_listen_says_so() -> None:
-    """And `stop` may come twice."""
+def test_a_proxy_that_cannot_listen_raises() -> None:
+    """`stop` can still be called afterwards."""
     closed = socket.create_server(("127.0.0.1", 0))
     closed.close()
     proxy = ForwardProxy([], print)

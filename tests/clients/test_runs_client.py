@@ -1,4 +1,4 @@
-"""What a client of runs says of one, read from the journal that the engine wrote."""
+"""The result that the `Runs` client builds from the workflow engine's journal."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from sluicegate.schemas.events import RunCommand, Trigger
 
 
 def list_run_events(flow: WorkflowWorld, run_id: str) -> list[RunEvent]:
-    """What the journal says of a run."""
+    """The events of a run in the journal."""
     records = [record for record in flow.log.records("workflow.runs") if record.key == run_id.encode()]
     events = (CODEC.decode(record.value) for record in records)
     return [event for event in events if isinstance(event, RunEvent)]
 
 
 def outcome(flow: WorkflowWorld, run_id: str) -> RunResult:
-    """What `deployer` is told of a run."""
+    """The result of a run, as the agent `deployer` sees it."""
     runs = Runs.__new__(Runs)
     runs.agent_id, runs._keys = "deployer", flow.keys
     return runs._build_result(run_id, list_run_events(flow, run_id))
 
 
-def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:
-    """It failed, an operator had it go on, and it was completed."""
+def test_a_retried_run_reports_its_latest_outcome() -> None:
+    """The run fails, an operator retries it, and it completes."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
@@ -41,8 +41,8 @@ def test_a_run_that_was_retried_has_the_end_it_came_to_last() -> None:
     assert (outcome(flow, "r1").outcome, outcome(flow, "r1").value) == ("completed", {"ok": True})
 
 
-def test_what_another_agent_has_refused_does_not_hide_a_run() -> None:
-    """Somebody writes under the same id before and while it runs: its agent is told how it ended."""
+def test_a_refused_trigger_of_another_agent_does_not_hide_a_run() -> None:
+    """Another agent uses the same run id before and during the run. The run's agent still gets the outcome."""
     flow = WorkflowWorld()
     payload = flow.keys.seal(b"{}", bytes(16), "")
     for number in range(2):
@@ -59,8 +59,8 @@ def test_what_another_agent_has_refused_does_not_hide_a_run() -> None:
     assert outcome(flow, "r1").outcome == "cancelled"
 
 
-def test_a_run_that_was_retried_is_shown_as_going_on() -> None:
-    """`job status` exits 4 then, and not by the end that it had before."""
+def test_a_retried_run_is_shown_as_running() -> None:
+    """`job status` then exits with 4, not with the code of the earlier failure."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)

@@ -1,4 +1,4 @@
-"""Keys that cannot be had for a moment say nothing of what they open: everybody waits, and nothing is decided."""
+"""While encryption keys are temporarily unavailable, every process waits and nothing is decided."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ SEALED = Sealed(algorithm=AES_256_GCM, key_id=KEY_ID, nonce=b"n" * 12, content=b
 
 
 class Keys(NoKeyring):
-    """Keys that are withheld for a reason, until they are given."""
+    """A keyring whose `seal` raises `reason` until that is set to None."""
 
     def __init__(self, reason: SluicegateError) -> None:
         self.reason: SluicegateError | None = reason
@@ -49,7 +49,7 @@ class Keys(NoKeyring):
 
 @contextlib.contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """The key store held by somebody else, who is writing."""
+    """Hold a write lock on the key store from another connection."""
     other = sqlite3.connect(path, isolation_level=None)
     other.execute("BEGIN EXCLUSIVE")
     try:
@@ -60,7 +60,7 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def test_a_gate_that_cannot_read_the_store_decides_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It ends, and judges the very same intent once it can."""
+    """The gate raises, and judges the same intent once the store is readable."""
     monkeypatch.setattr(key_file, "BUSY_SEC_MAX", 0)
     path = tmp_path / "keystore.db"
 
@@ -80,14 +80,14 @@ def test_a_gate_that_cannot_read_the_store_decides_nothing(tmp_path: Path, monke
 
 
 def judged(now_ms: int, seen: Any = (), revoked: str | None = None) -> Judgement:
-    """What a worker does with a grant whose key the service does not give: there is none."""
+    """A worker's judgement of an encrypted grant while no key service runs."""
     keys = create_keyring(Settings(run_dir=Path("nowhere")), SIGNER)
     found = grant(payload=SEALED)
     return judge_grant(found, now_ms, seen, None, tenant="default", pool="default", keys=keys, revoked=revoked)
 
 
-def test_a_grant_whose_key_cannot_be_had_waits_for_its_end() -> None:
-    """Until its start-by time it may still start; it is never refused as unreadable. What is void without a look is."""
+def test_a_grant_whose_key_is_unavailable_waits_until_its_start_by_time() -> None:
+    """The grant is never refused as unreadable. A revoked or duplicate grant is refused without the key."""
     start_by_ms = grant().start_by_ms
     actual = judged(start_by_ms)
     assert isinstance(actual, Wait)
@@ -97,8 +97,8 @@ def test_a_grant_whose_key_cannot_be_had_waits_for_its_end() -> None:
     assert isinstance(judged(start_by_ms, seen={grant().grant_id}), Refuse)
 
 
-def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, RecordingTransactor]:
-    """A worker whose job has ended while its keys are withheld, after a turn."""
+def finish_job_without_keys(reason: SluicegateError) -> tuple[Worker, Keys, RecordingTransactor]:
+    """Run one iteration of a worker whose job has finished while its keyring raises `reason`."""
     control, keys = Control(), Keys(reason)
     worker = Worker(Settings(sealing="none"), "default", {"job.*": lambda _: {}}, control=control)
     worker._events._keys = keys
@@ -111,7 +111,7 @@ def ended_under(reason: SluicegateError) -> tuple[Worker, Keys, RecordingTransac
 REFUSED = KeyRefused("unknown_key", "the key service does not know this worker")
 
 
-def test_a_worker_that_the_key_service_refuses_blames_no_grant() -> None:
+def test_a_worker_that_the_key_service_refuses_does_not_refuse_the_grant() -> None:
     """The grant waits: the service may not know a new pool yet."""
 
     class Refusing(LeafKeyring):
@@ -124,8 +124,8 @@ def test_a_worker_that_the_key_service_refuses_blames_no_grant() -> None:
 
 @pytest.mark.parametrize("reason", [Unavailable("no keys now"), REFUSED])
 def test_an_output_waits_for_its_key(reason: SluicegateError) -> None:
-    """The attempt goes on giving signs of life, and its output is written once it can be sealed."""
-    worker, keys, written = ended_under(reason)
+    """The attempt keeps sending heartbeats, and its output is written once it can be encrypted."""
+    worker, keys, written = finish_job_without_keys(reason)
     assert [type(event) for event in written.events] == [Progressed]
     keys.reason = None
     run_iteration(worker, Grants(), Control(), written)
@@ -134,14 +134,14 @@ def test_an_output_waits_for_its_key(reason: SluicegateError) -> None:
 
 
 def test_an_output_whose_key_was_erased_is_never_written() -> None:
-    """Nobody could ever open it, and in the clear it must not stand: the log says why there is none."""
-    _, _, written = ended_under(KeyErased("erased by olga"))
+    """Nobody could decrypt it, and it must not be written as plaintext. The log says why there is no output."""
+    _, _, written = finish_job_without_keys(KeyErased("erased by olga"))
     assert [type(event) for event in written.events] == [Ended]
     assert "erased by olga" in (written.events[0].detail or "")  # type: ignore[attr-defined]
 
 
 def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> None:
-    """For as long as its patience lasts, and then it is told what to start; nothing was sent."""
+    """The agent retries for `patience_sec`. After that, the error says which service to start."""
     asked = threading.Event()
 
     def endpoint() -> str:
@@ -156,8 +156,8 @@ def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> Non
         ServiceKeyring(KeyClient(lambda: read_endpoint(tmp_path), SIGNER, "default"), patience_sec=0.1).leaf(KEY_ID)
 
 
-def test_who_asks_for_many_keys_is_not_kept_by_a_service_that_is_silent(tmp_path: Path) -> None:
-    """One that did not answer just now is not asked again at once."""
+def test_an_unreachable_key_service_is_not_retried_for_every_key(tmp_path: Path) -> None:
+    """After a failed request, the next requests fail at once without contacting the service."""
     asked: list[int] = []
 
     def endpoint() -> str:

@@ -1,4 +1,4 @@
-"""The log beyond Kafka's retention: sealed once, joined with what the broker still has, and every change is found."""
+"""The archive: records are archived once and read together with Kafka's log, and any change is detected."""
 
 from __future__ import annotations
 
@@ -41,15 +41,15 @@ def records(offsets: Iterable[int]) -> list[Record]:
 
 @pytest.fixture
 def sealed(tmp_path: Path) -> Path:
-    """Two segments of one partition, which ends behind a transaction's marker."""
+    """An archive with two segments of one partition. The first segment ends after a transaction marker."""
     segments = SegmentArchive(tmp_path)
     segments.add(PLACE, 0, 4, records(range(3)))
     segments.add(PLACE, 4, 8, records(range(4, 8)))
     return tmp_path
 
 
-def test_what_is_sealed_comes_back_and_goes_on(sealed: Path) -> None:
-    """Another process finds the records, whole to the first, and adds where the last one ended."""
+def test_a_reopened_archive_can_be_read_and_extended(sealed: Path) -> None:
+    """Another process finds all records back to the first, and appends after the last segment."""
     segment_archive = SegmentArchive(sealed)
     assert list(segment_archive.records(PLACE, 2, 6)) == records([2, 4, 5])
     assert (
@@ -63,8 +63,8 @@ def test_what_is_sealed_comes_back_and_goes_on(sealed: Path) -> None:
     assert SegmentArchive(sealed).record_head() == segment_archive.record_head() != before
 
 
-def test_a_gap_is_not_reached_over(sealed: Path) -> None:
-    """What was gone before it was sealed ends what can be joined with the log."""
+def test_the_contiguous_range_stops_at_a_gap(sealed: Path) -> None:
+    """If records expired before they were archived, only the segments after the gap are joined with the log."""
     segment_archive = SegmentArchive(sealed)
     segment_archive.add(PLACE, 20, 22, records([20, 21]))
     assert segment_archive.find_contiguous_start(PLACE, 22) == 20
@@ -72,7 +72,7 @@ def test_a_gap_is_not_reached_over(sealed: Path) -> None:
 
 @pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
 def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
-    """A segment, a line of the manifest, or one taken out: each is named, and nothing is read."""
+    """A changed or missing segment or manifest line raises an error, and nothing is read."""
     folder = sealed / "job.outputs" / "0"
     manifest, segment = folder / "manifest.jsonl", folder / f"{0:020}.jsonl.gz"
     lines = manifest.read_text().splitlines(keepends=True)
@@ -88,8 +88,8 @@ def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
         list(SegmentArchive(sealed).records(PLACE, 0, 8))
 
 
-def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
-    """More is sealed, and it holds; somebody rewrites the archive with all its hashes, and it does not."""
+def test_a_saved_head_hash_detects_a_later_rewrite(sealed: Path) -> None:
+    """The hash still verifies after an append. It fails after the archive is rewritten with new hashes."""
     kept = SegmentArchive(sealed).record_head()
     SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
     assert SegmentArchive(sealed).verify_head(kept)
@@ -105,8 +105,8 @@ def test_a_hash_that_was_kept_tells_a_later_change(sealed: Path) -> None:
         SegmentArchive(sealed).verify_head(kept)
 
 
-def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
-    """Half a line at the end was never sealed: readers pass it by, and the next run, one at a time, writes it again."""
+def test_an_incomplete_manifest_line_is_ignored_and_overwritten(sealed: Path) -> None:
+    """Readers skip the line and the next run overwrites it. Only one process can append at a time."""
     manifest = sealed / "job.outputs" / "0" / "manifest.jsonl"
     whole = manifest.read_text()
     manifest.write_text(whole + '{"file":"000')
@@ -122,8 +122,8 @@ def test_a_run_that_broke_off_is_gone_over(sealed: Path) -> None:
     assert list(SegmentArchive(sealed).records(PLACE, 7, 9)) == records([7, 8])
 
 
-def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
-    """A crash cut off the first line of a manifest: the partition has no segments, and the next run seals it."""
+def test_an_interrupted_first_run_leaves_an_empty_archive(tmp_path: Path) -> None:
+    """A crash cut off the first line of a manifest. The partition has no segments, and the next run archives it."""
     folder = tmp_path / "job.outputs" / "0"
     folder.mkdir(parents=True)
     (folder / "manifest.jsonl").write_text('{"file":"000')
@@ -136,8 +136,8 @@ def test_a_first_run_that_broke_off_counts_as_none(tmp_path: Path) -> None:
     assert SegmentArchive(tmp_path).verify_head(broken.record_head())
 
 
-def test_a_hash_that_was_half_written_is_given_out_anew(sealed: Path) -> None:
-    """The power went while it was written, so nobody has it: the ones before hold, and the next is written there."""
+def test_a_half_written_head_hash_is_overwritten(sealed: Path) -> None:
+    """A power loss cut it off before anybody received it. Earlier hashes still verify."""
     kept, path = SegmentArchive(sealed).record_head(), sealed / "heads.jsonl"
     whole = path.read_bytes()
     path.write_bytes(whole + b'{"head":"00')
@@ -150,17 +150,18 @@ def test_a_hash_that_was_half_written_is_given_out_anew(sealed: Path) -> None:
 
 
 def cut(settings: Settings, topic: str, offset: int) -> None:
-    """What retention does: the records before an offset are gone."""
+    """Delete the records before an offset, as retention does."""
     place = TopicPartition(to_kafka_name(settings.tenant, topic), 0, offset)
-    client = admin.connect_admin(settings)  # held: a client that is gone answers nobody
+    client = admin.connect_admin(settings)  # keep a reference, or the futures never complete
     for future in client.delete_records([place]).values():
         future.result(WAIT_SEC)
 
 
 def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) -> None:
-    """After retention has taken records, a reader of the whole log has them all, each once; a second run adds the new.
+    """After retention has deleted records, a reader of the whole log still gets each of them once.
 
-    What is lost before it was sealed is said, and so is a record that is not the one that was sealed.
+    A second run archives only new records. It reports records that expired before they were archived, and records that
+    differ from their archived copy.
     """
     settings = tenant().model_copy(update={"archive_dir": tmp_path / "archive"})
     folder = tmp_path / "archive" / settings.tenant
@@ -190,8 +191,8 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
     assert archive_log(settings, made_up, check=True).differing == ["job.outputs/0/6"]
 
 
-def test_the_schedule_keeps_what_kafka_deletes_without_any_setting(tenant: TenantFactory) -> None:
-    """With the projector's login, once in an interval. What Kafka keeps forever is not copied, nor a raw output."""
+def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFactory) -> None:
+    """It runs once per interval, with the projector's login. It copies neither raw outputs nor topics kept forever."""
     settings = tenant(services=("projector", "auditor"))
     writer = Writer(settings)
     raw = b'{"token": "secret"}'
@@ -224,8 +225,8 @@ def test_a_scheduled_run_that_fails_stays_due(tmp_path: Path, caplog: pytest.Log
         assert METRICS.get_sample_value("sluicegate_archive_due") == 1
 
 
-def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFactory, tmp_path: Path) -> None:
-    """Nothing starts while records may go that nobody has sealed; once they are sealed it does."""
+def test_a_shorter_retention_is_accepted_once_the_records_are_archived(tenant: TenantFactory, tmp_path: Path) -> None:
+    """The start is refused while unarchived records could expire."""
     settings = tenant().model_copy(update={"archive_dir": tmp_path / "archive"})
     writer = Writer(settings)
     writer.write("job.decisions", CODEC.encode(sample("Decision")))
@@ -235,7 +236,7 @@ def test_a_shorter_retention_is_taken_where_the_archive_reaches(tenant: TenantFa
     changed = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
     for future in client.incremental_alter_configs([changed]).values():
         future.result(WAIT_SEC)
-    # The controller has answered; the broker that is asked hears of it a moment later.
+    # The controller has answered, but the broker learns of the change a moment later.
     asked = ConfigResource(ConfigResource.Type.TOPIC, topic)
     until(lambda: client.describe_configs([asked])[asked].result(WAIT_SEC)["retention.ms"].value == "1")
     with pytest.raises(

@@ -50,7 +50,7 @@ def client(service: str, port: int) -> httpx2.Client:
 
 @pytest.fixture(scope="module")
 def token(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Everything runs, started as the guide says in a copy of its files; the token of the agent `researcher`."""
+    """Start the stack as the guide says, in a copy of its files, and yield the token of the agent `researcher`."""
     if "IMAGE" not in os.environ:
         subprocess.run(["sh", "-c", BUILD], cwd=ROOT, timeout=1800, check=True)
     clone = tmp_path_factory.mktemp("clone")
@@ -67,7 +67,7 @@ def token(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def output(token: str, job: str) -> Any:
-    """What the worker made of this job, which is submitted at the agent API unless it was before."""
+    """Submit a job to the agent API and return its output. A repeated job id returns the earlier output."""
     asked = {"job_id": job, "topic": "job.report.read", "payload": {"name": job}, "wait_sec": 55}
     with client("api", 8444) as api:
         answer = api.post("/v1/jobs", json=asked, headers={"Authorization": f"Bearer {token}"}).json()
@@ -87,7 +87,7 @@ def test_a_job_is_decided_run_and_verified() -> None:
 
 @pytest.mark.usefixtures("token")
 def test_a_process_has_no_root_and_cannot_change_its_image() -> None:
-    """As the kernel sees it."""
+    """Checked in /proc."""
     status = compose("exec", "gate", "cat", "/proc/1/status", "/proc/1/mounts")
     for line in (r"Uid:\s+10001\s", r"CapBnd:\s+0+$", r"NoNewPrivs:\s+1", r"\S+ / \S+ ro,"):
         assert re.search(f"^{line}", status, re.MULTILINE), line

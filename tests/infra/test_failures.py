@@ -1,4 +1,4 @@
-"""Three brokers with TLS that come and go; `make failures` runs the same."""
+"""Three brokers with TLS are stopped and restarted under load. `make failures` runs the same."""
 
 from __future__ import annotations
 

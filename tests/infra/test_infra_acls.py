@@ -19,7 +19,7 @@ def _topics(login: str, operation: str, tenant: str = "default") -> set[str]:
     }
 
 
-def test_the_operations_are_four() -> None:
+def test_rights_use_only_four_operations() -> None:
     """Nobody may create, alter or delete anything, whatever the table says."""
     assert {right.operation for right in list_rights("default", AGENTS, POOLS)} == {
         "READ",
@@ -30,8 +30,8 @@ def test_the_operations_are_four() -> None:
 
 
 @pytest.mark.parametrize("login", list_logins(AGENTS, POOLS))
-def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
-    """Written and read topics of a login are exactly the table's, its own changelogs besides."""
+def test_each_login_has_exactly_the_rights_of_the_topic_table(login: str) -> None:
+    """A login writes and reads the topics that the table lists for it, plus its own changelogs."""
     role = login.split(".", maxsplit=1)[0]
     written, read = set(), set()
     for name in list_topic_names(POOLS):
@@ -53,20 +53,20 @@ def test_each_login_may_what_its_row_says_and_no_more(login: str) -> None:
 
 @pytest.mark.parametrize("agent", AGENTS)
 def test_an_agent_writes_intents_and_reads_answers(agent: str) -> None:
-    """An agent writes what it wants and what has happened, and nothing else: no grant."""
+    """An agent writes only intents and workflow triggers. It cannot read grants, raw outputs or verdicts."""
     assert _topics(f"agent.{agent}", "WRITE") == {"job.intents", "workflow.triggers"}
     assert not {"job.grants.default", "job.outputs", "approval.verdicts"} & _topics(f"agent.{agent}", "READ")
 
 
 def test_a_worker_reads_the_grants_of_its_pool_only() -> None:
-    """The grants of another pool are none of a worker's business, and no worker writes any."""
+    """A worker cannot read another pool's grants, and cannot write any grants."""
     grants = {name for name in _topics("worker.deploy", "READ") if name.startswith("job.grants.")}
     assert grants == {"job.grants.deploy"}
     assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs"}
 
 
 def test_only_the_gate_writes_decisions_and_grants() -> None:
-    """The sentence that the product is about."""
+    """This is Sluicegate's central guarantee."""
     for topic in ("job.decisions", "job.grants.default", "job.grants.deploy"):
         writers = {
             right.login
@@ -76,14 +76,14 @@ def test_only_the_gate_writes_decisions_and_grants() -> None:
         assert writers == {"gate"}
 
 
-def test_who_tells_people_outside_says_nothing_inside() -> None:
-    """Notify holds the keys of chats and mail servers: it reads the desk's journal and writes what it told."""
+def test_notify_writes_only_its_notices() -> None:
+    """Notify has the credentials of chat and mail servers. It reads the desk's journal and records what it sent."""
     assert _topics("notify", "WRITE") == {"approval.notices"}
     assert _topics("notify", "READ") == {"approval.events", "approval.notices"}
 
 
-def test_groups_and_transactions_are_a_logins_own() -> None:
-    """A login has its own group, groups and transactional ids below its own name with the delimiter, and no other."""
+def test_a_login_has_only_its_own_groups_and_transactional_ids() -> None:
+    """They are named like the login, or start with the login and a dot."""
     for right in list_rights("acme", AGENTS, POOLS):
         if right.operation == "DESCRIBE" or right.resource == "TOPIC":
             continue
@@ -102,7 +102,7 @@ def test_every_prefix_ends_in_a_delimiter() -> None:
 
 
 def test_no_right_of_one_tenant_reaches_into_another() -> None:
-    """Every name in a right of a tenant carries its prefix, in the changelogs behind their own."""
+    """Every name in a tenant's rights has the tenant's prefix. In a changelog's name it follows `changelog__`."""
     for right in list_rights("acme", AGENTS, POOLS):
         assert right.login.startswith("acme.")
         assert right.name.removeprefix("changelog__").startswith("acme.")
@@ -116,7 +116,7 @@ def test_an_application_may_ask_for_the_settings_of_what_it_reads(name: str) -> 
     assert build_changelog_name("default", APPLICATIONS[name]).startswith(prefix)
 
 
-def test_names_that_cover_each_other_are_refused() -> None:
+def test_an_agent_name_that_is_a_dotted_prefix_of_another_is_refused() -> None:
     """Agent `a` has the groups `agent.a.*`, so there can be no agent `a.b` beside it; `ab` can."""
     with pytest.raises(BadInput, match=r"`agent\.a\.b` and `agent\.a`"):
         list_logins(("a", "a.b"), ())
@@ -136,7 +136,7 @@ def test_topic_names_fit_into_kafka_for_the_longest_tenant() -> None:
 
 
 def test_rights_are_listed_once_and_sorted() -> None:
-    """The list is a value: the same for the same names, in one order, without doubles."""
+    """The list does not depend on the order of the names, and has no duplicates."""
     rights = list_rights("default", AGENTS, POOLS)
     assert rights == sorted(set(rights)) == list_rights("default", AGENTS[::-1], POOLS[::-1])
     assert isinstance(rights[0], Right)

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.kafka
 
 WAIT_SEC = 30
 COMMITS = 100
-"""How many transactions the quickest of many writers has done when the broker is killed."""
+"""The number of transactions that all writers together commit before the broker is killed."""
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +72,7 @@ def _values(settings: Settings, count: int) -> list[bytes]:
     return values
 
 
-def test_the_first_question_about_a_group_is_answered(own_broker: EmbeddedBroker, settings: Settings) -> None:
+def test_listing_group_members_works_on_a_new_broker(own_broker: EmbeddedBroker, settings: Settings) -> None:
     """A new Kafka has no coordinator of groups yet; `policy publish` asks it for one before anything else runs.
 
     This test stays the first: any other use of a group would make the coordinator.
@@ -81,7 +81,7 @@ def test_the_first_question_about_a_group_is_answered(own_broker: EmbeddedBroker
 
 
 def test_not_even_the_admin_deletes_a_topic(own_broker: EmbeddedBroker, settings: Settings) -> None:
-    """What is in the log stays: the broker itself refuses, whoever asks."""
+    """The broker refuses topic deletion for every login."""
     client = connect_admin(settings)
     (deleted,) = client.delete_topics(["job.decisions"]).values()
     with pytest.raises(KafkaException) as refused:
@@ -107,8 +107,8 @@ def test_a_killed_broker_comes_back_at_its_address_with_its_data(
 
 
 @pytest.mark.campaign
-def test_a_killed_broker_is_declared_dead_before_it_comes_back(own_broker: EmbeddedBroker) -> None:
-    """And that is committed before the next life begins: one that finds itself alive forgets to end transactions."""
+def test_a_killed_broker_is_fenced_before_it_restarts(own_broker: EmbeddedBroker) -> None:
+    """The fencing is committed first: a broker that finds itself still registered does not end open transactions."""
     own_broker.kill()
     begin = own_broker.log_path.stat().st_size
     own_broker.start()
@@ -118,10 +118,8 @@ def test_a_killed_broker_is_declared_dead_before_it_comes_back(own_broker: Embed
 
 
 @pytest.mark.campaign
-def test_what_was_being_committed_when_the_broker_was_killed_is_read(
-    own_broker: EmbeddedBroker, settings: Settings
-) -> None:
-    """No transaction stays open forever: a broker that finds itself alive in the metadata would forget some."""
+def test_no_transaction_stays_open_after_the_broker_is_killed(own_broker: EmbeddedBroker, settings: Settings) -> None:
+    """A broker that finds itself still registered in the metadata would leave some open forever."""
     admin = build_kafka_config(settings, ADMIN)
     partitions = [TopicPartition("job.intents", number) for number in range(settings.partitions)]
     ids, killed = [f"writer-{number}" for number in range(24)], threading.Event()
@@ -158,8 +156,8 @@ def test_what_was_being_committed_when_the_broker_was_killed_is_read(
     assert ends["read_committed"] == ends["read_uncommitted"]
 
 
-def test_passwords_stay_with_their_owner(own_broker: EmbeddedBroker, settings: Settings) -> None:
-    """Whatever holds a password or data is the owner's alone, and no password stands in the log or a command line."""
+def test_passwords_are_readable_only_by_their_owner(own_broker: EmbeddedBroker, settings: Settings) -> None:
+    """Files with passwords or data are private. No password appears in the log or on a command line."""
     for name in ("server.properties", "kafka.log", "endpoint", "ports.json", "lock"):
         assert (own_broker.folder / name).stat().st_mode & 0o777 == 0o600, name
     assert settings.logins_path.stat().st_mode & 0o777 == 0o600
@@ -170,8 +168,8 @@ def test_passwords_stay_with_their_owner(own_broker: EmbeddedBroker, settings: S
 
 
 @pytest.mark.campaign
-def test_the_same_folder_again_keeps_passwords(own_broker: EmbeddedBroker, settings: Settings) -> None:
-    """Starting a run folder again changes no login, so clients that run on stay connected."""
+def test_a_restart_in_the_same_folder_keeps_passwords(own_broker: EmbeddedBroker, settings: Settings) -> None:
+    """No login changes, so running clients stay connected."""
     before = load_logins(settings.logins_path)
     own_broker.stop()
     with ensure_embedded(settings, ["deployer", "cleaner"]) as again:
@@ -192,8 +190,8 @@ def test_two_brokers_in_one_folder_are_refused(own_broker: EmbeddedBroker, setti
 
 
 @pytest.mark.campaign
-def test_a_lost_logins_file_is_said(own_broker: EmbeddedBroker, tmp_path: Path, settings: Settings) -> None:
-    """Data of other passwords than those at hand: a clear word, and no broker is left running."""
+def test_a_lost_logins_file_is_reported(own_broker: EmbeddedBroker, tmp_path: Path, settings: Settings) -> None:
+    """If the passwords do not match the broker's data, the error says what to do and no broker keeps running."""
     own_broker.stop()
     strange = EmbeddedBroker(
         settings.run_dir, {ADMIN: generate_password(), BROKER: load_logins(settings.logins_path)[BROKER]}
@@ -205,7 +203,10 @@ def test_a_lost_logins_file_is_said(own_broker: EmbeddedBroker, tmp_path: Path, 
 
 
 def _answer(address: str, *requests: tuple[int, int, bytes]) -> bytes:
-    """What the last of some requests (API, version, body) gets over one connection; nothing when it is hung up."""
+    """Send requests (API, version, body) over one connection.
+
+    Return the last response, or b"" if the broker disconnects.
+    """
     host, port = address.split(":")
     body = b""
     with (
@@ -226,8 +227,8 @@ def _controller_address(own_broker: EmbeddedBroker) -> str:
     return listeners.rsplit("CONTROLLER://", 1)[1]
 
 
-def test_the_controller_turns_strangers_away(own_broker: EmbeddedBroker, settings: Settings) -> None:
-    """Whoever has not said the controller's password is hung up; no login of ours is one of its."""
+def test_the_controller_refuses_unauthenticated_clients(own_broker: EmbeddedBroker, settings: Settings) -> None:
+    """A client without the controller's password is disconnected. Sluicegate's logins are not valid there."""
     address = _controller_address(own_broker)
     describe_acls = (29, 1, b"\x01" + b"\xff\xff" + b"\x01" + b"\xff\xff" * 2 + b"\x01\x01")
     assert _answer(address, describe_acls) == b""
@@ -250,7 +251,7 @@ def test_clients_without_the_right_password_are_turned_away(own_broker: Embedded
 
 
 @pytest.mark.campaign
-def test_the_controllers_password_is_of_one_boot(own_broker: EmbeddedBroker) -> None:
+def test_the_controllers_password_changes_at_every_start(own_broker: EmbeddedBroker) -> None:
     """A copied properties file opens the controller's port until the next start at most."""
     before = _controller_line(own_broker)
     own_broker.restart()
@@ -275,7 +276,7 @@ sys.stdin.read()
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("end", [signal.SIGKILL, signal.SIGTERM])
-def test_no_broker_outlives_who_started_it(end: signal.Signals, tmp_path: Path) -> None:
+def test_no_broker_outlives_the_process_that_started_it(end: signal.Signals, tmp_path: Path) -> None:
     """However the starter ends, the broker ends, and the folder can be started again at once."""
     starter = subprocess.Popen(
         [sys.executable, "-c", STARTER, str(tmp_path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -291,7 +292,7 @@ def test_no_broker_outlives_who_started_it(end: signal.Signals, tmp_path: Path) 
 
 @pytest.mark.campaign
 def test_a_killed_guard_takes_the_broker_with_it(own_broker: EmbeddedBroker) -> None:
-    """Not even the death of the process in between leaves a broker behind."""
+    """The guard is the broker's parent process. Killing it leaves no broker behind."""
     java = psutil.Process(own_broker.pid)
     guard = java.ppid()
     assert guard != os.getpid()
@@ -312,7 +313,7 @@ def test_the_internal_topics_are_small(own_broker: EmbeddedBroker, settings: Set
 
 
 def test_a_broker_without_its_own_passwords_is_refused(tmp_path: Path) -> None:
-    """Nothing is made up in silence: a broker needs the logins it is started with."""
+    """A missing password is an error; the broker does not generate one."""
     with pytest.raises(BadInput, match="`broker`"):
         EmbeddedBroker(tmp_path, {"admin": "x"})
     with pytest.raises(Unavailable, match="not started yet"):

@@ -28,7 +28,7 @@ def small_lock(tmp_path: Path) -> Path:
 
 
 def test_the_lock_names_jars_and_no_host() -> None:
-    """Coordinates, sizes and SHA-256 stand in the lock, each file once; where they come from does not."""
+    """The lock file lists each jar once, with coordinates, size and SHA-256, but no download URL."""
     jars = read_lock()
     assert len({jar.file for jar in jars}) == len(jars) > 40
     assert all(len(jar.sha256) == 64 and jar.size_bytes > 0 for jar in jars)
@@ -36,7 +36,7 @@ def test_the_lock_names_jars_and_no_host() -> None:
 
 
 def test_two_processes_that_fetch_at_once_both_get_whole_jars(small_lock: Path, tmp_path: Path) -> None:
-    """One fetches, the others wait and find what it fetched; nothing half is left."""
+    """One process downloads while the others wait. No partial download is left."""
     code = (
         "import sys; from pathlib import Path; from sluicegate.infra.jars import ensure_kafka_jars;"
         "print(*ensure_kafka_jars(Path(sys.argv[1]), Path(sys.argv[2])))"
@@ -53,7 +53,7 @@ def test_two_processes_that_fetch_at_once_both_get_whole_jars(small_lock: Path, 
 
 
 def test_a_jar_that_is_not_the_locked_one_is_not_used(tmp_path: Path) -> None:
-    """What comes with another hash than the lock's never gets into the cache folder."""
+    """A download whose hash differs from the lock file never gets into the cache folder."""
     lock = tmp_path / "wrong.lock"
     lock.write_text(_line("0" * 64))
     with pytest.raises(JarRefused, match=COORDINATES):
@@ -78,7 +78,7 @@ def test_a_lock_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
 
 
 def test_offline_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without network and without cache the message says what is missing and the three ways out."""
+    """Without network or cache, the error says what is missing and gives three ways to fix it."""
     lock = tmp_path / "small.lock"
     lock.write_text(f"{'0' * 64} 1 org.slf4j:slf4j-simple:1.7.35\n")
     for name in ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"):

@@ -1,4 +1,4 @@
-"""An agent's login may write so many bytes a second, and the broker holds it to that."""
+"""The broker enforces a quota of bytes per second on each agent's login."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_one_tenants_quotas_are_not_anothers(tenant: TenantFactory) -> None:
 
 
 def test_a_changed_setting_holds_after_the_next_start(tenant: TenantFactory) -> None:
-    """What `up` makes again is made as the settings say now; agents that are not named keep theirs."""
+    """`up` sets the new quota for the agents that it names. Other agents keep theirs."""
     settings = tenant(["deployer", "cleaner"], agent_bytes_per_sec_max=RATE)
     ensure_tenant(settings.model_copy(update={"agent_bytes_per_sec_max": 2 * RATE}), ["deployer"])
     assert agent_quotas(settings) == {"deployer": 2 * RATE, "cleaner": RATE}
@@ -62,7 +62,7 @@ def _sec_to_write(settings: Settings, user: str, count: int) -> float:
 
 @pytest.mark.campaign
 def test_the_broker_holds_a_writer_to_its_quota(tenant: TenantFactory) -> None:
-    """Eight times what a second may hold takes seconds; an agent with more room is not waited for."""
+    """Writing eight seconds' worth of quota takes seconds. An agent with a larger quota is faster."""
     settings = tenant(["flooder", "other"], agent_bytes_per_sec_max=RATE)
     ensure_quotas(settings.model_copy(update={"agent_bytes_per_sec_max": 100 * RATE}), ["agent.other"])
     count = 8 * RATE // 10_000
@@ -71,8 +71,8 @@ def test_the_broker_holds_a_writer_to_its_quota(tenant: TenantFactory) -> None:
     assert quick < slow
 
 
-def test_a_broker_that_is_not_there_or_refuses_is_said(tenant: TenantFactory, tmp_path: Any) -> None:
-    """No silence: an agent without its quota is an agent without a limit."""
+def test_a_quota_that_cannot_be_set_raises(tenant: TenantFactory, tmp_path: Any) -> None:
+    """The broker refuses the login or is unreachable. Ignoring that would leave the agent without a limit."""
     settings = tenant(["deployer"])
     logins = tmp_path / "logins.json"
     save_logins(logins, {**load_logins(settings.logins_path), "admin": "wrong"})

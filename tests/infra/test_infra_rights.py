@@ -84,7 +84,7 @@ def _allowed(settings: Settings, login: str, operation: str) -> set[str]:
 
 
 def _writable(settings: Settings, user: str) -> set[str]:
-    """Where a login's record arrives, out of all topics."""
+    """The topics to which the broker lets a login write."""
     producer = Producer(_quiet(settings, user))
     outcomes: dict[str, KafkaError | None] = {}
     for topic in _all_topics(settings):
@@ -98,7 +98,7 @@ def _writable(settings: Settings, user: str) -> set[str]:
 
 
 def _readable(settings: Settings, user: str) -> set[str]:
-    """What a login can fetch, out of all topics; each of the others must be refused in so many words."""
+    """The topics that a login can fetch from. The broker must explicitly refuse all others."""
     topics = _all_topics(settings)
     consumer = Consumer(
         _quiet(
@@ -130,13 +130,13 @@ def _readable(settings: Settings, user: str) -> set[str]:
 
 
 @pytest.mark.parametrize("login", LOGINS)
-def test_the_broker_takes_what_the_table_lets_a_login_write(settings: Settings, login: str) -> None:
+def test_the_broker_enforces_the_tables_write_rights(settings: Settings, login: str) -> None:
     """A record of each login to each topic arrives where the table says so, and is refused everywhere else."""
     assert _writable(settings, login) == _allowed(settings, login, "WRITE")
 
 
 @pytest.mark.parametrize("login", LOGINS)
-def test_the_broker_gives_what_the_table_lets_a_login_read(settings: Settings, login: str) -> None:
+def test_the_broker_enforces_the_tables_read_rights(settings: Settings, login: str) -> None:
     """Each login fetches from the topics it reads, and is refused at every other."""
     assert _readable(settings, login) == _allowed(settings, login, "READ")
 
@@ -208,7 +208,7 @@ def test_an_agent_cannot_take_anothers_place(settings: Settings) -> None:
 
 
 def test_a_login_without_rights_does_nothing(settings: Settings) -> None:
-    """What no list names is refused, also where no list is at all, as for a group of its own."""
+    """The broker denies by default, even for a resource without any ACL, such as the login's own group."""
     extra_login(settings, "stranger")
     assert _writable(settings, "stranger") == set()
     assert _readable(settings, "stranger") == set()
@@ -234,7 +234,7 @@ def test_tenants_do_not_reach_each_other(settings: Settings, tenant: TenantFacto
 
 
 def test_an_agent_is_added_while_the_broker_runs(tenant: TenantFactory) -> None:
-    """A new agent's login and rights hold when the call returns; a name that covers another's is refused."""
+    """The login and its rights work when the call returns. A name that extends another's with a dot is refused."""
     settings = tenant(["deployer"])
     add_agent_login(settings, "latecomer")
     assert _writable(settings, "agent.latecomer") == _allowed(settings, "agent.latecomer", "WRITE")
@@ -245,8 +245,8 @@ def test_an_agent_is_added_while_the_broker_runs(tenant: TenantFactory) -> None:
         add_agent_login(settings, "deployer.two")
 
 
-def _there(client: AdminClient, like: set[acls.Right]) -> set[acls.Right]:
-    """What the broker gives the logins of these rights."""
+def _fetch_rights(client: AdminClient, like: set[acls.Right]) -> set[acls.Right]:
+    """The rights on the broker of the logins that appear in `like`."""
     return {admin._to_right(binding) for binding in admin._fetch_bindings(client, {right.login for right in like})}
 
 
@@ -264,16 +264,16 @@ def test_a_right_that_the_table_does_not_give_is_taken_away(tenant: TenantFactor
     for future in client.create_acls([admin._to_binding(right)]).values():
         future.result(WAIT_SEC)
     ensure_acls(settings, ["deployer"], client)
-    assert right not in _there(client, {right})
+    assert right not in _fetch_rights(client, {right})
     assert _readable(settings, "agent.deployer") == _allowed(settings, "agent.deployer", "READ")
 
 
 def test_a_pool_that_was_made_keeps_its_rights(tenant: TenantFactory) -> None:
-    """Whoever starts next may name another folder: what is active sends its jobs there until it is replaced."""
+    """The next start may use another policy folder, but the active policy still sends jobs to the pool."""
     settings = tenant((), ["billing"])
     ensure_tenant(settings.model_copy(update={"pools": ("default",)}))
     rights = set(acls.list_rights(settings.tenant, (), settings.pools))
-    assert rights <= _there(admin.connect_admin(settings), rights)
+    assert rights <= _fetch_rights(admin.connect_admin(settings), rights)
 
 
 @pytest.mark.parametrize(
@@ -285,7 +285,7 @@ def test_a_pool_that_was_made_keeps_its_rights(tenant: TenantFactory) -> None:
     ],
 )
 def test_a_dangerous_difference_refuses_to_start(tenant: TenantFactory, setting: str, value: str) -> None:
-    """Retention, cleanup or timestamp type other than the table's: named, with what was found, and nothing starts."""
+    """If retention, cleanup or timestamp type differ from the table, the error names the setting and its value."""
     settings = tenant()
     check_drift(settings)
     topic = to_kafka_name(settings.tenant, "job.decisions")

@@ -48,7 +48,7 @@ def test_an_unknown_key_is_an_error_with_the_nearest_name(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("text", ["- a\n- b\n", "tenant: [", "7: 8\n", "partitions: 3\npartitions: 4\n"])
-def test_a_file_that_is_no_settings_is_an_error(tmp_path: Path, text: str) -> None:
+def test_a_malformed_settings_file_is_an_error(tmp_path: Path, text: str) -> None:
     """A file that holds anything but names and values is refused, naming the file."""
     (tmp_path / "sluicegate.yaml").write_text(text)
     with pytest.raises(BadInput, match=r"^sluicegate\.yaml:[12]:"):
@@ -68,16 +68,16 @@ def test_a_tenant_whose_names_could_be_those_of_another_is_refused(tenant: str) 
         Settings(tenant=tenant)
 
 
-def test_pools_come_as_words_from_the_environment_and_hold_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pools_from_the_environment_are_comma_separated_and_include_default(monkeypatch: pytest.MonkeyPatch) -> None:
     """`a,b` names two pools; the pool `default` always exists."""
     monkeypatch.setenv("SLUICEGATE_POOLS", "deploy,mail")
     assert Settings().pools == ("deploy", "mail", "default")
 
 
-def test_every_setting_of_a_judgement_is_a_setting() -> None:
-    """What travels in the activating command is made from the settings, field by field, with the same defaults.
+def test_step_settings_have_the_same_defaults_as_settings() -> None:
+    """The `StepSettings` in the activating command are copied from the settings, field by field.
 
-    Only that a command without a word on sealing is one from before it stays so.
+    Only `sealing` has another default: a command without that field predates encryption, so it means none.
     """
     assert Settings(sealing="none").step_settings() == StepSettings()
     assert Settings().step_settings().sealing == AES_256_GCM
@@ -106,7 +106,7 @@ def test_every_setting_is_described_and_read() -> None:
 
 
 def test_settings_load_neither_kafka_nor_an_engine() -> None:
-    """An offline verb that needs settings and logins starts without Kafka's client, Quix, Faust and ClickHouse."""
+    """An offline command that needs settings and logins starts without Kafka's client, Quix, Faust and ClickHouse."""
     code = (
         "import sys, sluicegate.streams.settings, sluicegate.streams.keys.logins;"
         "import sluicegate.streams.contract.changelog;"
@@ -116,7 +116,7 @@ def test_settings_load_neither_kafka_nor_an_engine() -> None:
     assert answer.stdout.strip() == "set()"
 
 
-def test_an_embedded_broker_that_never_started_is_said_so(tmp_path: Path) -> None:
+def test_an_embedded_broker_that_never_started_is_reported(tmp_path: Path) -> None:
     """Without `bootstrap` and without a broker in the run folder there is nothing to connect to."""
     with pytest.raises(Unavailable, match="sluicegate up"):
         build_kafka_config(Settings(run_dir=tmp_path), "gate")
@@ -134,8 +134,8 @@ def test_logins_are_kept_from_other_users(tmp_path: Path) -> None:
         load_logins(path)
 
 
-def test_a_connection_is_that_of_the_tenants_login(tmp_path: Path) -> None:
-    """A tenant's logins carry its prefix, the cluster's own do not; a missing password is said without any other."""
+def test_a_connection_uses_the_tenants_login(tmp_path: Path) -> None:
+    """A tenant's logins have its prefix, the cluster's do not. The error for a missing password reveals no other."""
     settings = Settings(tenant="acme", run_dir=tmp_path, bootstrap="kafka:9092")
     save_logins(settings.logins_path, {"acme.gate": "one", "admin": "two"})
     gate = build_kafka_config(settings, "gate", client_id="x", linger_ms=5)

@@ -33,7 +33,7 @@ WRITTEN_BYTES_MAX: Final = 500_000_000
 
 
 def write(settings: Settings) -> int:
-    """Bytes that the broker took from a worker that writes as fast as it can."""
+    """Write as a worker as fast as possible, and return the number of bytes that the broker accepted."""
     producer, until = Producer(build_kafka_config(settings, "worker.default")), time.monotonic() + FLOOD_SEC
     errors: list[Any] = []
     while time.monotonic() < until and len(errors) * len(RECORD) < WRITTEN_BYTES_MAX:
@@ -44,7 +44,7 @@ def write(settings: Settings) -> int:
 
 
 def read(settings: Settings) -> int:
-    """Bytes that the broker gave to an auditor that reads the same records again and again."""
+    """Read the same records repeatedly as an auditor, and return the number of bytes received."""
     config = build_kafka_config(settings, "auditor", group_id=resolve_login(settings, "auditor"), fetch_wait_max_ms=1)
     start, size, until = TopicPartition(f"{settings.tenant}.job.outputs", 0, 0), 0, time.monotonic() + FLOOD_SEC
     with closing(Consumer({**config, "enable.partition.eof": True, "enable.auto.commit": False})) as consumer:
@@ -59,7 +59,7 @@ def read(settings: Settings) -> int:
 
 
 def work(agent: Agent) -> str:
-    """One job after the other, each of which must be allowed; how long the decisions took."""
+    """Submit jobs one at a time, each of which must be allowed, and return a summary of the decision latencies."""
     times, until = [], time.monotonic() + FLOOD_SEC
     while (began := time.monotonic()) < until:
         judged = agent.submit("job.report.read", {"report": str(began)}, confidence=0.9).decision(60)
@@ -78,7 +78,7 @@ def test_a_flood_stays_within_its_quotas(
     neighbour = prepare(Settings(tenant="neighbour", **given), get_built_in_folder()).settings
     taken = {}
     with running(neighbour, "gate"), Agent(neighbour, "researcher") as agent, ThreadPoolExecutor() as threads:
-        work(agent)  # warms Java
+        work(agent)  # warm up the JVM
         sys.stdout.write(f"no flood: {work(agent)}\n")
         for name, rate in (("quota", RATE), ("no quota", 10**12)):
             loud = tenant(service_bytes_per_sec_max=rate, read_bytes_per_sec_max=rate)

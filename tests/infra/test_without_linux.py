@@ -1,4 +1,4 @@
-"""The fallbacks for macOS, in processes from which the calls of Linux are taken away."""
+"""The fallbacks for macOS, tested in processes from which Linux-only calls are removed."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def world(environment: dict[str, str], run_dir: Path) -> Iterator[World]:
-    """Handlers under a zygote without Linux. Only the system test has a whole worker without it."""
+    """Handlers under a zygote without Linux-only calls. Only the system test runs a whole worker that way."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sluicegate.clients.handler.messages.ON_LINUX", False)
         handlers = World(True, run_dir, environment)
@@ -82,7 +82,7 @@ def world(environment: dict[str, str], run_dir: Path) -> Iterator[World]:
     ids=["imports", "clock that counts sleep", "tls", "odd folder", "client that reads nothing"],
 )
 def test_a_fallback_works(environment: dict[str, str], program: str, tmp_path: Path) -> None:
-    """Each program needs a call that macOS lacks, and ends well without it."""
+    """Each program normally uses a call that macOS lacks, and succeeds without it."""
     command = [sys.executable, "-c", program]
     subprocess.run(command, env=os.environ | environment, cwd=tmp_path, check=True, timeout=600)
 
@@ -119,6 +119,6 @@ def test_an_orphan_of_a_handler_ends_with_the_job(world: World, tmp_path: Path) 
 
 
 def test_a_handler_ends_with_the_process_that_supervises_it(world: World, tmp_path: Path) -> None:
-    """No kernel sends it a signal then."""
+    """Without Linux, the kernel sends the handler no signal when its parent dies."""
     assert "was killed" in str(world.run("kills_its_parent_and_ticks", str(tmp_path / "ticks")).value)
     until(lambda: grows_no_more(tmp_path / "ticks"))

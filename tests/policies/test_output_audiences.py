@@ -19,7 +19,7 @@ NEEDED: Final = {"to": "ada@mail-example.org", "iban": "DE89370400440532013000",
 
 
 def kept(files: Mapping[str, str], topic: str) -> set[str]:
-    """The fields of a record with a card that leave as they are."""
+    """Review a record that includes a card number, and return the fields that are not redacted."""
     policy = compile_bundle(parse_bundle(files))
     content = json.dumps({**NEEDED, "card": "4111111111111111"}).encode()
     audience = parse_audience(policy.get_action(topic).audience)
@@ -59,5 +59,5 @@ def test_the_output_of_an_agents_own_tool_is_for_its_model(entry: str, for_model
     ],
 )
 def test_bundles_read_for_a_model_and_write_for_customers(bundle: str, topic: str, for_model: bool) -> None:
-    """What an agent looks up is whole enough to act on."""
+    """The output of a lookup keeps the fields that the agent needs to act."""
     assert kept(read_folder(ROOT / "policies" / "bundles" / bundle), topic) == (set(NEEDED) if for_model else set())

@@ -1,7 +1,7 @@
-"""What holds of every reviewed output: nothing that was detected leaves, in no decoding; a second review is content.
+"""Properties of output review: nothing detected leaves in any encoding, and a second review changes nothing.
 
-The documents are made at random from seeds: things that must not leave stand in keys and values at any depth, as they
-are and in the decodings that the scan knows. The judge here has decoders of its own.
+The documents are generated from random seeds. Secrets appear in keys and values at any depth, as plain text and in the
+encodings that the scanner knows. The tests use their own decoders.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ SECRETS: Final = (
     "AKIAQ4J7XW2MN5RTB3KD",
     "ghp_x7Kq2LmN9vTzR4bYw8sDfG3hJ6pQcV1aE5uZ",
 )
-"""Of classes that leave to no audience, but for the account that a model needs."""
+"""Values that no audience may receive, except the IBAN, which a model needs."""
 WORDS: Final = (
     "parcel",
     "order 4711",
@@ -56,7 +56,7 @@ NAMES: Final = ("id", "note", "total", "items", "a.b", "the key", "имя", "int
 SEEDS: Final = 60
 SEEDS_LONG: Final = 3_000
 
-HIDDEN: Final[tuple[Callable[[str], str], ...]] = (
+ENCODERS: Final[tuple[Callable[[str], str], ...]] = (
     lambda text: text,
     lambda text: f"see {text}, please",
     lambda text: base64.b64encode(text.encode()).decode(),
@@ -79,7 +79,7 @@ def documents(seed: int) -> tuple[Any, list[str]]:
         if rng.random() < 0.3:
             secret = rng.choice(SECRETS)
             planted.append(secret)
-            return rng.choice(HIDDEN)(secret)
+            return rng.choice(ENCODERS)(secret)
         return " ".join(rng.choice(WORDS) for _ in range(rng.randint(1, 3)))
 
     def value(depth: int) -> Any:
@@ -99,7 +99,7 @@ def documents(seed: int) -> tuple[Any, list[str]]:
 
 
 def decodings(text: str, depth: int = 3) -> Iterator[str]:
-    """The text and all that can be read in it."""
+    """Yield the text and everything that can be decoded from it."""
     yield text
     if depth == 0:
         return
@@ -141,8 +141,8 @@ def survivors(review: Review, planted: list[str]) -> set[str]:
     return {secret for secret in planted if secret in read}
 
 
-def workspace(document: Any, field: str) -> bool:
-    """Whether a detail's field leads somewhere in a document; a masked key may stand for any key there."""
+def field_exists(document: Any, field: str) -> bool:
+    """Whether a detail's field path exists in a document. A redacted key matches any key."""
     steps = re.findall(r'(?:^|\.)([\w-]+)|\[(\d+)\]|\["((?:[^"\\]|\\.)*)"\]', field)
     heres = [document]
     for key, index, quoted in steps:
@@ -167,7 +167,7 @@ def check(seed: int, audience: AudienceKind, policy: OutputPolicy = POLICY) -> R
     again = review(reply.redacted, topic="job.x", audience=audience, tenant=None, policy=policy)
     assert (again.decision, again.document, again.details) == ("ALLOW", reply.redacted, ()), f"seed {seed}"
     for detail in (*reply.details, *reply.redacted_details):
-        assert workspace(document, detail.field), f"seed {seed}: `{detail.field}`"
+        assert field_exists(document, detail.field), f"seed {seed}: `{detail.field}`"
     fields = [detail.field for detail in reply.redacted_details if detail.action == REPLACED]
     assert len(set(fields)) == len(fields), f"seed {seed}"
     assert (reply.decision == "ALLOW") == (reply.document == content)
@@ -175,8 +175,8 @@ def check(seed: int, audience: AudienceKind, policy: OutputPolicy = POLICY) -> R
 
 
 @pytest.mark.parametrize("audience", AUDIENCES)
-def test_nothing_detected_leaves_and_a_second_review_is_content(audience: AudienceKind) -> None:
-    """In no decoding, neither in what leaves nor in what may be released nor in what is said of it."""
+def test_nothing_detected_leaves_and_a_second_review_changes_nothing(audience: AudienceKind) -> None:
+    """No encoding of a secret appears in the output, in the redacted copy or in the review's details."""
     decisions = {check(seed, audience).decision for seed in range(SEEDS)}
     assert {"REDACT", "QUARANTINE" if audience == "customer" else "REDACT"} <= decisions
 
@@ -188,8 +188,8 @@ REMOVING: Final = OutputPolicy(
 )
 
 
-def test_nothing_is_left_of_what_is_removed_from_lists_either() -> None:
-    """Fields and entries that go whole: what stands behind them moves up, and no detail points astray."""
+def test_removing_fields_and_list_entries_leaves_no_secret() -> None:
+    """Later list entries move up, but every detail still points to a field of the original document."""
     for seed in range(SEEDS):
         expected = check(seed, "internal", REMOVING)
         assert expected.decision != "QUARANTINE"
@@ -198,15 +198,15 @@ def test_nothing_is_left_of_what_is_removed_from_lists_either() -> None:
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("audience", AUDIENCES)
-def test_nothing_detected_leaves_of_thousands(audience: AudienceKind) -> None:
+def test_nothing_detected_leaves_with_thousands_of_seeds(audience: AudienceKind) -> None:
     """The long form."""
     for seed in range(SEEDS, SEEDS_LONG):
         check(seed, audience)
         check(seed, audience, REMOVING)
 
 
-def test_the_judge_of_these_properties_can_read() -> None:
-    """Each way of hiding is one that the judge sees through, else it would find nothing for that reason."""
-    for hide in HIDDEN:
+def test_the_decoders_of_these_tests_undo_every_encoding() -> None:
+    """Otherwise the other tests would pass only because they cannot see a secret."""
+    for hide in ENCODERS:
         for secret in SECRETS:
             assert any(secret in read for read in decodings(hide(secret))), hide(secret)

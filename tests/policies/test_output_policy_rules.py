@@ -1,4 +1,4 @@
-"""`output-policy.yaml` as a document of a bundle, and review where something is wrong: it never lets through."""
+"""`output-policy.yaml` as part of a bundle, and how output review fails closed."""
 
 from __future__ import annotations
 
@@ -49,15 +49,15 @@ def finding(find: Callable[[bytes], Iterable[Hit]]) -> OutputPolicy:
 
 
 def who(data: bytes) -> Iterable[Hit]:
-    """Finds whatever stands under the key `who`, in what stands for it too."""
+    """A detector that matches any value under the key `who`, even `[REDACTED]`."""
     return [Hit("greedy", "name", *match.span(1)) for match in re.finditer(rb"who\x01([^\x00]+)", data)]
 
 
 # --- the document in its bundle
 
 
-def test_a_bundle_without_one_has_the_shipped_document() -> None:
-    """The shipped one is made ready once for all bundles that have none."""
+def test_a_bundle_without_an_output_policy_uses_the_shipped_one() -> None:
+    """The shipped policy is compiled once for all such bundles."""
     first, second = (compile_bundle(parse_bundle(RULES)).output_policy for _ in range(2))
     assert first is second
     assert first.find_rule("job.x", "customer").id == "customer"
@@ -78,7 +78,7 @@ def test_a_bundles_own_document_replaces_the_shipped_one() -> None:
 
 
 def test_the_document_is_part_of_the_snapshot_and_comes_back_from_it() -> None:
-    """What may leave is decided by what a snapshot names, as everything else."""
+    """Like every other policy document, it changes the snapshot's digest and is restored from the snapshot."""
     bundle = parse_bundle({**RULES, OUTPUT_POLICY_FILE: "default: { detect: { ssn: quarantine } }\n"})
     assert bundle.snapshot_digest != parse_bundle(RULES).snapshot_digest
     again = parse_documents(bundle.documents)
@@ -92,15 +92,15 @@ def test_one_bundle_has_one_such_document() -> None:
         parse_bundle({"output-policy.yaml": "default: {}\n", "output-policy.json": '{"default": {}}'})
 
 
-def test_more_than_can_be_looked_for_is_a_fault() -> None:
-    """How much a document adds has a limit, which shows only when all of it is put together."""
+def test_too_many_detectors_are_a_fault() -> None:
+    """The limit applies to the total, so it is checked after all detectors of the document are collected."""
     looks = {f"tenant-{number}": [f"T{number}-[0-9]+"] for number in range(250)}
     with pytest.raises(PolicyFaults, match="more than 200 own detectors"):
         parse_documents({OUTPUT_POLICY_FILE: {"default": {}, "tenants": {"identifiers": looks}}})
 
 
 def test_many_phrases_are_all_found() -> None:
-    """They share few patterns; the first, the last and those at a seam are found like the others."""
+    """The phrases are grouped into a few patterns. The first, the last and those at a group boundary are found."""
     phrases = [f"the phrase of number {number} at last" for number in range(500)]
     document = {"default": {"detect": {"slogan": "redact"}}, "phrases": {"slogan": phrases}}
     own = compile_bundle(parse_documents({OUTPUT_POLICY_FILE: document})).output_policy
@@ -108,16 +108,16 @@ def test_many_phrases_are_all_found() -> None:
 
 
 @pytest.mark.parametrize(("expected", "audience"), [(None, "customer"), ("external", "customer"), ("agent", "agent")])
-def test_who_reads_an_output_of_which_nobody_says_it(expected: str | None, audience: str) -> None:
-    """Unset, or a word of one's own, counts as customers: the strictest."""
+def test_an_unset_or_unknown_audience_counts_as_customer(expected: str | None, audience: str) -> None:
+    """That is the strictest audience."""
     assert parse_audience(expected) == audience
 
 
-# --- where something is wrong
+# --- failures
 
 
 def test_a_failing_scanner_quarantines_and_tells_nothing() -> None:
-    """The error's text may quote the output, so only its kind is said."""
+    """The error's text may quote the output, so only its type is reported."""
 
     def broken(data: bytes) -> Iterable[Hit]:
         raise ValueError(f"cannot read {data!r}")
@@ -134,8 +134,8 @@ def test_what_does_not_become_clean_is_quarantined() -> None:
     assert expected.reason == "The redacted output still has findings"
 
 
-def test_what_leaves_is_looked_through_as_it_leaves() -> None:
-    """The very bytes are, once more, at the end: only what is found clean there leaves."""
+def test_the_final_output_is_scanned_again() -> None:
+    """The exact bytes that would leave are scanned last. A finding there quarantines the output."""
     scans = iter(range(99))
     expected = reviewed(
         {"who": "Ada", "ssn": "536-22-8471"}, finding(lambda data: who(data) if next(scans) > 1 else [])
@@ -144,13 +144,13 @@ def test_what_leaves_is_looked_through_as_it_leaves() -> None:
 
 
 def test_a_scan_that_stops_at_a_limit_quarantines() -> None:
-    """What was not looked through does not leave, whatever was found before."""
+    """An output that was not fully scanned does not leave, whatever was found before."""
     expected = reviewed(TOO_MANY)
     assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
     assert expected.reason.startswith("Cannot be scanned: ")
 
 
-def test_more_fields_than_can_be_told_quarantine() -> None:
+def test_too_many_redacted_fields_quarantine() -> None:
     """A result carries a detail for each field, so their number has a limit."""
     mails = [f"ada{number}@mail-example.org" for number in range(FIELDS_MAX + 1)]
     assert reviewed(mails[:-1]).decision == "REDACT"
@@ -186,12 +186,12 @@ def test_phrases_are_tags() -> None:
     assert find_phrase_tags({"a": 1}, own) == frozenset()
 
 
-def test_what_cannot_be_looked_through_has_all_tags() -> None:
-    """A tag may make something stricter, so the doubt counts as every one of them."""
+def test_a_document_that_cannot_be_scanned_has_all_tags() -> None:
+    """A tag may make a decision stricter, so all tags are assumed."""
     assert find_phrase_tags(TOO_MANY, SHIPPED) == set(PHRASE_CLASSES)
 
 
-# --- taking out and writing again
+# --- redaction and serialization
 
 
 def test_what_is_not_redacted_stays_as_it_was_written() -> None:
@@ -203,7 +203,7 @@ def test_what_is_not_redacted_stays_as_it_was_written() -> None:
 
 
 def test_spans_that_touch_are_one() -> None:
-    """One `[REDACTED]` for what belongs together, and no character of it beside."""
+    """Adjacent and overlapping spans become one `[REDACTED]`, and none of their characters remain."""
     assert redact_spans("abcdef", [(1, 3), (3, 4), (2, 3)]) == "a[REDACTED]ef"
     assert redact_spans("abcdef", [(4, 6), (0, 1)]) == "[REDACTED]bcd[REDACTED]"
 
@@ -225,19 +225,19 @@ def test_entries_keep_their_places_until_the_end() -> None:
 @pytest.mark.parametrize(
     "place", [("a",), ("a", "b", 0, "c"), (0,), (1, 2), ("a.b", "", "$", "[0]", '"', "\\", "\n"), ("имя", "0", "a-b")]
 )
-def test_a_places_text_leads_back_to_it(place: tuple[str | int, ...]) -> None:
-    """No two places read alike."""
+def test_a_json_path_survives_formatting_and_parsing(place: tuple[str | int, ...]) -> None:
+    """So no two paths have the same text."""
     assert parse_json_path(format_json_path(place)) == place
 
 
-def test_a_places_text_has_a_limit() -> None:
-    """A key may be as long as an output; what is said of it is not."""
+def test_a_formatted_json_path_has_a_length_limit() -> None:
+    """A key may be as long as the whole output, so the path is truncated."""
     assert format_json_path(()) == "$"
     assert len(format_json_path(("a" * 1_000_000,))) <= PATH_CHARS_MAX + 3
     assert len(format_json_path(("a b",) * 1_000)) <= PATH_CHARS_MAX + 3
 
 
-def test_a_document_that_no_file_gave_is_the_strictest() -> None:
-    """An empty model, as code may make it: no rule, no default, so everything is held."""
+def test_an_empty_output_policy_quarantines_everything() -> None:
+    """Code can build such a model. It has no rule and no default."""
     expected = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
     assert (expected.decision, expected.reason) == ("QUARANTINE", "No rule allows this output")

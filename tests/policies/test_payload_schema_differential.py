@@ -1,4 +1,4 @@
-"""Payload schemas beside another implementation of the same draft: random schemas, random payloads, one answer."""
+"""Differential test: `PayloadSchema` and `jsonschema` must agree on random schemas and payloads."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ class CaseGenerator:
 
 
 def compare(seed: int, count: int) -> Counter[str]:
-    """Ask both of so many schemas; how they ended."""
+    """Compare both implementations on `count` random schemas, and count the outcomes."""
     ended: Counter[str] = Counter()
     rng = random.Random(seed)
     maker = CaseGenerator(rng, broken=0.05)
@@ -95,7 +95,7 @@ def compare(seed: int, count: int) -> Counter[str]:
         schema = maker.schema()
         problems = list(find_schema_problems(schema))
         if any("not a keyword" in message for _, message, _ in problems):
-            continue  # the other one takes unknown words for notes
+            continue  # jsonschema treats unknown keywords as annotations
         try:
             Draft202012Validator.check_schema(schema, format_checker=None)
         except SchemaError:
@@ -111,14 +111,14 @@ def compare(seed: int, count: int) -> Counter[str]:
             if fault is not None:
                 place = fault.split("`")[1]
                 places = {".".join(map(str, error.absolute_schema_path)) for error in theirs.iter_errors(payload)}
-                # The other one leaves out the last step before the schema `false`.
+                # jsonschema omits the last path element before the schema `false`.
                 assert places & {place, place.rpartition(".")[0]}, (schema, payload, fault)
             ended["fits" if fault is None else "does not fit"] += 1
     return ended
 
 
 def test_another_implementation_gives_the_same_answers() -> None:
-    """3,000 schemas: the same ones are refused, the same payloads fit, and the same place is at fault."""
+    """Both refuse the same schemas, accept the same payloads, and name the same place in the schema."""
     ended = compare(84, SHORT)
     assert min(ended["no schema"], ended["fits"], ended["does not fit"]) > SHORT // 20, ended
 

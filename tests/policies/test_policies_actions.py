@@ -1,4 +1,4 @@
-"""An action's payload schema: what it takes, what it says, and that no payload makes it slow."""
+"""An action's payload schema: what it accepts, what it reports, and that no payload makes it slow."""
 
 from __future__ import annotations
 
@@ -47,15 +47,15 @@ from sluicegate.policies.snapshot.load import parse_bundle
         ({"$schema": DIALECT, "properties": {"e": {"pattern": "^(a+)+$"}}}, {"e": "aaa"}, None),
     ],
 )
-def test_a_schema_names_what_is_broken_and_no_word_of_the_payload(
+def test_a_violation_names_the_keyword_and_does_not_quote_the_payload(
     schema: Any, payload: Any, expected: str | None
 ) -> None:
-    """The place in the schema is the platform team's text; the payload is not."""
+    """The platform team wrote the schema, so it can be quoted. The payload is untrusted."""
     assert PayloadSchema(schema).find_violation(payload) == expected
 
 
 def test_half_a_surrogate_pair_fits_no_pattern() -> None:
-    """What is no text is refused, and does not end the step."""
+    """Invalid Unicode is refused and does not crash the step."""
     assert PayloadSchema({"pattern": "."}).find_violation("\ud800") is not None
 
 
@@ -64,8 +64,8 @@ def test_a_clever_payload_makes_no_pattern_slow() -> None:
     assert PayloadSchema({"pattern": "^(a+)+$"}).find_violation("a" * 100_000 + "!") == "`pattern` does not hold"
 
 
-def test_very_many_entries_are_told_apart_once_each() -> None:
-    """Entries that cannot be hashed are not compared each with each."""
+def test_unique_items_is_not_quadratic() -> None:
+    """Unhashable entries are not compared pairwise."""
     assert PayloadSchema({"uniqueItems": True}).find_violation([{"n": number} for number in range(50_000)]) is None
 
 
@@ -78,14 +78,14 @@ def test_very_many_entries_are_told_apart_once_each() -> None:
         {"allOf": [{"not": {"contains": {"minItems": 2}}}] * 100},
     ],
 )
-def test_the_work_of_one_payload_is_counted_and_ends(schema: Any) -> None:
-    """A schema that asks each of very many entries very much is refused by a number, not by a clock."""
+def test_the_work_for_one_payload_is_limited(schema: Any) -> None:
+    """An expensive schema on a long list is stopped by a step count, not by a timeout."""
     payload: list[Any] = [[index] for index in range(30_000)]
     assert PayloadSchema(schema).find_violation(payload) == f"the schema takes more than {STEPS_MAX} steps for it"
 
 
 def test_a_long_text_and_a_large_pattern_are_counted_too() -> None:
-    """What RE2 does for them grows by both."""
+    """RE2's work grows with both."""
     assert "steps" in str(PayloadSchema({"pattern": "(?:a?b?){300}c"}).find_violation("ab" * 100_000))
     assert PayloadSchema({"pattern": "(?:a?b?){300}c"}).find_violation("ab" * 1_000) == "`pattern` does not hold"
 
@@ -117,14 +117,14 @@ def test_the_order_in_which_a_schema_is_written_changes_no_answer() -> None:
         {"pattern": r"^\p{L}+\z"},
     ],
 )
-def test_what_a_schema_is_about_may_have_any_name(schema: Any) -> None:
-    """Only keywords are looked at; names of properties and constants are not keywords."""
+def test_properties_and_constants_may_have_any_name(schema: Any) -> None:
+    """Only keywords are checked. Names in properties and constants are not keywords."""
     assert list(find_schema_problems(schema)) == []
 
 
 @pytest.mark.parametrize("word", UNSUPPORTED_KEYWORDS)
-def test_references_and_older_words_are_refused_with_what_to_write_instead(word: str) -> None:
-    """Wherever a schema may stand; without references there is no recursion and nothing to look up."""
+def test_references_and_older_keywords_are_refused_with_a_hint(word: str) -> None:
+    """This applies to every subschema. Without references there is no recursion and nothing to look up."""
     refused = {word: "#"}
     wholes: list[tuple[Any, tuple[str | int, ...]]] = [
         (refused, ()),
@@ -166,7 +166,7 @@ def test_references_and_older_words_are_refused_with_what_to_write_instead(word:
 def test_a_schema_that_cannot_be_used_is_refused_when_it_is_checked(
     schema: Any, place: tuple[str | int, ...], expected: str
 ) -> None:
-    """A fault of the schema is told to its author, where it stands, not to every agent."""
+    """The schema's author gets the fault and its location, instead of every agent getting an error later."""
     (actual,) = find_schema_problems(schema)
     assert actual[0] == place
     assert expected in actual[1]
@@ -176,13 +176,13 @@ def test_a_schema_that_cannot_be_used_is_refused_when_it_is_checked(
     "value", [None, True, 7, "x", [], {}, [7], {"a": 7}, float("nan"), 10**400], ids=lambda value: str(value)[:9]
 )
 def test_no_value_of_a_keyword_raises(value: Any) -> None:
-    """Whatever stands behind a keyword is a schema that can be asked, or a fault."""
+    """Any value of a keyword gives either a usable schema or a fault."""
     for word in SUPPORTED_KEYWORDS | {*UNSUPPORTED_KEYWORDS, "x-ours", "other"}:
         if not list(find_schema_problems({word: value})):
             PayloadSchema({word: value}).find_violation([{"a": "x"}, 1.5, 10**400])
 
 
-def test_the_faults_of_a_schema_come_all_at_once_and_where_they_stand() -> None:
+def test_all_faults_of_a_schema_are_reported_with_their_positions() -> None:
     """Line and column of the keyword, as for every other fault of a document."""
     lines = (
         "actions:",

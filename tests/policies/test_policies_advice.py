@@ -1,4 +1,4 @@
-"""Whatever the five questions are answered with: the policies load without a word and decide as the answers say."""
+"""For any answers to the five questions, the generated policies load without warnings and match the answers."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ EVERY_ANSWER = [
 
 
 class AdvisedPolicy:
-    """The policies of some answers, ready to judge."""
+    """The compiled policies for one set of answers."""
 
     def __init__(self, answers: Answers) -> None:
         self.bundle = parse_bundle(render_documents(answers, TEMPLATES, SHIPPED))
         self.policy = compile_bundle(self.bundle)
 
     def decide(self, topic: str, confidence: float = 0.95, level: int | None = None) -> str:
-        """What they say of an intent of the agent that they enrol."""
+        """The decision on an intent of the agent that these policies enrol."""
         asked = {"job_id": "j", "agent_id": "my-agent", "topic": topic, "confidence": confidence}
         intent = read_intent("intent.json", json.dumps(asked))
         return explain(self.bundle, self.policy, intent, {}, level).decision
@@ -59,10 +59,10 @@ def test_every_answer_gives_policies_without_a_fault(answers: Answers) -> None:
 
 
 @pytest.mark.parametrize("answers", EVERY_ANSWER)
-def test_every_answer_is_kept_to(answers: Answers) -> None:
-    """What cannot be undone waits at every level, however sure the agent is; where nobody spoke of it, as undescribed.
+def test_the_policies_decide_as_the_answers_say(answers: Answers) -> None:
+    """Irreversible actions need approval at any level and confidence. With `irreversible` off, they do as undescribed.
 
-    Routine runs, unless the agent is new, or unsure where exceptions were spoken of. The cases beside the files hold.
+    Routine actions run, unless the agent is new, or has low confidence while `routine` is on. The generated cases pass.
     """
     advised_policy = AdvisedPolicy(answers)
     cases = read_cases(render_documents(answers, CASES, SHIPPED))
@@ -86,8 +86,8 @@ def test_each_yes_stands_for_its_pattern(answers: Answers) -> None:
     ]
 
 
-def test_what_is_only_to_be_uncommented_is_right() -> None:
-    """The keys that the files offer behind a `#` are accepted as they stand there."""
+def test_commented_out_options_are_valid() -> None:
+    """The keys that the files offer behind a `#` are accepted when uncommented."""
     texts = render_documents(dict.fromkeys(NAMES, True), TEMPLATES, SHIPPED)
     offered = re.compile(r"^( *)# (?=(?:mode|audience|initial_level): )", re.MULTILINE)
     del texts["output-policy.yaml"]

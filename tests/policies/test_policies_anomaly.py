@@ -1,4 +1,4 @@
-"""The anomaly score: what it promises of its p-value, of its size and of every machine that recomputes it."""
+"""The anomaly score: a valid p-value, a fixed sketch size, and the same result on every machine."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ABSENT, SEEN, NEW = 0, 1, 2
 
 
 def observation(**given: Any) -> Observation:
-    """An ordinary refund but for what is given."""
+    """An ordinary refund, with the given fields overridden."""
     usual: dict[str, Any] = {
         "at_ms": 36_000_000,
         "recent_count": 3,
@@ -72,14 +72,14 @@ USUAL: Final = compute_bins(None, observation(shape=2))
 
 
 def test_a_bin_is_the_same_on_every_machine() -> None:
-    """The Decision's features are small integers that `verify` finds again: written down once, by hand."""
+    """`verify` recomputes a Decision's features, so the expected bins are hard-coded here."""
     seen = observation(at_ms=1_732_451_400_000, recent_count=5, amount_usd=45.0, payload_bytes=420, target=0xABCDE12345)
     assert compute_bins(None, seen) == (7, 12, 17, 3, 10, 7, NEW, 0x12345)
     assert len(compute_bins(None, seen)) == len(FEATURES) + 1
 
 
 def test_the_same_events_give_the_same_bytes() -> None:
-    """A sketch is a fold: no hash seed, word order or C library has a say in its bytes."""
+    """A sketch's bytes do not depend on the hash seed, the byte order or the C library."""
     sketch, digest = Sketch(), hashlib.sha256()
     for number in range(9_000):
         amount = (number * 7_919 % 1_000) / 8 + 0.5
@@ -113,7 +113,7 @@ def test_an_absent_fact_has_a_bin_of_its_own() -> None:
 
 
 def test_neighbours_share_what_was_learned_and_others_do_not() -> None:
-    """A number or an hour beside a known one is half known; none, an odd number and a far one are not."""
+    """A number or hour next to a known one is less strange. None, a negative number and a distant one are not."""
     sketch = Sketch()
     for _ in range(400):
         sketch.add_event(compute_bins(sketch, observation(amount_usd=0.0, at_ms=0)))
@@ -137,7 +137,7 @@ def test_a_larger_number_has_no_lower_bin() -> None:
 
 @pytest.mark.parametrize("count", [20_000, pytest.param(100_000, marks=pytest.mark.campaign)])
 def test_no_input_breaks_or_grows_a_sketch(count: int) -> None:
-    """Observations of anything at all: no error, the same size, and bytes that read back as themselves."""
+    """Arbitrary observations raise no error, keep the size fixed, and give bytes that survive a round trip."""
     rng, sketch = random.Random(5), Sketch()
     numbers: list[Callable[[], Any]] = [
         lambda: None,
@@ -170,7 +170,7 @@ def test_no_input_breaks_or_grows_a_sketch(count: int) -> None:
 
 @pytest.mark.parametrize("bad", [(), USUAL[:-1], (*USUAL, 1), (99, *USUAL[1:]), (-1, *USUAL[1:]), (*USUAL[:-1], -5)])
 def test_bins_of_another_format_are_refused(bad: Bins) -> None:
-    """A sketch is not spoilt by bins that are none of its own, and stays as it was."""
+    """The sketch stays unchanged."""
     sketch = learned(400)
     before = sketch.to_bytes()
     for use in (sketch.add_event, lambda bins: compute_anomaly_score(sketch, None, bins)):
@@ -180,7 +180,7 @@ def test_bins_of_another_format_are_refused(bad: Bins) -> None:
 
 
 def test_cold_start_gives_no_score() -> None:
-    """Until 300 events are learned an agent's own sketch is not asked; without a baseline the score is 0."""
+    """An agent's own sketch is not used until it has 300 events. Without a baseline the score is 0."""
     own = learned(COLD_START_EVENTS - 1)
     assert compute_anomaly_score(None, None, STRANGE) == AnomalyScore(0.0, "cold_start", None)
     assert compute_anomaly_score(own, None, STRANGE) == AnomalyScore(0.0, "cold_start", None)
@@ -189,8 +189,8 @@ def test_cold_start_gives_no_score() -> None:
     assert compute_anomaly_score(own, None, STRANGE).source == "own"
 
 
-def test_the_pooled_baseline_serves_before() -> None:
-    """In cold start the topic's baseline is asked, after it never again."""
+def test_the_pooled_baseline_is_used_only_during_cold_start() -> None:
+    """After the cold start, the agent's own sketch replaces the topic's baseline."""
     pooled = build_pooled_sketch(compute_bins(None, routine(random.Random(seed))) for seed in range(2_000))
     anomaly_score = compute_anomaly_score(learned(10), pooled, STRANGE)
     assert anomaly_score.source == "pooled"
@@ -199,8 +199,8 @@ def test_the_pooled_baseline_serves_before() -> None:
     assert compute_anomaly_score(learned(COLD_START_EVENTS), pooled, STRANGE).source == "own"
 
 
-def test_the_pooled_baseline_is_not_asked_about_targets() -> None:
-    """To an agent that is new every target is: that alone must not look strange."""
+def test_the_pooled_baseline_ignores_targets() -> None:
+    """Every target is new to a new agent, so that alone must not look strange."""
     rng = random.Random(3)
     pooled = build_pooled_sketch((*compute_bins(None, routine(rng))[:NEW_TARGET], SEEN, 5) for _ in range(1_000))
     new, known = ((*USUAL[:NEW_TARGET], kind, 5) for kind in (NEW, SEEN))
@@ -241,15 +241,15 @@ def test_what_is_stranger_never_has_a_larger_p() -> None:
     assert [p for _, p in ranked] == sorted(p for _, p in ranked)
 
 
-def test_the_event_itself_counts_before_it_is_learned() -> None:
-    """Prequential: an event's strangeness is taken by what was known without it, so the first of a kind is strange."""
+def test_an_event_is_scored_before_it_is_learned() -> None:
+    """Prequential scoring: strangeness is computed without the event, so the first event of a kind is strange."""
     sketch = learned(1_000)
     first = sketch.compute_strangeness(STRANGE)
     before = sketch.compute_p_value(STRANGE)
     sketch.add_event(STRANGE)
     assert sketch.compute_strangeness(STRANGE) < first
     assert before == 1 / (1_001 - BURN_IN_EVENTS)
-    # Were it counted after its bins, it would stand among the less strange and this p would stay the least one.
+    # If it were scored after being learned, it would count as less strange and p would stay at its minimum.
     assert sketch._strangeness_counts[anomaly._to_strangeness_bin(first)] == 16
 
 
@@ -294,7 +294,7 @@ def test_halving_keeps_p_valid() -> None:
 
 
 def test_a_sketch_always_resolves_a_thousandth() -> None:
-    """Once a thousand events are counted, forgetting never takes the p of 0.1 % away."""
+    """After a thousand events, halving the counts never makes a p-value of 0.1 % unreachable."""
     sketch, rng = Sketch(), random.Random(4)
     for _ in range(9_000):
         sketch.add_event(compute_bins(sketch, routine(rng)))
@@ -349,8 +349,8 @@ def test_targets_age() -> None:
     assert mistaken / 2_000 < 0.07
 
 
-def test_a_shape_is_that_of_keys_and_kinds() -> None:
-    """Values, the order of keys and the length of a list are no shape; a key, a kind, a level are."""
+def test_a_shape_depends_on_keys_and_types() -> None:
+    """Values, key order and list length do not change the shape. A key, a type or a nesting level does."""
     usual = {"order": "a", "amount": 1, "items": [{"id": 1}]}
     same = {"items": [{"id": 9}, {"id": 7}], "amount": 2.5, "order": "b"}
     assert hash_shape(usual) == hash_shape(same) == 0x1754ABDB
@@ -366,7 +366,7 @@ def test_a_shape_is_that_of_keys_and_kinds() -> None:
 
 
 def test_a_shape_is_bounded() -> None:
-    """Neither depth nor breadth makes it dear: what lies beyond the bounds does not count."""
+    """Depth and breadth beyond the limits are ignored, so hashing stays cheap."""
     deep: Any = 1
     for _ in range(50_000):
         deep = [deep]
@@ -376,7 +376,7 @@ def test_a_shape_is_bounded() -> None:
 
 
 def test_a_target_is_its_value() -> None:
-    """One number is one target however it is written; a text is none; surrogates break nothing."""
+    """Equal numbers are one target however they are written, and differ from strings. Surrogates raise no error."""
     assert hash_target(1) == hash_target(1.0) != hash_target("1")
     assert hash_target({"a": 1, "b": 2}) == hash_target({"b": 2, "a": 1})
     assert hash_target(None) is None
@@ -397,7 +397,7 @@ def test_a_baseline_comes_back_from_its_document() -> None:
 
 
 def damaged() -> Iterator[tuple[str, Any]]:
-    """Documents that are almost a baseline, each with a part of the message that it deserves."""
+    """Damaged baseline documents, each with a part of the expected error message."""
     good = build_baseline_document({"job.a": learned(400)})
     entry = good["topics"]["job.a"]
     yield "not a baseline of format", None
@@ -418,13 +418,13 @@ def damaged() -> Iterator[tuple[str, Any]]:
 
 @pytest.mark.parametrize(("message", "document"), list(damaged()))
 def test_a_damaged_baseline_is_refused(message: str, document: Any) -> None:
-    """A baseline comes from outside: what is not whole is said, with its topic, and never asked."""
+    """A baseline is external input. A damaged one is reported with its topic and never used."""
     with pytest.raises(ValueError, match=message):
         read_baseline(document)
 
 
-def test_the_workloads_find_what_is_put_in() -> None:
-    """Refunds that grow for 70 days: ordinary ones rarely alarm, every foreign shape and jump does, most x10 do."""
+def test_injected_anomalies_are_detected() -> None:
+    """Over 70 days of growing refunds, ordinary ones rarely alarm. Every foreign shape and jump in users does."""
     workload = WORKLOADS[0]
     played = run_workload(events_of(workload, 1, injected=True), 1)
     assert 1 <= 1_000 * played.alarms["own"] / played.ordinary["own"] <= 6

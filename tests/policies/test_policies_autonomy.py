@@ -1,4 +1,4 @@
-"""How levels move: the cases that a policy author reads, a second computation, and the evidence."""
+"""How autonomy levels change: the corpus of cases, a reference implementation, and the statistical evidence."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_a_history_gives_its_changes(case: dict[str, Any]) -> None:
 
 
 class ReferenceScore:
-    """The same rules once more, by going through the whole history each time."""
+    """A reference implementation of the rules that recounts the whole history for each event."""
 
     def __init__(self) -> None:
         self.level, self.asked, self.finished = 0, False, dict[str, tuple[int, bool]]()
@@ -144,8 +144,8 @@ def test_a_second_computation_agrees(seed: int) -> None:
     assert len(wanted) > 5
 
 
-def test_the_evidence_takes_what_it_is_known_to_take() -> None:
-    """2 % against 0.5 % at 95 %: 198 actions without an error, some 91 to 92 more for each (facts of the method)."""
+def test_the_e_process_needs_the_known_number_of_actions() -> None:
+    """For 2 % against 0.5 % at 95 %, the method needs 198 actions without an error, and 91 to 92 more per error."""
     process = EProcess(Decimal("0.02"), Decimal("0.005"), Decimal("0.95"))
     wanted = [process.count_required_labels(errors) for errors in range(4)]
     assert wanted[0] == 198

@@ -1,4 +1,4 @@
-"""The bundles that are shipped: they load without a word, say what their cases expect, and have no idle rule."""
+"""The shipped bundles load without warnings, pass their cases, and have no untested rule."""
 
 from __future__ import annotations
 
@@ -52,21 +52,21 @@ def test_the_shipped_bundles_are_the_ones_tested_here() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_shipped_bundle_loads_without_a_word(name: str) -> None:
+def test_a_shipped_bundle_loads_without_warnings(name: str) -> None:
     """No error and no warning."""
     assert _bundle(name).warnings == ()
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_shipped_bundle_says_who_changes_which_file(name: str) -> None:
-    """Each file of the folder stands in its README."""
+    """Its README mentions each file of the folder."""
     readme = (BUNDLES / name / "README.md").read_text()
     assert [file for file in read_folder(BUNDLES / name) if f"`{file}`" not in readme] == []
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_the_people_and_queues_that_a_shipped_bundle_names_are_there(name: str) -> None:
-    """Owners and signers are people; every `route` is a queue; every role somebody's."""
+    """Owners and signers are listed people, every `route` is a queue, and somebody has each role."""
     bundle = _bundle(name)
     people = {person.id for person in bundle.reviewers.people}
     roles = {role for person in bundle.reviewers.people for role in person.roles}
@@ -87,7 +87,7 @@ def test_a_shipped_bundle_says_what_its_cases_expect(bundle: Bundle, policy: Com
 
 @pytest.mark.parametrize("name", NAMES)
 def test_every_rule_of_a_shipped_bundle_decides_some_case(name: str) -> None:
-    """A rule that no case shows deciding, acting or observed, is a rule that nobody has seen work."""
+    """A rule that decides no case, whether enforced or only observed, is untested."""
     bundle = _bundle(name)
     policy = compile_bundle(bundle)
     decided: set[str] = set()

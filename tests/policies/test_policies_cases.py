@@ -28,7 +28,7 @@ WHOLE = "decision: ALLOW_WITH_CONSTRAINTS"
 
 
 def _reason(expect: str, intent: str = SMALL, more: str = "", **files: str) -> str | None:
-    """Why the one case fails."""
+    """Run one case and return why it fails, or None."""
     text = f"cases:\n  - name: one\n    {intent}\n{more}    expect: {{ {expect} }}\n"
     (case,) = read_cases({"c.yaml": text})
     bundle = parse_bundle({"actions.yaml": ACTIONS, "a.yaml": LAYER, **{f"{n}.yaml": t for n, t in files.items()}})
@@ -70,7 +70,7 @@ def test_a_case_that_fails_says_what_was_expected_and_what_came(expect: str, exp
 
 
 def test_the_reason_of_a_failure_tells_why_policy_decided_so() -> None:
-    """The rule's own reason, and what was open for want of a fact."""
+    """It gives the rule's own reason, and the rules that were open because a fact is missing."""
     reason = _reason("decision: ALLOW", "intent: { topic: pay.bill }")
     assert reason == (
         "expected ALLOW, got REQUIRE_APPROVAL; REQUIRE_APPROVAL is by `a/large` (much); "
@@ -78,7 +78,7 @@ def test_the_reason_of_a_failure_tells_why_policy_decided_so() -> None:
     )
 
 
-def test_facts_and_level_of_a_case_stand_over_those_of_its_intent() -> None:
+def test_facts_and_level_of_a_case_override_those_of_its_intent() -> None:
     """As with `policy explain --facts --level`."""
     assert _reason("decision: REQUIRE_APPROVAL", more="    facts: { amount: 500 }\n") is None
     assert _reason("decision: DENY", grow=AUTONOMY) is None
@@ -86,13 +86,13 @@ def test_facts_and_level_of_a_case_stand_over_those_of_its_intent() -> None:
 
 
 def test_a_level_that_the_bundle_does_not_define_fails_the_case() -> None:
-    """The levels there are stand in the reason."""
+    """The reason lists the defined levels."""
     reason = _reason("decision: DENY", more="    level: 1\n", grow=AUTONOMY)
     assert reason == "there is no level 1; the levels are 0, 3"
 
 
 def test_what_is_observed_is_compared() -> None:
-    """A bundle that observes lets everything run; a case can still hold what it would have decided."""
+    """A bundle in observe mode allows everything, but a case can still check what it would have decided."""
     assert _reason(f"decision: ALLOW, observed: {WHOLE.split()[1]}", bundle="mode: observe\n") is None
     assert _reason("decision: ALLOW", bundle="mode: observe\n") is None
     reason = _reason("decision: ALLOW, observed: null", bundle="mode: observe\n")
@@ -120,21 +120,21 @@ CASE = "cases:\n  - name: one\n    intent: { topic: t }\n    expect: { decision:
     ],
 )
 def test_cases_are_read_strictly(text: str, fault: str) -> None:
-    """Whatever is no case is refused with its place, and nothing runs."""
+    """An invalid case is refused with its position, and nothing runs."""
     with pytest.raises(PolicyFaults) as refused:
         read_cases({"c.yaml": text})
     assert fault in str(refused.value)
 
 
-def test_the_faults_of_every_file_are_told_at_once() -> None:
-    """Nobody mends one file to be told of the next."""
+def test_the_faults_of_all_files_are_reported_at_once() -> None:
+    """The author does not have to fix one file to see the faults of the next."""
     with pytest.raises(PolicyFaults) as refused:
         read_cases({"a.yaml": "case: 1\n", "b.yaml": "", "c.yaml": CASE})
     assert {fault.file for fault in refused.value.faults} == {"a.yaml", "b.yaml"}
 
 
 def test_cases_keep_their_order_and_file() -> None:
-    """By file name, then as they stand."""
+    """Cases are sorted by file name, then by position in the file."""
     cases = read_cases(
         {
             "b.yaml": CASE,

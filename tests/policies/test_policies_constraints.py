@@ -26,7 +26,7 @@ TYPES = {
 
 
 def _random(rng: random.Random) -> dict[str, Any]:
-    """Constraints of every merge there is, over small ranges so that they meet."""
+    """Random constraints of every merge type, from small ranges so that values often coincide."""
     values: dict[str, Any] = {
         "max_runtime_sec": rng.choice([0, 1, 2.5, 3]),
         "max_affected_rows": rng.randint(0, 3),
@@ -61,7 +61,7 @@ def test_each_type_merges_to_the_tighter_value(name: str, a: Any, b: Any, tighte
 
 
 def test_merging_is_commutative_associative_and_tighter_than_each_part() -> None:
-    """In whatever order layers meet, the same constraints come out, and they loosen none that went in."""
+    """Layers merge to the same constraints in any order, and the result loosens none of them."""
     rng = random.Random(11)
     for _ in range(800):
         parts = [_random(rng) for _ in range(3)]
@@ -119,8 +119,8 @@ def test_a_verdict_may_tighten_and_add_and_leave_out() -> None:
         {"max_runtime": 1},
     ],
 )
-def test_a_verdict_that_loosens_or_is_no_constraint_is_named(candidate: dict[str, Any]) -> None:
-    """A larger maximum, a new host, a lifted flag, a wrong type, an unknown name: each is given back by name."""
+def test_loosened_or_invalid_constraints_are_returned_by_name(candidate: dict[str, Any]) -> None:
+    """The cases include a larger maximum, a new host, a cleared flag, a wrong type and an unknown name."""
     ceiling = {"max_runtime_sec": 900, "network_allowlist": ["a", "b"], "read_only": True}
     assert find_loosened_constraints(candidate, ceiling) == list(candidate)
 

@@ -1,4 +1,4 @@
-"""What a person who signs for a bundle reads: complete, bounded, and with every line marked that may permit more."""
+"""The bundle diff that a signer reads: complete, limited in size, and marked wherever it may permit more."""
 
 from __future__ import annotations
 
@@ -133,17 +133,17 @@ RULE_EDITS: list[tuple[str, list[dict[str, Any]], list[dict[str, Any]], list[str
 
 
 @pytest.mark.parametrize(("old", "new", "expected"), [pytest.param(*edit[1:], id=edit[0]) for edit in RULE_EDITS])
-def test_an_edit_of_a_rule_reads_as_it_was_made(
+def test_the_diff_describes_each_edit_of_a_rule(
     old: list[dict[str, Any]], new: list[dict[str, Any]], expected: list[str]
 ) -> None:
-    """Rules are found again by id, then by what they say; each changed field is a line."""
+    """Rules are matched by id, then by content. Each changed field is one line."""
     lines = _lines({"a.yaml": _rules(*old)}, {"a.yaml": _rules(*new)})
     assert len(lines) == len(expected)
     assert all(line == wanted or line.endswith(wanted) for line, wanted in zip(lines, expected, strict=True)), lines
 
 
-def test_order_counts_only_against_what_is_passed() -> None:
-    """A milder rule that moves before a stricter one may permit more; the other way round nothing does."""
+def test_a_moved_rule_is_compared_only_with_the_rules_it_passes() -> None:
+    """Moving a milder rule before a stricter one may permit more. The reverse does not."""
     other = _rule("other", {"topics": ["job.other"]}, "deny")
     mild_up = _lines({"a.yaml": _rules(other, RISKY, SMALL)}, {"a.yaml": _rules(SMALL, other, RISKY)})
     mild_down = _lines({"a.yaml": _rules(SMALL, other, RISKY)}, {"a.yaml": _rules(other, RISKY, SMALL)})
@@ -157,7 +157,7 @@ def test_order_counts_only_against_what_is_passed() -> None:
 
 
 def test_one_stricter_rule_among_those_after_it_marks_a_new_rule() -> None:
-    """It is held against each of the rules it may take from."""
+    """A new rule is compared with every later rule that it may shadow."""
     asks = _rule("asks", {"topics": ["job.refund"]}, "require_approval")
     rules = (_rule("x", {"topics": ["job.x"]}, "allow"), RISKY, _rule("y", {"topics": ["job.y"]}, "allow"))
     (line,) = _lines({"a.yaml": _rules(*rules)}, {"a.yaml": _rules(asks, *rules)})
@@ -215,10 +215,10 @@ GRANT = {"decision": "allow_with_constraints"}
         ("require_approval", {**ASK, "on_timeout": "deny", "timeout_sec": 9}, ASK, False),
     ],
 )
-def test_a_new_rule_is_harmless_only_where_it_is_as_strict_as_all_it_takes_from(
+def test_a_new_rule_is_wider_unless_it_is_as_strict_as_all_it_shadows(
     default: str, new: dict[str, Any], later: dict[str, Any], wider: bool
 ) -> None:
-    """It takes from the default and from the rules after it; before those that stand first nothing changes."""
+    """It may shadow the default and the rules after it. Earlier rules are not affected."""
     bundle = {"default": default, "default_constraints": {"max_runtime_sec": 10}}
     people = {"people": [ANN, {"id": "bob", "name": "Bob"}], "queues": {"desk": {"members": ["ann", "bob"]}}}
     first = {"match": {"topics": ["job.first"]}, "decision": "deny"}
@@ -256,8 +256,8 @@ ONCE_MORE = {"uses_max": 1, "lasts_sec": 60}
         ),
     ],
 )
-def test_what_a_rule_asks_of_people_has_an_easier_direction(key: str, less: Any, more: Any) -> None:
-    """Fewer people or more groups, a longer extension, a larger permit: wider; the way back is not."""
+def test_easier_approval_settings_are_marked_as_wider(key: str, less: Any, more: Any) -> None:
+    """Fewer people, more groups, a longer extension or a larger permit are wider. The reverse changes are not."""
     people = {"people": [ANN, {"id": "bob", "name": "Bob"}], "queues": {"desk": {"members": ["ann", "bob"]}}}
     people["queues"] = {**people["queues"], "ops": {"members": ["ann", "bob"]}}  # type: ignore[dict-item]  # as above
     asks = {"match": {"topics": ["*"]}, "decision": "require_approval", "id": "r"}
@@ -376,8 +376,8 @@ def test_an_edit_of_any_document_is_one_line_in_words(path: tuple[str | int, ...
     assert line.startswith(expected)
 
 
-def test_documents_that_come_and_go_are_said() -> None:
-    """A layer comes with its rules, and one that is only observed permits nothing."""
+def test_added_and_renamed_documents_are_listed() -> None:
+    """A new layer is listed with its rules. A layer that is only observed is not marked as wider."""
     added = {**BASE, "b.yaml": _rules(_rule("x", {"topics": ["job.x"]}, "allow"))}
     lines = _lines(BASE, added)
     assert lines == [
@@ -397,7 +397,7 @@ FREE: Any = {"match": {"topics": ["*"]}, "decision": "allow"}
 
 @pytest.mark.parametrize("default", ["allow", "deny"])
 def test_an_undefined_level_counts_as_a_rule_when_the_autonomy_layer_goes(default: str) -> None:
-    """What no level says anything of waits for a person; without the layer it no longer does."""
+    """Jobs that no level covers need approval. Without the layer they no longer do."""
     levels = {"autonomy_levels": {"level_3": {"name": "free", "rules": [FREE]}}}
     before = {"bundle.yaml": {"default": default}, "levels.yaml": levels}
     observed = {**before, "levels.yaml": {**levels, "mode": "observe"}}
@@ -418,15 +418,15 @@ def test_lines_are_bounded_and_the_wider_ones_come_first() -> None:
 
 
 def test_text_in_a_document_cannot_write_lines_of_its_own() -> None:
-    """Line ends and signs that turn the reading direction are spelled out."""
+    """Line breaks and bidirectional control characters are escaped."""
     trick = {**REST, "reason": "fine\nwider: no\u202e\x1b[2J"}
     (line,) = _lines({"a.yaml": _rules(REST)}, {"a.yaml": _rules(trick)})
     assert line.isprintable()
     assert not line.startswith(WIDER_PREFIX)
 
 
-def test_texts_that_differ_far_behind_are_told_apart() -> None:
-    """A change past what is shown is shown all the same."""
+def test_a_change_at_the_end_of_a_long_text_is_shown() -> None:
+    """Truncation does not hide the change."""
     olds, news = ({**REST, "reason": "x" * 500 + end} for end in ("old end", "new end"))
     (line,) = _lines({"a.yaml": _rules(olds)}, {"a.yaml": _rules(news)})
     assert "old end" in line

@@ -1,4 +1,4 @@
-"""What holds of every difference: nothing is left out, swapping mirrors it, and no widening goes unmarked."""
+"""Properties of the bundle diff: it omits nothing, swapping the bundles mirrors it, and every widening is marked."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ ARTICLE = CORPUS / "article"
 FOLDERS = [*sorted(path for path in BUNDLES.iterdir() if path.is_dir()), ARTICLE]
 
 
-def _spots(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+def _iter_paths(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
     yield path
     if isinstance(value, dict | list):
         for step in value if isinstance(value, dict) else range(len(value)):
-            yield from _spots(value[step], (*path, step))
+            yield from _iter_paths(value[step], (*path, step))
 
 
 def _mutated(value: Any, rng: random.Random) -> Any:
@@ -45,7 +45,7 @@ def _mutated(value: Any, rng: random.Random) -> Any:
 
 def _edit(documents: dict[str, Any], rng: random.Random) -> tuple[dict[str, Any], tuple[Any, ...]]:
     edited = copy.deepcopy(documents)
-    path = rng.choice([spot for spot in _spots(edited) if spot])
+    path = rng.choice([spot for spot in _iter_paths(edited) if spot])
     here: Any = edited
     for step in path[:-1]:
         here = here[step]
@@ -57,7 +57,7 @@ def _edit(documents: dict[str, Any], rng: random.Random) -> tuple[dict[str, Any]
 
 
 def _names(documents: dict[str, Any], path: tuple[Any, ...]) -> set[str]:
-    """What a line must name of a path, one of these: the rule, agent, person or action it is in, else a key or file."""
+    """The names of which a diff line must contain one: the path's rule, agent, person or action, else a key or file."""
     here: Any = documents
     named: set[str] = set()
     for at, step in enumerate(path):
@@ -69,7 +69,7 @@ def _names(documents: dict[str, Any], path: tuple[Any, ...]) -> set[str]:
             named = {here["id"]}
         elif isinstance(step, int) and isinstance(here, dict) and isinstance(here.get("topics"), list):
             named = {here["topics"][0]}
-    beneath = {step for spot in _spots(here) for step in spot if isinstance(step, str)}
+    beneath = {step for spot in _iter_paths(here) for step in spot if isinstance(step, str)}
     entries = (
         {item["id"] for item in here if isinstance(item, dict) and "id" in item} if isinstance(here, list) else set()
     )
@@ -106,8 +106,8 @@ def test_every_random_edit_of_a_shipped_bundle_is_named(folder: Path, count: int
     assert accepted > count / 10
 
 
-def _came_and_went(lines: tuple[str, ...]) -> tuple[list[str], list[str]]:
-    """What lines say is new and what was removed, by name, without what they say of it."""
+def _added_and_removed(lines: tuple[str, ...]) -> tuple[list[str], list[str]]:
+    """The names of what the lines report as new and as removed."""
     came: list[str] = []
     went: list[str] = []
     for line in lines:
@@ -117,7 +117,7 @@ def _came_and_went(lines: tuple[str, ...]) -> tuple[list[str], list[str]]:
         elif match := re.match(r"((?:layer|level) `[^`]*`: )rule (`[^`]*`) was removed:", plain):
             went.append(match[1] + match[2])
         elif ": rule `" in plain:
-            continue  # a field of a rule that stayed; one without an id is called by its place afterwards
+            continue  # a field of a rule that stayed; without an id, it is named by its new index
         elif " is new" in plain:
             came.append(plain.split(" is new")[0])
         elif " was removed" in plain:
@@ -129,7 +129,7 @@ def _as_written(bundle: Bundle) -> Bundle:
     return parse_documents(dict(bundle.documents))
 
 
-def test_swapping_the_bundles_swaps_what_came_and_what_went() -> None:
+def test_swapping_the_bundles_swaps_additions_and_removals() -> None:
     """Random pairs and the shipped bundles: what is added one way is removed the other way."""
     rng = random.Random(5)
     shipped = [parse_bundle(read_folder(folder)) for folder in FOLDERS]
@@ -139,16 +139,16 @@ def test_swapping_the_bundles_swaps_what_came_and_what_went() -> None:
         forth, back = diff_bundles(before, _as_written(after)), diff_bundles(after, before)
         assert len(forth) == len(back)
         if len(forth) <= LINES_MAX:
-            assert _came_and_went(forth) == _came_and_went(back)[::-1], (forth, back)
+            assert _added_and_removed(forth) == _added_and_removed(back)[::-1], (forth, back)
 
 
 def _wider(after: Judgement, before: Judgement, types: Mapping[str, ConstraintType]) -> bool:
-    """Whether less is held: a milder decision, or as mild a one with looser constraints."""
+    """Whether `after` permits more: a milder decision, or the same decision with looser constraints."""
     ours, theirs = RANKS[after.decision], RANKS[before.decision]
     if ours != theirs:
         return ours < theirs
     if after.decision != "ALLOW_WITH_CONSTRAINTS":
-        return False  # with whom it waits, and under which ceiling, lines about the rule itself say
+        return False  # the lines about the rule itself cover its reviewers and its ceiling
     names = set(before.constraints)
     kept = {name: after.constraints[name] for name in names & set(after.constraints)}
     return set(kept) != names or find_loosened_constraints(kept, before.constraints, types) != []
@@ -185,13 +185,13 @@ def _random_change(case: Case, rng: random.Random) -> Case:
     return case_of(documents)
 
 
-def test_nothing_is_permitted_that_no_line_warned_of() -> None:
+def test_every_widening_is_marked() -> None:
     """Random changes, 60 intents each: where one is judged more mildly than before, some line is marked."""
     _check_warnings(seed=6, count=40)
 
 
 @pytest.mark.campaign
-def test_the_campaign_of_warnings() -> None:
+def test_every_widening_is_marked_in_a_long_run() -> None:
     """The same for 10,000 random changes."""
     _check_warnings(seed=7, count=10_000)
 

@@ -1,4 +1,4 @@
-"""What the corpus cannot say: rules that err, content hashes, and values that no document holds."""
+"""What the corpus cannot express: rules that raise, content hashes, and values that no document can hold."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 
 
 class _Failing(Mapping[str, Any]):
-    """Facts of which one cannot be read without an error."""
+    """Facts that raise an error when `confidence` is read."""
 
     def __init__(self, **facts: Any) -> None:
         self._facts = facts
@@ -41,7 +41,7 @@ def _judge(policy: CompiledPolicy, topic: str, facts: Mapping[str, Any]) -> Any:
     return policy.judge(Subject(topic, (), "someone", facts=facts))
 
 
-def test_a_rule_that_errs_holds_the_job_and_the_error_stands_in_the_judgement() -> None:
+def test_a_rule_that_raises_requires_approval_and_the_error_is_recorded() -> None:
     """Whatever the rule would have said, it fails closed, under its own constraints."""
     policy = _policy(
         "rules:\n"
@@ -60,7 +60,7 @@ def test_a_rule_that_errs_holds_the_job_and_the_error_stands_in_the_judgement() 
 
 
 def test_an_error_hides_no_denial_behind_it() -> None:
-    """The layer goes on after a rule that errs."""
+    """The layer continues with the next rule after one raises."""
     policy = _policy(
         "rules:\n  - { match: { confidence_above: 0.5 }, decision: allow }\n"
         '  - { id: never, match: { topics: ["*"] }, decision: deny }\n'

@@ -1,4 +1,4 @@
-"""An explanation: the judgement, what it rests on, and the words for each rule."""
+"""An explanation shows the judgement, the facts behind it, and why each rule matched or not."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _steps(explanation: Explanation, layer: str) -> dict[str, tuple[str, str]]:
 
 
 def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> None:
-    """A failed rule names the first thing that is not as it wants it; an open one every fact that is absent."""
+    """A failed rule names its first unmet condition. An open rule names every absent fact."""
     expected = _explained({"a.yaml": LAYER}, {"amount_usd": None}, confidence=0.9, risk_tags=["hot"])
     assert _steps(expected, "a") == {
         "shaky": ("failed", "confidence 0.9 is not below 0.7"),
@@ -68,21 +68,24 @@ def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> Non
     assert expected.missing == ("amount_usd",)
 
 
-def test_a_fact_that_is_not_declared_is_said_to_be_so() -> None:
-    """Not declared and absent are two things: the first never matches, the second leaves a rule open."""
+def test_an_undeclared_fact_is_reported_as_undeclared() -> None:
+    """An undeclared fact never matches. A declared but absent fact leaves the rule open."""
     expected = _explained({"a.yaml": LAYER}, confidence=0.9)
     assert _steps(expected, "a")["fence"] == ("failed", "the fact amount_usd is not declared for this topic")
 
 
-def test_an_unreadable_fact_says_what_stands_there() -> None:
-    """A truth where a number is compared leaves the rule open, in words."""
+def test_a_fact_of_the_wrong_type_is_shown_with_its_value() -> None:
+    """A boolean in place of a number, or the reverse, leaves the rule open."""
     expected = _explained({"a.yaml": LAYER}, {"amount_usd": True, "first_time_action": 1}, confidence=0.9)
     assert _steps(expected, "a")["fence"] == ("open", "amount_usd is true, which is not a number")
     assert _steps(expected, "a")["fresh"] == ("open", "first_time_action is 1, not true or false")
 
 
-def test_what_an_open_rule_does_is_said() -> None:
-    """Stricter than the sure match it counts, a milder one adds its constraints or has no effect."""
+def test_the_effect_of_an_open_rule_is_shown() -> None:
+    """An open rule counts if it is stricter than the matching rule.
+
+    Otherwise it adds its constraints or does nothing.
+    """
     expected = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
     effects = {step.id: step.effect for step in expected.steps[0].rules if step.outcome == "open"}
     assert effects == {
@@ -105,7 +108,7 @@ def test_what_an_open_rule_does_is_said() -> None:
     ],
 )
 def test_an_open_rule_counts_by_its_strictness(opened: str, sure: str, effect: str) -> None:
-    """Against the sure match of its own layer."""
+    """It is compared with the matching rule of its own layer."""
     rules = f"""rules:
   - {{ id: maybe, match: {{ confidence_above: 0.5 }}, decision: {opened} }}
   - {{ id: surely, match: {{ topics: ["*"] }}, decision: {sure} }}
@@ -122,12 +125,12 @@ def test_thresholds_are_strict_in_words_too() -> None:
 
 
 def test_layers_are_shown_by_name() -> None:
-    """The agent's level among them."""
+    """They are sorted by name, including the layer `autonomy`."""
     expected = _explained({"z.yaml": LAYER, "grow.yaml": AUTONOMY, "a.yaml": LAYER})
     assert [layer.layer for layer in expected.steps] == ["a", "autonomy", "z"]
 
 
-def test_the_default_stands_as_a_rule_without_a_reason() -> None:
+def test_the_default_is_shown_as_a_rule_without_a_reason() -> None:
     """Where every layer abstains the default decides as layer and id `default`; nobody wrote a reason for it."""
     rules = 'rules:\n  - { match: { topics: ["other"] }, decision: deny }\n'
     expected = _explained({"a.yaml": rules})
@@ -135,13 +138,13 @@ def test_the_default_stands_as_a_rule_without_a_reason() -> None:
     assert expected.decision == "REQUIRE_APPROVAL"
 
 
-def test_a_rule_without_a_reason_has_none_and_without_an_id_its_place() -> None:
+def test_reason_defaults_to_null_and_id_to_the_rules_index() -> None:
     """`reason` is what the author wrote, or null; `id` is `<layer>/<index>` where none was given."""
     expected = _explained({"a.yaml": LAYER}, topic="x")
     assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [("a", "a/6", None)]
 
 
-def test_rules_stand_in_the_order_of_their_layers() -> None:
+def test_rules_are_sorted_by_layer() -> None:
     """All rules whose decision is the final one, by layer name; those of milder layers are not among them."""
     deny = 'rules:\n  - { id: never, match: { topics: ["*"] }, decision: deny, reason: because }\n'
     allow = 'rules:\n  - { id: fine, match: { topics: ["*"] }, decision: allow }\n'
@@ -209,8 +212,8 @@ def test_the_level_is_given_or_the_agents_own_or_0(agent_id: str, level: int | N
     assert [layer.layer for layer in message.steps] == ["autonomy"]
 
 
-def test_what_is_only_observed_is_told_beside_what_acts() -> None:
-    """In observe the decision is what acts; `observed` is what would have been decided."""
+def test_the_observed_decision_is_shown_beside_the_enforced_one() -> None:
+    """In observe mode `decision` is what is enforced, and `observed` is what the rules would have decided."""
     expected = _explained({"bundle.yaml": "mode: observe\n", "a.yaml": LAYER}, confidence=0.1)
     assert expected.decision == "ALLOW"
     assert [(rule.layer, rule.id) for rule in expected.rules] == [("mode", "observe")]
@@ -221,7 +224,7 @@ def test_what_is_only_observed_is_told_beside_what_acts() -> None:
 
 
 def test_an_observed_layer_says_so_in_its_steps() -> None:
-    """Its steps stand like those of any layer; only its mode tells that it does not act."""
+    """Its steps are shown like those of any layer. Only its mode shows that it is not enforced."""
     expected = _explained({"a.yaml": "mode: observe\n" + LAYER, "b.yaml": LAYER.replace("0.7", "0.05")}, confidence=0.1)
     assert [(layer.layer, layer.mode, layer.decision) for layer in expected.steps] == [
         ("a", "observe", "REQUIRE_APPROVAL"),
@@ -238,8 +241,8 @@ def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: in
     return "\n".join(collect_notes(bundle, compile_bundle(bundle), asked, given or {}, level))
 
 
-def test_notes_tell_what_online_would_be_different() -> None:
-    """An agent that is not listed, a payload that its schema refuses: explained, though the gate would refuse them."""
+def test_notes_say_what_the_gate_would_refuse() -> None:
+    """An unlisted agent or a payload that breaks its schema is still explained, with a note."""
     actions = "actions:\n  - { topics: [pay.*], payload_schema: { type: object, required: [total] } }\n"
     expected = _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, agent_id="b")
     assert "agent `b` is not in agents.yaml" in expected
@@ -248,13 +251,13 @@ def test_notes_tell_what_online_would_be_different() -> None:
 
 
 def test_a_note_names_the_fact_that_was_probably_meant() -> None:
-    """A fact that no rule asks for is no error, since every name counts as declared; its author is told."""
+    """A fact that no rule uses is not an error, because every given name counts as declared. It gets a note."""
     expected = _notes({"agents.yaml": AGENTS, "a.yaml": LAYER}, {"ammount_usd": 5, "amount_usd": 5})
     assert expected == "no rule uses the fact `ammount_usd`; did you mean `amount_usd`?"
 
 
-def test_the_fact_that_a_window_sums_is_asked_for() -> None:
-    """Giving it is no slip."""
+def test_a_fact_that_a_window_sums_counts_as_used() -> None:
+    """Giving it produces no note."""
     window = 'rules:\n  - { match: { topics: ["*"], amount_usd_24h_above: 5 }, decision: deny }\n'
     assert not _notes({"agents.yaml": AGENTS, "a.yaml": window}, {"amount_usd": 5})
 
@@ -266,7 +269,7 @@ def test_a_level_without_an_autonomy_document_changes_nothing_and_is_noted() -> 
 
 
 def _decided_by(steps: tuple[LayerSteps, ...], default: DecisionKind) -> DecisionKind:
-    """The decision as one puts it together from the layers that are shown."""
+    """Recompute the decision from the layers that are shown."""
     decisions = [layer.decision for layer in steps if layer.decision is not None]
     strictest = max(decisions or [default], key=lambda word: RANKS[word])
     adds = any(step.effect == "adds its constraints" for layer in steps for step in layer.rules)
@@ -362,7 +365,7 @@ def test_the_judgement_is_the_compiled_policys_own() -> None:
     ],
 )
 def test_an_intent_is_read_strictly(text: str, fault: str) -> None:
-    """Unknown keys, wrong types, what the gate would refuse and what two readers read differently: with the place."""
+    """Unknown keys, wrong types, ambiguous YAML and what the gate would refuse are reported with their position."""
     with pytest.raises(PolicyFaults) as refused:
         read_intent("i.yaml", text)
     assert fault in str(refused.value)
@@ -397,7 +400,7 @@ def test_facts_are_read_strictly(text: str, fault: str) -> None:
     assert fault in str(refused.value)
 
 
-def test_facts_are_numbers_truths_or_absent() -> None:
-    """Null stays: it is declared and absent."""
+def test_facts_are_numbers_booleans_or_absent() -> None:
+    """A null is kept: the fact is declared but absent."""
     assert read_facts("f.yaml", "a: 1\nb: 0.5\nc: true\nd: null\n") == {"a": 1, "b": 0.5, "c": True, "d": None}
     assert read_facts("f.json", "{}") == {}

@@ -1,4 +1,4 @@
-"""Documents that are refused: the cases of `tests/corpus/faults.yaml`, and what no readable file can hold."""
+"""Documents that are refused: the cases of `tests/corpus/faults.yaml`, and input that such a file cannot express."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def _faults(files: dict[str, str]) -> tuple[Fault, ...]:
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["name"]) for case in CASES])
 def test_every_fault_is_named_with_its_place_and_what_to_do(case: dict[str, Any]) -> None:
-    """All faults of all files come at once: file, line, column, severity, message, and the way out."""
+    """All faults of all files come at once: file, line, column, severity, message, and how to fix it."""
     assert [str(fault) for fault in _faults(case["files"])] == case["faults"]
 
 
-def test_a_fault_shows_the_text_that_stands_there() -> None:
+def test_a_fault_has_its_source_text() -> None:
     """`text` is the source text at the fault, so that a web UI can underline it."""
     (fault,) = _faults({"a.yaml": 'rules:\n  - match: { topics: ["*"] }\n    decision: alow\n'})
     assert (fault.file, fault.line, fault.column, fault.text) == ("a.yaml", 3, 15, "alow")
@@ -79,6 +79,6 @@ def test_broken_copies_of_good_documents_are_faults_or_bundles() -> None:
 
 
 def test_an_unknown_name_gets_the_nearest_known_one() -> None:
-    """Case does not matter for the likeness; a name like no other gets none."""
+    """The comparison ignores case. A name that resembles no known one gets no suggestion."""
     assert find_nearest("DENNY", ["allow", "deny"]) == "deny"
     assert find_nearest("zzz", ["allow", "deny"]) is None

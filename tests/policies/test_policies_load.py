@@ -20,7 +20,7 @@ DEMO = ROOT / "policies" / "bundles" / "demo"
 RULES = 'rules:\n  - match: { topics: ["*"] }\n    decision: allow\n'
 
 
-def test_the_articles_seven_files_load_together_without_a_word() -> None:
+def test_the_articles_seven_files_load_together_without_warnings() -> None:
     """They are the compatibility contract: unmodified, together, no fault and no warning; two of them are layers."""
     bundle = parse_bundle(read_folder(ARTICLE))
     assert len(bundle.documents) == 7
@@ -35,7 +35,7 @@ def test_each_file_of_the_article_loads_alone(name: str) -> None:
     assert list(parse_bundle(read_folder(ARTICLE / name)).documents) == [name]
 
 
-def test_the_demos_bundle_loads_without_a_word() -> None:
+def test_the_demos_bundle_loads_without_warnings() -> None:
     """What we ship has no warning, and every agent's owner and signer is one of the people."""
     bundle = parse_bundle(read_folder(DEMO))
     people = {person.id for person in bundle.reviewers.people}
@@ -100,7 +100,7 @@ def test_the_order_of_actions_survives_the_log() -> None:
     ],
 )
 def test_the_version_is_the_bundles_else_the_common_one_else_v1(documents: dict[str, str], version: str) -> None:
-    """`bundle.yaml` has the last word; documents that disagree name none."""
+    """`bundle.yaml` takes precedence. If the other documents disagree, their versions are ignored."""
     assert parse_bundle(documents).snapshot_name.startswith(f"{version}:")
 
 
@@ -132,7 +132,7 @@ def test_a_file_that_is_not_utf8_is_a_fault_with_its_place(tmp_path: Path) -> No
 
 
 def test_no_document_at_all_is_a_fault() -> None:
-    """An empty mapping is nobody's policy."""
+    """An empty mapping is not a bundle."""
     with pytest.raises(PolicyFaults, match="there is no document"):
         parse_bundle({})
 
@@ -155,13 +155,13 @@ actions:
 
 
 def test_what_no_action_names_goes_to_the_default_pool_and_is_not_repeated() -> None:
-    """Without a word from the platform team a lost attempt is asked about."""
+    """Unless an action marks a retry as safe, a person decides about a lost attempt."""
     action = compile_bundle(parse_bundle({"a.yaml": RULES})).get_action("anything")
     assert (action.pool, action.retry_safe, action.risk_tags) == ("default", False, ())
 
 
 def test_agents_and_reviewers_are_found_by_id() -> None:
-    """Who is not listed is nobody."""
+    """An unlisted id gives None."""
     policy = compile_bundle(parse_bundle(read_folder(DEMO)))
     agent = policy.get_agent("deployer")
     assert agent is not None

@@ -1,4 +1,4 @@
-"""Numbers in payloads: one that cannot be an amount is as good as missing, in every shipped bundle, too."""
+"""Numbers in payloads: a value that cannot be an amount counts as missing, also in every shipped bundle."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.subject import build_subject_from_file, compute_window_value, extract_declared_facts
 
 STRANGE: Final = ("-5000000", "-0.01", "1e400", "-1e400", "NaN", '"50"', '"50,00"', "true", "null", "[50]", "{}")
-"""As JSON texts. Python reads `NaN`; the gate refuses such a payload before."""
+"""As JSON texts. Python parses `NaN`, but the gate refuses such a payload earlier."""
 BUNDLES: Final = sorted(path.name for path in (ROOT / "policies" / "bundles").iterdir() if path.is_dir())
 
 
@@ -57,20 +57,20 @@ def test_one_fact_is_made_from_many_values(fact: str, expected: int) -> None:
 
 
 @pytest.mark.parametrize("entry", [{"amount": -90_000}, {}, {"amount": "5"}, 7])
-def test_one_value_that_does_not_count_spoils_the_whole(entry: Any) -> None:
-    """Nobody hides an amount behind a negative one."""
+def test_one_invalid_value_makes_the_whole_fact_missing(entry: Any) -> None:
+    """So a negative amount cannot cancel out a large one."""
     assert value('{ path: "refunds[*].amount", of_many: sum }', {"refunds": [{"amount": 90_005}, entry]}) is None
 
 
 def test_an_empty_batch_and_none_at_all() -> None:
-    """Nothing is paid in an empty batch; without a list nobody knows."""
+    """An empty list sums to 0 and has no maximum. Without a list the fact is missing."""
     assert value('{ path: "refunds[*].amount", of_many: sum }', {"refunds": []}) == 0
     assert value('{ path: "refunds[*].amount", of_many: max }', {"refunds": []}) is None
     assert value('{ path: "refunds[*].amount", of_many: sum }', {"refunds": 5}) is None
 
 
 def test_an_amount_in_another_currency_is_missing() -> None:
-    """`only_if` names what must stand beside it."""
+    """`only_if` names other payload fields and the values that they must have."""
     fact = '{ path: a, only_if: { currency: "USD" } }'
     assert value(fact, {"a": 5, "currency": "USD"}) == 5
     assert value(fact, {"a": 5, "currency": "IRR"}) is None
@@ -107,7 +107,7 @@ def written(steps: tuple[str | int, ...], content: Any) -> dict[str, Any]:
 
 @pytest.mark.parametrize("bundle", BUNDLES)
 def test_no_shipped_bundle_moves_money_for_a_strange_amount(bundle: str) -> None:
-    """Whoever asks, and however sure an agent is: a person decides, or nobody may."""
+    """Even at high confidence, the decision is REQUIRE_APPROVAL or DENY."""
     policy = policy_of(bundle)
     document: Any = parse_bundle(read_folder(ROOT / "policies" / "bundles" / bundle)).documents.get("actions.yaml", {})
     topics = [
@@ -125,7 +125,7 @@ def test_no_shipped_bundle_moves_money_for_a_strange_amount(bundle: str) -> None
 
 
 def test_the_ends_of_a_range_belong_to_it() -> None:
-    """What is beyond the range of time windows counts as much as they can."""
+    """A value beyond what time windows can sum is clamped to `SUM_MAX`."""
     assert value("{ path: a, max: 10 }", {"a": 10}) == 10
     assert value("{ path: a, min: null }", {"a": -10 * SUM_MAX}) == -float(SUM_MAX)
     assert value("a", {"a": 10 * SUM_MAX}) == float(SUM_MAX)
@@ -139,8 +139,8 @@ def test_a_window_with_one_intent_has_its_exact_amount() -> None:
     assert compute_window_value("amount_usd", {"amount_usd": None}, 123_457) is None
 
 
-def test_rules_say_what_they_ask_about_others() -> None:
-    """Only for their own topics, and no fact that the agent's own past answers."""
+def test_the_policy_lists_the_cross_agent_facts_of_a_topic() -> None:
+    """They come from the rules for that topic. Facts from the agent's own history are not listed."""
     names = ("done_before", "count_1h_over_owner_above", "count_1h_above", "amount_usd_24h_over_tenant_above")
     rules = [{"match": {"topics": ["pay"], name: name == "done_before" or 1}, "decision": "deny"} for name in names]
     text = "actions: [{ topics: [pay, read], facts: { amount_usd: a } }]"
@@ -150,7 +150,10 @@ def test_rules_say_what_they_ask_about_others() -> None:
 
 
 def test_the_same_action_has_the_same_identity() -> None:
-    """By its paths, if the action names some, on all its topics; else by topic and payload."""
+    """If the action has a `retry_identity`, only those paths count, on all its topics.
+
+    Otherwise topic and payload do.
+    """
     text = "actions: [{ topics: [pay.card, pay.bank], retry_identity: [order, amount] }]"
     policy = compile_bundle(parse_bundle({"actions.yaml": text}))
 

@@ -1,4 +1,4 @@
-"""What is proposed to a person, held against what the desk grants."""
+"""The requests that are offered to a reviewer are those that the desk lets them claim."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def world() -> World:
     return World(policy_files(**{"reviewers.yaml": reviewers, "contract.json": json.dumps(contract)}))
 
 
-def asks(world: World, request_id: str, queue: str = "payments", **overrides: Any) -> None:
+def open_request(world: World, request_id: str, queue: str = "payments", **overrides: Any) -> None:
     now_ms = world.log.clock_ms
     values = {"created_at_ms": now_ms, "expires_at_ms": now_ms + HOUR_MS, "tier": "low", **overrides}
     world.write_unsigned(
@@ -91,15 +91,15 @@ def view(world: World, request_id: str) -> Request:
     ],
 )
 def test_what_is_offered_is_granted_and_nothing_else(world: World, person: str, more: dict[str, Any]) -> None:
-    """Whoever looks for work asks the same questions as the desk, about queues, skills, own jobs and groups."""
-    asks(world, "r1", **more)
+    """`can_decide` makes the same checks as the desk: queues, skills, own jobs and groups."""
+    open_request(world, "r1", **more)
     request, now_ms = view(world, "r1"), world.log.clock_ms
     assert can_decide(terms(world), request, person, (), now_ms) == claims(world, person, "r1")
 
 
 def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
     """A delegation opens another person's queues, and no more than those."""
-    asks(world, "r1")
+    open_request(world, "r1")
     duty = Duty(duty_id="d", desk="desk", word="delegate", person="ken", to="rosa", until_ms=world.log.clock_ms + 9_000)
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", duty)
     world.run()
@@ -108,10 +108,10 @@ def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
     assert claims(world, "rosa", "r1")
 
 
-def test_request_has_as_many_places_as_it_takes_people(world: World) -> None:
-    """Two may work on what takes two; a third is not offered it."""
+def test_a_request_has_one_claim_slot_per_required_approval(world: World) -> None:
+    """Two people can claim a request that needs two approvals. A third is not offered it."""
     two = [Threshold(layer="a", rule="b", approve=2)]
-    asks(world, "r1", "anybody", thresholds=two, rules=[])
+    open_request(world, "r1", "anybody", thresholds=two, rules=[])
     for person, free in (("ken", True), ("mia", True), ("rosa", False)):
         assert has_free_claim_slot(terms(world), view(world, "r1")) == free
         assert claims(world, person, "r1") == free
@@ -133,18 +133,18 @@ def test_request_has_as_many_places_as_it_takes_people(world: World) -> None:
 )
 def test_similar_requests_get_their_own_answers(world: World, more: dict[str, Any]) -> None:
     """One field that bars a person is enough, even if the request before it is the same in all others."""
-    asks(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups="leads")])
+    open_request(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups="leads")])
     free = msgspec.structs.replace(view(world, "r1"), rules=("a/c",))
     assert list_claimable(terms(world), [free, msgspec.structs.replace(free, **more)], "ken") == [free]
 
 
 def test_most_urgent_comes_first(world: World) -> None:
-    """Least time left first, a minute at tier high counting a quarter; what one holds is not offered again."""
+    """The least time left comes first; at tier high, time counts a quarter. A claimed request is not offered again."""
     now_ms = world.log.clock_ms
-    asks(world, "later", expires_at_ms=now_ms + 3 * HOUR_MS)
-    asks(world, "soon", expires_at_ms=now_ms + HOUR_MS)
-    asks(world, "high", expires_at_ms=now_ms + 3 * HOUR_MS, tier="high")
-    asks(world, "mine", expires_at_ms=now_ms + 1_000)
+    open_request(world, "later", expires_at_ms=now_ms + 3 * HOUR_MS)
+    open_request(world, "soon", expires_at_ms=now_ms + HOUR_MS)
+    open_request(world, "high", expires_at_ms=now_ms + 3 * HOUR_MS, tier="high")
+    open_request(world, "mine", expires_at_ms=now_ms + 1_000)
     assert claims(world, "ken", "mine")
     requests = list_claimable(terms(world), fold_of(world).open(now_ms=now_ms), "ken", (), now_ms)
     assert [request.request_id for request in requests] == ["high", "soon", "later"]

@@ -1,4 +1,4 @@
-"""What holds of every bundle: random bundles over a small world, so that rules meet one another."""
+"""Properties of every bundle, tested on random bundles with few topics and tags, so that rules overlap."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ def _rule(rng: random.Random) -> dict[str, Any]:
 
 
 def _rules(rng: random.Random) -> list[dict[str, Any]]:
-    """One to four rules, without those that an earlier one leaves nothing: a bundle with such a rule is refused."""
-    return _reached([_rule(rng) for _ in range(rng.randint(1, 4))])
+    """One to four rules. Shadowed rules are dropped, because a bundle with one is refused."""
+    return _without_shadowed([_rule(rng) for _ in range(rng.randint(1, 4))])
 
 
-def _reached(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _without_shadowed(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
     dead = {index for index, _ in find_shadowed_rules(rules)}
     return [rule for index, rule in enumerate(rules) if index not in dead]
 
@@ -92,7 +92,7 @@ def _not_wider(judgement: Judgement, than: Judgement) -> bool:
 
 
 def test_every_subject_gets_a_judgement_with_a_rule_and_a_reason() -> None:
-    """Evaluation is total, and no judgement is without what determined it."""
+    """Evaluation never fails, and every judgement names what determined it."""
     for _, documents, subject in _pairs(1, 600):
         judgement = _policy(documents).judge(subject)
         assert judgement.decision in RANKS
@@ -122,7 +122,7 @@ def test_names_of_layers_decide_nothing() -> None:
 
 
 def test_a_further_layer_never_widens_what_some_layer_decided() -> None:
-    """Where a layer speaks already, one more can only make the answer stricter or its constraints tighter."""
+    """If a layer already decides, another can only make the decision stricter or its constraints tighter."""
     checked = 0
     for rng, documents, subject in _pairs(4, 800):
         before = _policy(documents).judge(subject)
@@ -163,7 +163,7 @@ def test_an_unknown_fact_never_widens() -> None:
         known = {**VALUES, **{fact: (value,) for fact, value in subject.facts.items() if fact != name}}
         absent = policy.judge(Subject(subject.topic, subject.risk_tags, "x", facts={**subject.facts, name: None}))
         if absent.rules[0].layer == "default":
-            continue  # the default speaks where no rule surely does; a known fact may let a rule speak instead
+            continue  # no rule surely matches; with the fact known, a rule may replace the default
         for value in known[name]:
             facts = {**subject.facts, name: value}
             with_value = policy.judge(Subject(subject.topic, subject.risk_tags, "x", facts=facts))
@@ -173,8 +173,8 @@ def test_an_unknown_fact_never_widens() -> None:
     assert checked > scale_tries(700)
 
 
-def test_every_determining_rule_stands_in_the_judgement() -> None:
-    """The rules named are exactly of the final decision, and each is found in the bundle by its content hash."""
+def test_the_judgement_lists_the_determining_rules() -> None:
+    """Each listed rule has the final decision, and its content hash is in the bundle."""
     for _, documents, subject in _pairs(7, 300):
         policy = _policy(documents)
         hashes = {rule.rule.ref.content_hash for layer in policy._layers for rule in layer.rules}
@@ -183,8 +183,8 @@ def test_every_determining_rule_stands_in_the_judgement() -> None:
             assert rule.layer == "default" or rule.content_hash in hashes
 
 
-def test_what_is_remembered_between_judgements_is_bounded() -> None:
-    """An agent that makes up topics fills no memory."""
+def test_the_caches_are_bounded() -> None:
+    """An agent cannot exhaust memory by inventing topics."""
     policy = _policy({"a.yaml": {"rules": [{"match": {"confidence_below": 0.5}, "decision": "deny"}]}})
     for number in range(RULE_CACHE_SIZE + 100):
         policy.judge(Subject(f"job.{number}", (), "someone"))

@@ -1,4 +1,4 @@
-"""What becomes of a request: queue, tier, silence, people, time and permit, by its rules, else by its action."""
+"""An approval request's queue, tier, timeout, approvers and permit come from its rules, else from its action."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ routing: { money: finance, default: everybody }
 
 
 def policy(rules: str = "", second: str = "", contract: str = CONTRACT) -> CompiledPolicy:
-    """Two layers, whose rules hold all topics; what is given stands in the one rule of each."""
+    """Two layers, each with one rule that requires approval for all topics. The arguments extend these rules."""
     texts = {
         name: f'rules: [ {{ id: r, match: {{ topics: ["*"] }}, decision: require_approval{text} }} ]\n'
         for name, text in (("a.yaml", rules), ("b.yaml", second))
@@ -63,14 +63,17 @@ def terms(
         ("job.x", {}, "medium", "escalate"),
     ],
 )
-def test_tier_and_silence_follow_from_the_action(topic: str, more: Any, tier: str, silence: str) -> None:
-    """High by tag, amount or what cannot be undone; low only where all speaks for it and nothing is unknown."""
+def test_tier_and_timeout_outcome_follow_from_the_action(topic: str, more: Any, tier: str, silence: str) -> None:
+    """A tag, a large amount or irreversibility makes the tier high.
+
+    It is low only if every criterion is known and met.
+    """
     request_settings = terms(policy(), topic, **more)
     assert (request_settings.tier, request_settings.on_timeout) == (tier, silence)
 
 
-def test_a_silent_rule_is_not_made_easier_by_another_layers() -> None:
-    """What one rule says of silence or tier holds for itself; the stricter of both holds for the request."""
+def test_a_rule_does_not_inherit_easier_settings_from_another_layer() -> None:
+    """Each rule has its own `tier` and `on_timeout`, and the request gets the stricter of both."""
     easy = ", tier: low, on_timeout: approve"
     assert terms(policy(easy, easy)).on_timeout == "approve"
     mixed = terms(policy(easy))
@@ -78,16 +81,16 @@ def test_a_silent_rule_is_not_made_easier_by_another_layers() -> None:
 
 
 @pytest.mark.parametrize("people", [", approvals: 2", ", approvals: 1", ", thresholds: [ { approve: 2 } ]"])
-def test_who_says_how_many_must_approve_is_not_content_with_nobody(people: str) -> None:
-    """Of tier low or not: silence approves only where such a rule says so itself."""
+def test_a_rule_with_an_approval_count_is_not_approved_by_timeout(people: str) -> None:
+    """Even at tier low, a timeout approves only if such a rule has `on_timeout: approve`."""
     low: dict[str, Any] = {"topic": "job.read.a", "facts": {"amount_usd": 1.0}}
     assert terms(policy(people), **low).on_timeout == "escalate"
     expected = f"{people}, on_timeout: approve"
     assert terms(policy(expected), **low).on_timeout == "approve"
 
 
-def test_silence_never_approves_what_is_high_or_what_asked_for_a_person() -> None:
-    """A rule may say so of all its topics; of one that is high it does not hold."""
+def test_a_timeout_never_approves_tier_high_or_what_asked_for_a_person() -> None:
+    """`on_timeout: approve` is ignored for tier high, and if `timeout_may_approve` is false."""
     easy = policy(", on_timeout: approve", ", on_timeout: approve")
     assert terms(easy, "job.undone").on_timeout == "deny"
     assert terms(easy, timeout_may_approve=False).on_timeout == "escalate"
@@ -104,7 +107,7 @@ def test_silence_never_approves_what_is_high_or_what_asked_for_a_person() -> Non
     ],
 )
 def test_a_request_goes_by_route_then_category_then_default(topic: str, agent: str, amount: Any, queue: str) -> None:
-    """The first route that surely fits decides; what is unknown fits none."""
+    """The first matching route decides. An unknown fact matches no route."""
     assert terms(policy(), topic, agent, facts={"amount_usd": amount}).queue == queue
 
 
@@ -114,7 +117,7 @@ def test_without_a_contract_there_is_one_queue() -> None:
 
 
 def test_each_rule_keeps_its_own_people() -> None:
-    """A rule that routes elsewhere than the request stands is met by that queue's people."""
+    """A rule that routes to another queue than the request's needs approvals from that queue's members."""
     both = policy(", route: finance, approvals: 2", ", route: legal")
     assert terms(both).queue == "finance"
     assert terms(both).thresholds == [
@@ -124,7 +127,7 @@ def test_each_rule_keeps_its_own_people() -> None:
 
 
 def test_the_tightest_of_times_and_permits_holds() -> None:
-    """The shortest deadline, the smallest extension and permit; a rule that permits nothing leaves nothing."""
+    """The shortest deadline and the smallest extension and permit apply. If one rule has no permit, there is none."""
     first = ", timeout_sec: 60, extend_sec: 30, permit: { uses_max: 5, lasts_sec: 60 }"
     second = ", timeout_sec: 90, extend_sec: 10, permit: { uses_max: 9, lasts_sec: 30, budget_usd: 7 }"
     request_settings = terms(policy(first, second))

@@ -1,4 +1,4 @@
-"""Sampled audit: how likely each job is looked at, and which are drawn."""
+"""Sampled audit: each job's probability of review, and which jobs are drawn."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ def test_the_largest_weight_of_its_tags_counts(tags: list[str], stratum: str, pr
         ({"amount_usd": None}, True),
     ],
 )
-def test_what_must_be_looked_at_has_probability_one(facts: dict[str, Any], mandatory: bool) -> None:
-    """Any mandatory match; one whose declared fact is absent counts, and a computed fact not given is false."""
+def test_a_mandatory_audit_has_probability_one(facts: dict[str, Any], mandatory: bool) -> None:
+    """A declared fact that is absent counts as a match. A computed fact that is not given is false."""
     inclusion = _inclusion(_policy(), facts=facts)
     assert inclusion.mandatory is mandatory
     assert inclusion.probability == (1 if mandatory else Decimal("0.1"))
@@ -92,7 +92,7 @@ def test_no_probability_is_above_one_and_ties_go_by_the_order_of_the_file() -> N
 
 
 def test_a_uniform_sample_has_one_stratum() -> None:
-    """Weights say nothing under `uniform`."""
+    """Weights are ignored under `uniform`."""
     policy = _policy("audit: { sampling: { rate: 0.25, strategy: uniform, weights: { risk_tags: { prod: 3 } } } }")
     assert _inclusion(policy, risk_tags=["prod"]) == Inclusion("all", Decimal("0.25"), mandatory=False)
 
@@ -114,8 +114,8 @@ def test_the_share_that_is_drawn_is_the_probability() -> None:
     assert abs(count - 2_000) < 4 * (20_000 * 0.1 * 0.9) ** 0.5
 
 
-def test_the_verb_says_it_of_each_job_in_order(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """One object a line, with exactly these keys; the queue by category, only of what is drawn."""
+def test_audit_draw_prints_each_job_in_order(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """It prints one object per line, with exactly these keys. Only a drawn job has a queue, chosen by category."""
     (tmp_path / "actions.yaml").write_text(ACTIONS)
     jobs = tmp_path / "jobs.jsonl"
     lines = [
@@ -139,8 +139,8 @@ def test_the_verb_says_it_of_each_job_in_order(tmp_path: Path, capsys: pytest.Ca
     assert run(["audit", "draw", *options, str(jobs)]) == 2
 
 
-def test_the_verb_scores_a_history(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """One object a line with at, agent, level, change and reason; faults of a history end with 2."""
+def test_autonomy_score_prints_the_level_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """It prints one object per line, with at, agent, level, change and reason. An invalid history exits with 2."""
     events = tmp_path / "events.jsonl"
     line = {"at": "2026-11-01T00:00:00Z", "agent_id": "a"}
     events.write_text(json.dumps({**line, "event": "level_set", "level": 2}) + "\n")

@@ -1,4 +1,4 @@
-"""Rules that can never decide, held against an enumeration of a whole small world."""
+"""Detection of shadowed rules, compared with a brute-force enumeration of a small set of subjects."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TAG_SETS = [frozenset(tags) for size in range(5) for tags in itertools.combinati
 AMOUNTS: tuple[Any, ...] = (None, 0, 1, 1.5, 2, 2.5, 3, 4, True, False)
 FLAGS = (None, True, False, 2)
 FACTS = list(itertools.product(AMOUNTS, FLAGS))
-"""How much of a processor the check of 10,000 rules may take; not the clock, which others on the machine share."""
+"""Every combination of the facts `amount` and `flag`."""
 
 
 def _number(value: Any) -> bool:
@@ -66,8 +66,8 @@ def _facts_mask(tests: tuple[tuple[str, Any], ...]) -> int:
     return sum(mask << at * len(FACTS) for at in range(len(TOPICS) * len(TAG_SETS)))
 
 
-def _world_of(match: Mapping[str, Any]) -> int:
-    """Everything in the world that a match fits, one bit for each of 25,600 subjects."""
+def _subjects_mask(match: Mapping[str, Any]) -> int:
+    """The subjects that a match fits, as a bit mask over all 25,600 subjects."""
     some, every, only = (match.get(name) for name in ("risk_tags", "risk_tags_all", "risk_tags_only"))
     tests = tuple(sorted((key, value) for key, value in match.items() if key.split("_")[0] in {"amount", "flag"}))
     tags = _tags_mask(
@@ -95,7 +95,7 @@ def _match(rng: random.Random) -> dict[str, Any]:
 
 
 def _enumerated(matches: Sequence[Mapping[str, Any]]) -> list[tuple[int, int]]:
-    worlds = [_world_of(match) for match in matches]
+    worlds = [_subjects_mask(match) for match in matches]
     found = []
     for later, world in enumerate(worlds):
         over = (first for first in range(later) if world and not world & ~worlds[first])
@@ -121,15 +121,15 @@ def test_exactly_the_shadowed_of_two_rules_is_found(count: int) -> None:
 
 
 def test_the_first_rule_that_shadows_is_named_in_longer_lists() -> None:
-    """Random lists: each shadowed rule comes with the first one that leaves it nothing."""
+    """In random lists, each shadowed rule is reported with the first rule that shadows it."""
     rng = random.Random(2)
     for _ in range(scale_tries(2_000)):
         matches = [_match(rng) for _ in range(rng.randint(3, 14))]
         assert list(find_shadowed_rules(_rules(*matches))) == _enumerated(matches), matches
 
 
-def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
-    """Many rules that differ in nothing but the band of one number: the same answers."""
+def test_shadowed_number_ranges_are_found() -> None:
+    """For many rules that differ only in the range of one number, the result equals that of an enumeration."""
     rng = random.Random(3)
     for _ in range(scale_tries(1_000)):
         matches: list[dict[str, Any]] = []
@@ -146,14 +146,14 @@ def test_a_ladder_of_bands_is_searched_as_an_enumeration_would() -> None:
 
 
 def test_a_match_is_impossible_exactly_when_nothing_fits_it() -> None:
-    """A match that can hold for no subject of the enumerated world is said to, and no other."""
+    """A contradiction is reported if and only if the match fits none of the enumerated subjects."""
     rng = random.Random(4)
     seen = 0
     for _ in range(scale_tries(5_000)):
         match = _match(rng)
         if match.get("amount_below", 9) <= match.get("amount_above", 0):
             del match["amount_above"]
-        assert (find_contradiction(match) is not None) == (_world_of(match) == 0), match
+        assert (find_contradiction(match) is not None) == (_subjects_mask(match) == 0), match
         seen += find_contradiction(match) is not None
     assert seen > scale_tries(150)
     assert find_contradiction({"amount": True, "amount_above": 1}) is not None
@@ -179,12 +179,12 @@ def test_a_match_is_impossible_exactly_when_nothing_fits_it() -> None:
 def test_a_pattern_covers_another_when_it_matches_every_topic_of_it(
     earlier: list[str], later: list[str], covered: bool
 ) -> None:
-    """`*` is any text, also none; no letter of a pattern is taken for one that no pattern contains."""
+    """`*` matches any text, even an empty one. No character, not even NUL, is mistaken for a wildcard."""
     assert bool(list(find_shadowed_rules(_rules({"topics": earlier}, {"topics": later})))) is covered
 
 
-def test_wrong_shapes_are_stepped_over() -> None:
-    """What is no rule neither shadows nor is shadowed; what stands beside it is still looked at."""
+def test_malformed_rules_are_skipped() -> None:
+    """A malformed rule neither shadows nor is shadowed. The other rules are still checked."""
     wrong: list[Any] = [
         None,
         {},
@@ -219,7 +219,7 @@ SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {
 @pytest.mark.parametrize(
     "shape", [name if name == "mixed" else pytest.param(name, marks=pytest.mark.campaign) for name in SHAPES]
 )
-def test_ten_thousand_rules_are_not_compared_each_with_each(shape: str) -> None:
+def test_ten_thousand_rules_are_not_compared_pairwise(shape: str) -> None:
     """A large bundle is checked as fast as it is read; none of these rules shadows another."""
     rules = _rules(*(SHAPES[shape](at) for at in range(10_000)))
     assert grows_with_its_input(lambda size: list(find_shadowed_rules(rules[:size])), 2_500)
@@ -252,7 +252,7 @@ def test_a_shadowed_rule_is_refused_with_the_line_of_the_one_before_it() -> None
 
 
 def test_levels_are_lists_of_their_own() -> None:
-    """A rule is shadowed within its level, never by another level; without lines the message has none."""
+    """A rule can be shadowed only within its level. Parsed documents have no lines, so the message names none."""
     rules = _rules({"topics": ["*"]})
     document = {"autonomy_levels": {f"level_{at}": {"name": "x", "rules": rules} for at in range(2)}}
     parse_documents({"autonomy.yaml": document})

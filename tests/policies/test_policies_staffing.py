@@ -37,12 +37,12 @@ def test_people_for_a_queue_of_four_minutes_each(per_hour: int, people: int) -> 
     [(1, 0.5, 0.5), (1, 0.9, 0.9), (2, 1.0, 1 / 3), (10, 8.0, 0.4092), (3, 3.0, 1.0), (3, 0.0, 0.0)],
 )
 def test_the_chance_to_find_nobody_free(people: int, load: float, expected: float) -> None:
-    """One person is busy as often as the load says; tables give the others; who cannot keep up is never free."""
+    """For one reviewer it equals the load, and for an overloaded queue it is 1. The other values are from tables."""
     assert compute_wait_probability(people, load) == pytest.approx(expected, abs=1e-4)
 
 
 def simulated(people: int, work: QueueLoad, requests: int) -> list[float]:
-    """How long each request waited, in the order of their coming."""
+    """Simulate the queue and return each request's waiting time, in order of arrival."""
     rng = random.Random(7)
     free = [0.0] * people
     now, waits = 0.0, []
@@ -56,7 +56,7 @@ def simulated(people: int, work: QueueLoad, requests: int) -> list[float]:
 
 @pytest.mark.parametrize(("people", "per_hour"), [(3, 40), (4, 40), (6, 80)])
 def test_a_simulated_queue_waits_as_long_as_the_formula_says(people: int, per_hour: int) -> None:
-    """People who take the longest waiting request: the shares beyond several times, and the 95th percentile."""
+    """In a FIFO simulation, the shares of late requests and the 95th percentile match the formula."""
     work = QueueLoad(per_hour, 240)
     waits = simulated(people, work, 100_000)
     for sec in (0, 120, 600):
@@ -67,8 +67,8 @@ def test_a_simulated_queue_waits_as_long_as_the_formula_says(people: int, per_ho
     assert sorted(waits)[int(len(waits) * P95)] == pytest.approx(expected, rel=0.1)
 
 
-def test_who_cannot_keep_up_waits_for_ever() -> None:
-    """No percentile is finite, and no target, not even none, holds."""
+def test_an_overloaded_queue_has_unbounded_waits() -> None:
+    """No percentile is finite, and not even empty targets are met."""
     work = QueueLoad(60, 240)
     assert compute_wait_quantile(4, work, P95) is None
     assert compute_late_share(4, work, 1e9) == 1
@@ -84,15 +84,15 @@ def test_without_requests_nobody_waits() -> None:
 
 
 def test_the_stricter_target_decides() -> None:
-    """A median that hardly anybody notices beside a percentile that is hard to keep, and the other way round."""
+    """First a loose median with a tight 95th percentile, then the reverse."""
     work = QueueLoad(80, 240)
     assert find_min_reviewers(work, WaitTargets(900, 1)) == find_min_reviewers(work, WaitTargets(None, 1)) == 11
     assert find_min_reviewers(work, WaitTargets(1, 1_800)) == 7
     assert find_min_reviewers(QueueLoad(1e9, 3_600), HALF_HOUR) is None
 
 
-def test_what_else_would_keep_the_targets() -> None:
-    """At the most requests, and at the longest decision, it just holds; a little more of either breaks it."""
+def test_the_maximum_rate_and_handling_time_just_meet_the_targets() -> None:
+    """A little more of either misses the targets."""
     targets = WaitTargets(900, 1_800)
     per_hour = find_max_per_hour(3, 240, targets)
     assert 30 < per_hour < 45

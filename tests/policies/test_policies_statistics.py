@@ -1,4 +1,4 @@
-"""Exact bounds: known values, and coverage by going through every case there is."""
+"""Exact confidence bounds: known values, and coverage checked by enumerating every case."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def test_one_sided_bounds_are_those_of_the_tables(count: int, errors: int, bound
 
 @pytest.mark.parametrize(("errors", "wanted"), [(0, 149), (1, 236), (2, 313)])
 def test_as_many_actions_as_it_takes_for_two_percent(errors: int, wanted: int) -> None:
-    """At most 2 % at 95 %: the first count at which the bound is there."""
+    """The smallest number of actions for which the 95 % upper bound is at most 2 %."""
     assert compute_upper_bound(errors, wanted, SURE) <= Decimal("0.02") < compute_upper_bound(errors, wanted - 1, SURE)
 
 
 def test_bounds_at_the_ends() -> None:
-    """No error bounds nothing from below, only errors nothing from above, and nothing seen says nothing."""
+    """With no errors the lower bound is 0, with only errors the upper bound is 1, and without data both hold."""
     assert compute_interval(0, 10, SURE)[0] == 0
     assert compute_interval(10, 10, SURE)[1] == 1
     assert compute_interval(0, 0, SURE) == (Decimal(0), Decimal(1))
@@ -62,8 +62,8 @@ def test_the_bounds_of_a_sample_cover_every_truth(population: int) -> None:
             assert sum((_chance(population, size, marked, found) for found in covered), Fraction(0)) >= SURE
 
 
-def test_who_looked_at_all_knows_all() -> None:
-    """A whole sample has no doubt, and none at all has every doubt; what is not judged yet may be either."""
+def test_a_full_sample_gives_exact_bounds() -> None:
+    """An empty sample gives the widest bounds. A job that is not judged yet may be right or wrong."""
     assert bound_wrong_jobs(StratumCounts(50, 50, 3), SURE) == (3, 3)
     assert bound_wrong_jobs(StratumCounts(50, 0, 0), SURE) == (0, 50)
     assert bound_wrong_jobs(StratumCounts(50, 45, 3, waiting=5), SURE) == (3, 8)
@@ -71,8 +71,8 @@ def test_who_looked_at_all_knows_all() -> None:
         bound_wrong_jobs(StratumCounts(50, 3, 4), SURE)
 
 
-def test_sets_join_by_their_probabilities() -> None:
-    """Each wrong job stands for 1/p jobs; the bounds of the sets add up, each at its share of the risk."""
+def test_strata_are_combined_by_their_probabilities() -> None:
+    """Each wrong job stands for 1/p jobs. The bounds of the strata add up, each at its share of the risk."""
     sets = [(Decimal("0.5"), StratumCounts(100, 50, 5)), (Decimal(1), StratumCounts(10, 10, 2))]
     estimate = estimate_error_rate(sets, SURE)
     assert estimate.rate == Decimal("0.109091")  # (5 / 0.5 + 2) / 110
@@ -84,8 +84,8 @@ def test_sets_join_by_their_probabilities() -> None:
     assert estimate_error_rate([(Decimal("0.1"), StratumCounts(9, 0, 0))], SURE).rate is None
 
 
-def test_what_nobody_has_judged_yet_is_no_sign_of_being_right() -> None:
-    """A set with samples and no judgement is left out of the rate; one of which nothing was drawn is in it."""
+def test_unjudged_samples_do_not_count_as_correct() -> None:
+    """A stratum whose samples are all unjudged is left out of the rate. A stratum without samples is included."""
     judged = (Decimal("0.5"), StratumCounts(100, 50, 5))
     assert estimate_error_rate([judged, (Decimal("0.1"), StratumCounts(900, 0, 0, waiting=90))], SURE).rate == Decimal(
         "0.1"
@@ -100,12 +100,12 @@ def test_what_nobody_has_judged_yet_is_no_sign_of_being_right() -> None:
     [("0.01", "0.1", 2_995), ("0.1", "0.1", 299), ("1", "1", 1), ("0", "0.5", None)],
 )
 def test_how_long_a_defect_stays_unseen(defect: str, probability: str, wanted: int | None) -> None:
-    """So many actions until one of its jobs is drawn in 95 of 100 cases."""
+    """The number of actions until a defective job is drawn with 95 % probability."""
     assert count_actions_to_detect(Fraction(defect), Fraction(probability), SURE) == wanted
 
 
-def test_drift_is_a_sum_that_never_falls_below_nothing() -> None:
-    """1 % against 5 %: an error adds ln 5, a right action takes ln(0.95/0.99) of it, and 0 is the floor."""
+def test_drift_is_a_sum_that_never_falls_below_zero() -> None:
+    """For 1 % against 5 %, an error adds ln 5 and a correct action adds ln(0.95/0.99)."""
     drift = Cusum(Fraction(1, 100), Fraction(5, 100), Fraction(4))
     assert drift.threshold == 4 * MICRONATS_PER_NAT
     assert drift.advance(0, wrong=True) == 1_609_438

@@ -1,4 +1,4 @@
-"""`policy check` says where silence approves, and `policy explain` what becomes of a request."""
+"""`policy check` warns where a timeout approves, and `policy explain` shows the settings of a request."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def workspace(tmp_path: Any, capsys: pytest.CaptureFixture[str], monkeypatch: py
         ('match: { topics: ["job.*"], amount_usd_above: 100 }', None),
     ],
 )
-def test_a_rule_whose_silence_approves_is_warned_of(rule: str, expected: str | None) -> None:
-    """Where it says so, and where it says nothing and holds what is of tier low."""
+def test_a_rule_whose_timeout_approves_gets_a_warning(rule: str, expected: str | None) -> None:
+    """The rule either has `on_timeout: approve`, or has no `on_timeout` and matches an action of tier low."""
     text = f"rules: [ {{ id: r, decision: require_approval, {rule} }} ]\n"
     files = {**policy_files(**{"rules.yaml": text}), "actions.yaml": LOOK}
     del files["safety-policy.yaml"]
@@ -48,7 +48,7 @@ def test_a_rule_whose_silence_approves_is_warned_of(rule: str, expected: str | N
 
 
 def test_explain_says_what_becomes_of_a_request(workspace: PolicyWorkspace) -> None:
-    """Queue, tier, silence, people, time and permit, as the gate will write them."""
+    """Queue, tier, timeout and its outcome, approvers and permit, as the gate will write them."""
     rule = {
         "id": "r",
         "match": {"topics": ["pay.*"]},
@@ -83,5 +83,5 @@ def test_explain_says_what_becomes_of_a_request(workspace: PolicyWorkspace) -> N
 
 
 def test_what_asks_nobody_has_no_request(workspace: PolicyWorkspace) -> None:
-    """Nothing is said of what does not happen."""
+    """If no approval is required, the explanation's `request` is null."""
     assert workspace.explain({**INTENT, "topic": "drop.it"})[0]["request"] is None

@@ -1,4 +1,4 @@
-"""What cannot work is said when a policy is checked: names that nobody knows, and requests that nobody can approve."""
+"""The policy check reports unknown names, and requests that nobody can approve."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_a_name_that_nobody_knows_is_warned_of(match: str, says: str) -> None:
 
 
 @pytest.mark.parametrize("match", ['topics: ["job.pay.out", "job.*", "*"]', "risk_tags: [finance, prod]"])
-def test_what_is_known_or_usual_is_not(match: str) -> None:
+def test_known_or_common_names_get_no_warning(match: str) -> None:
     """A pattern that may fit an action, and tags that agents usually add."""
     assert warnings(rules=rule(match), actions=ACTIONS) == []
 
@@ -59,7 +59,7 @@ def test_without_actions_nothing_is_unknown() -> None:
 
 @pytest.mark.parametrize("one", ["a.*", "*.b", "a.*.b", "a.b", "*", "b.*"])
 @pytest.mark.parametrize("topic", ["a.b", "a.x.b", "b.a"])
-def test_patterns_that_fit_one_topic_may_meet(one: str, topic: str) -> None:
+def test_patterns_that_match_a_common_topic_overlap(one: str, topic: str) -> None:
     """No warning about a rule that can apply."""
     if Glob(one).matches(topic):
         assert can_overlap(one, topic)
@@ -89,7 +89,7 @@ def test_a_request_that_only_the_owner_could_approve_is_warned_of() -> None:
         ),
     ],
 )
-def test_what_nobody_could_ever_do_is_an_error_for_whoever_writes_it(files: dict[str, str], says: str) -> None:
+def test_an_impossible_setting_is_an_error_only_in_policy_files(files: dict[str, str], says: str) -> None:
     """A policy that is already active keeps working: only texts are checked, not documents from the log."""
     with pytest.raises(PolicyFaults) as caught:
         warnings(**files)
@@ -162,6 +162,6 @@ def test_a_sound_policy_has_no_warning_and_an_undefined_level_has_one() -> None:
 
 
 @pytest.mark.parametrize(("one", "other"), [("job.pya.*", "job.pay.*"), ("*.raed", "*.read")])
-def test_different_patterns_of_equal_length_do_not_meet(one: str, other: str) -> None:
+def test_different_patterns_of_equal_length_do_not_overlap(one: str, other: str) -> None:
     """Two swapped letters keep the length."""
     assert not can_overlap(one, other)

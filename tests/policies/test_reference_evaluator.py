@@ -15,13 +15,13 @@ from reference_evaluator import Answer, judge
 from sluicegate.policies.rules.evaluate import Judgement
 
 INTENTS_EACH: Final = 10
-"""Intents that are put to one bundle."""
+"""The number of intents that are judged with each bundle."""
 SHORT_PAIRS: Final = 2_000
 LONG_PAIRS: Final = 100_000
 
 
 def answer_of(judgement: Judgement) -> Answer:
-    """What the product said, in the second evaluator's terms."""
+    """Convert the product's judgement to the second evaluator's `Answer`."""
     constraints = {
         name: frozenset(value) if isinstance(value, list) else value for name, value in judgement.constraints.items()
     }
@@ -32,7 +32,7 @@ def answer_of(judgement: Judgement) -> Answer:
 
 
 def assert_agreed(case: Case, intent: dict[str, Any], where: str) -> Answer:
-    """Hold the product against the second evaluator; the latter's answer."""
+    """Assert that the product agrees with the second evaluator, and return the latter's answer."""
     expected = judge(case.documents, intent)
     judgement = case.policy.judge(subject_of_intent(intent))
     answer = answer_of(judgement)
@@ -49,7 +49,7 @@ def assert_agreed(case: Case, intent: dict[str, Any], where: str) -> Answer:
 
 
 def _features(intent: dict[str, Any], answer: Answer) -> list[str]:
-    """What a pair has shown, so that a generator that went blind is noticed."""
+    """The features that a pair covers, so that a generator that stops producing one is noticed."""
     rules = {layer for layer, _ in answer.rules}
     merged = answer.observed or answer
     return [
@@ -68,7 +68,7 @@ def _features(intent: dict[str, Any], answer: Answer) -> list[str]:
 
 
 def agree(seed: int, pairs: int) -> Counter[str]:
-    """Put pairs to both; what they have shown. The failing bundle and intent stand in the assertion's message."""
+    """Compare both evaluators on random pairs and count the features covered. A failure shows the bundle and intent."""
     rng = random.Random(seed)
     shown: Counter[str] = Counter()
     for number in range(pairs):
@@ -104,7 +104,7 @@ def test_a_second_evaluator_agrees_on_a_hundred_thousand_pairs(seed: int) -> Non
 
 
 def test_the_second_evaluator_is_short_and_takes_nothing_from_the_product() -> None:
-    """At most 150 lines and no import of `sluicegate`: what both get wrong they must get wrong each by itself."""
+    """It has at most 150 lines and does not import `sluicegate`, so the two cannot share a bug through shared code."""
     text = (ROOT / "tests" / "support" / "reference_evaluator.py").read_text()
     assert len(text.splitlines()) <= 150
     assert "import sluicegate" not in text

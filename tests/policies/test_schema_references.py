@@ -59,6 +59,6 @@ def test_a_reference_means_what_it_means_in_json_schema(schema: dict[str, Any]) 
     ],
 )
 def test_a_reference_that_cannot_be_inlined_is_a_fault(definitions: dict[str, Any], message: str) -> None:
-    """A missing, recursive, exploding or too deep one is told to the author when the policy is checked."""
+    """The policy check reports a reference that is missing, recursive, too large when expanded, or too deep."""
     (problem,) = find_schema_problems({**refer(0), "$defs": definitions})
     assert message in problem[1]

@@ -1,4 +1,4 @@
-"""The expressions of workflows: what they mean, what they refuse, and which values their branches leave out."""
+"""Workflow expressions: their values, their syntax errors, and the values that a condition's branches miss."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NAMES: Final[dict[str, Any]] = {
     "steps": {"human-review": {"result": {"x": "yes"}}, "2nd": {"result": 4}},
     "trigger": {"customer": {"id": "c-1"}},
 }
-MEANS: Final[list[tuple[str, Any]]] = [
+EXPECTED_VALUES: Final[list[tuple[str, Any]]] = [
     ("result.amount < 100 AND result.vip", True),
     ("result.amount < 100 and not result.vip", False),
     ("NOT result.amount > 100 Or false", True),
@@ -123,9 +123,9 @@ REFUSED: Final[list[tuple[str, int, str]]] = [
 ]
 
 
-@pytest.mark.parametrize(("text", "value"), MEANS)
+@pytest.mark.parametrize(("text", "value"), EXPECTED_VALUES)
 def test_an_expression_means_what_it_says(text: str, value: Any) -> None:
-    """Each form of the language has this value, and of this type: a truth is no number."""
+    """Each form of the language has the expected value and type. A boolean is not a number."""
     actual = parse(text).value(NAMES)
     assert actual == value
     assert type(actual) is type(value)
@@ -133,7 +133,7 @@ def test_an_expression_means_what_it_says(text: str, value: Any) -> None:
 
 @pytest.mark.parametrize("text", UNCLEAR)
 def test_what_is_missing_or_of_the_wrong_kind_is_never_false(text: str) -> None:
-    """Where a value has no sense the whole is unclear, so that a condition asks people instead of choosing."""
+    """Such an expression raises, so that a condition asks a person instead of choosing a branch."""
     with pytest.raises(ExpressionError):
         parse(text).value(NAMES)
 
@@ -147,8 +147,8 @@ def test_a_broken_expression_is_refused_where_it_breaks(text: str, column: int, 
     assert refused.value.fix
 
 
-def test_brackets_and_length_exhaust_nothing() -> None:
-    """The longest expressions of each shape are read, or refused in words."""
+def test_long_and_deep_expressions_do_not_crash_the_parser() -> None:
+    """The longest expression of each shape is parsed or refused with a `WhenError`."""
     half = CHARS_MAX // 2 - 1
     assert parse("(" * (DEPTH_MAX - 1) + "1" + ")" * (DEPTH_MAX - 1)).value({}) == 1
     assert parse("+".join("1" * (CHARS_MAX // 2))).value({}) == CHARS_MAX // 2
@@ -171,15 +171,15 @@ def test_no_setting_of_the_process_changes_a_result() -> None:
             parse("1 / 0").value({})
 
 
-def test_what_is_said_of_a_doubt_holds_no_value() -> None:
-    """The payload may be nobody's business: the kinds of the values are named, not they."""
+def test_an_evaluation_error_does_not_quote_values() -> None:
+    """The payload may be confidential, so the error names only the types."""
     with pytest.raises(ExpressionError) as doubt:
         parse("result.note < 3").value(NAMES)
     assert str(doubt.value) == "`result.note < 3`: text and a number have no order"
 
 
 def test_the_paths_of_an_expression_are_known() -> None:
-    """Each once, in their order, also within `has`; and each can be written again."""
+    """Each path is listed once, in order, including those in `has`. Each can be formatted and parsed again."""
     text = "has(result.a[0].b) AND steps.human-review.result['x y'] > result.a[0].b"
     paths = parse(text).paths
     assert paths == (("result", "a", 0, "b"), ("steps", "human-review", "result", "x y"))
@@ -200,7 +200,7 @@ ATOMS: Final = [
     "'x'",
     "true",
 ]
-SIGNS: Final[dict[str, Any]] = {
+OPERATORS: Final[dict[str, Any]] = {
     "==": operator.eq,
     "!=": operator.ne,
     "<": operator.lt,
@@ -211,10 +211,10 @@ SIGNS: Final[dict[str, Any]] = {
     "-": operator.sub,
     "*": operator.mul,
 }
-DOUBT: Final = object()
+UNDEFINED: Final = object()
 TREES: Final = st.recursive(
     st.sampled_from(ATOMS),
-    lambda inner: st.tuples(st.sampled_from([*SIGNS, "and", "or", "not"]), inner, inner),
+    lambda inner: st.tuples(st.sampled_from([*OPERATORS, "and", "or", "not"]), inner, inner),
     max_leaves=12,
 )
 
@@ -228,41 +228,41 @@ def written(tree: Any) -> str:
 
 
 def naive(tree: Any) -> Any:
-    """Its value by tables of truth, both sides always computed; DOUBT where it has none."""
+    """Evaluate by truth tables, without short-circuiting. Return UNDEFINED where there is no value."""
     if isinstance(tree, str):
-        return eval(tree, {"true": True}) if "result" not in tree else SMALL["result"].get(tree[-1], DOUBT)  # noqa: S307
+        return eval(tree, {"true": True}) if "result" not in tree else SMALL["result"].get(tree[-1], UNDEFINED)  # noqa: S307
     sign, left, right = tree[0], naive(tree[1]), naive(tree[2])
     if sign == "not":
-        return DOUBT if not isinstance(left, bool) else not left
+        return UNDEFINED if not isinstance(left, bool) else not left
     if sign in ("and", "or"):
-        sides = [side if isinstance(side, bool) else DOUBT for side in (left, right)]
+        sides = [side if isinstance(side, bool) else UNDEFINED for side in (left, right)]
         decisive = sign == "or"
-        return decisive if decisive in sides else DOUBT if DOUBT in sides else not decisive
-    if left is DOUBT or right is DOUBT:
-        return DOUBT
+        return decisive if decisive in sides else UNDEFINED if UNDEFINED in sides else not decisive
+    if left is UNDEFINED or right is UNDEFINED:
+        return UNDEFINED
     if sign in ("==", "!=") and (left is None or right is None):
         return (left is right) is (sign == "==")
     kinds = {type(left), type(right)}
     allowed: list[type] = [int] if sign in "+-*" else [int, str, bool] if sign in ("==", "!=") else [int, str]
-    return SIGNS[sign](left, right) if len(kinds) == 1 and kinds <= set(allowed) else DOUBT
+    return OPERATORS[sign](left, right) if len(kinds) == 1 and kinds <= set(allowed) else UNDEFINED
 
 
 @settings(deadline=None)  # the first expression of a process waits for the grammar
 @given(TREES)
-def test_every_expression_agrees_with_tables_of_truth(tree: Any) -> None:
-    """Whatever is combined, the compiled expression has the value, or the doubt, of a naive evaluator."""
+def test_every_expression_agrees_with_a_naive_evaluator(tree: Any) -> None:
+    """Both give the same value, or both give none."""
     wanted = naive(tree)
     try:
         actual = parse(written(tree)).value(SMALL)
     except ExpressionError:
-        actual = DOUBT
-    assert actual is wanted if wanted is DOUBT else actual == wanted
+        actual = UNDEFINED
+    assert actual is wanted if wanted is UNDEFINED else actual == wanted
 
 
 @settings(deadline=None)
 @given(st.text(alphabet="resultand or[]().'\"<=>!+-*/0123#_\n", max_size=60))
 def test_any_text_is_an_expression_or_refused(text: str) -> None:
-    """Nothing but WhenError comes of a text, with a column within it or right behind it."""
+    """Parsing raises only `WhenError`, with a column within the text or just after it."""
     column = 1
     try:
         parse(text)
@@ -294,7 +294,7 @@ GAPS: Final[list[tuple[list[str | None], list[tuple[tuple[str, ...], str]]]]] = 
 
 @pytest.mark.parametrize(("branches", "gaps"), GAPS)
 def test_uncovered_and_twice_covered_values_are_found(branches: list[str | None], gaps: list[Any]) -> None:
-    """Where tests compare paths with constants, an example for each; where it cannot be decided, nothing."""
+    """If the branches compare paths with constants, each gap has an example. Undecidable cases report nothing."""
     coverage_gaps = find_coverage_gaps(
         {str(index): None if text is None else parse(text) for index, text in enumerate(branches)}
     )
@@ -309,7 +309,7 @@ LIMITS: Final = st.tuples(
 @settings(deadline=None)
 @given(st.lists(st.lists(LIMITS, min_size=1, max_size=2), min_size=1, max_size=3))
 def test_no_gap_is_overlooked(branches: list[list[tuple[str, str, int]]]) -> None:
-    """Trying every half number finds a gap exactly where `coverage` says there is one."""
+    """Trying every multiple of 0.5 finds the same gaps as `find_coverage_gaps`."""
     ways = {str(index): parse(" and ".join(f"{a} {b} {c}" for a, b, c in item)) for index, item in enumerate(branches)}
     grid = [{"result": {"a": Decimal(a) / 2, "b": Decimal(b) / 2}} for a in range(-2, 9) for b in range(-2, 9)]
     holding = [tuple(name for name, way in ways.items() if way.value(names) is True) for names in grid]

@@ -1,4 +1,4 @@
-"""Workflows as documents: what is refused and where, and what a sound one becomes."""
+"""Workflow documents: their faults and positions, and what a valid one compiles to."""
 
 from __future__ import annotations
 
@@ -57,15 +57,15 @@ def document(text: str) -> WorkflowDocument:
 
 
 def compiled(*texts: str) -> Definition:
-    """The first of these workflows, which may hold the others."""
+    """Compile the first workflow. The others are available as its subworkflows."""
     documents = [document(text) for text in texts]
     return compile_workflow(
         documents[0], {workflow_document.name: workflow_document for workflow_document in documents}
     )
 
 
-def test_the_article_s_workflow_is_as_it_stands_there() -> None:
-    """Its steps in an order in which each comes after what it waits for, with every key it has."""
+def test_the_articles_workflow_compiles_unchanged() -> None:
+    """Its steps are in dependency order and keep all their keys."""
     bundle = parse_bundle({REFUND.name: REFUND.read_text()})
     definition = compile_workflow(bundle.workflows["customer-refund"], bundle.workflows)
     assert bundle.warnings == ()
@@ -83,8 +83,8 @@ def test_the_article_s_workflow_is_as_it_stands_there() -> None:
     )
 
 
-def test_a_subworkflow_is_unfolded_under_the_step_that_holds_it() -> None:
-    """Names of steps get the prefix, expressions stay; whoever comes after it comes after all that it holds."""
+def test_a_subworkflow_is_inlined_under_its_step() -> None:
+    """Step names get a prefix, and expressions stay unchanged. A later step comes after all the inlined steps."""
     definition = compiled(OUTER, INNER)
     steps = definition.steps
     order = list(steps)
@@ -104,22 +104,22 @@ def test_a_subworkflow_is_unfolded_under_the_step_that_holds_it() -> None:
     assert steps["score.which"].branches[0].when.text == "steps.zeta.result.risk > 3"
 
 
-def test_a_subworkflow_s_own_time_counts_where_its_step_has_none() -> None:
-    """The step's limit stands over that of the workflow that it holds."""
+def test_a_subworkflows_timeout_applies_if_its_step_has_none() -> None:
+    """The step's timeout overrides that of the subworkflow."""
     assert compiled(OUTER, INNER).steps["score"].timeout_sec == 9
     without = compiled(OUTER.replace("    timeout_sec: 9\n", ""), INNER).steps["score"]
     assert (without.timeout_sec, without.on_timeout) == (60, "deny")
 
 
 def test_an_approval_that_gives_control_back_does_not_wait_for_its_condition() -> None:
-    """The condition is over after it: a dependency on it, which people like to write, would hold both forever."""
+    """The condition ends only after the approval. Authors often add that dependency, and it would deadlock both."""
     steps = compiled(OUTER, INNER).steps
     assert steps["score.ask"].depends_on == ()
     assert steps["score.note"].depends_on == ("score.which",)
 
 
-def test_workflows_that_hold_themselves_or_too_much_are_refused() -> None:
-    """A circle, an unknown one, one that doubles at every level: each ends in words, soon."""
+def test_recursive_unknown_or_too_large_subworkflows_are_refused() -> None:
+    """Each fails quickly with a clear error, even one that doubles at every level."""
     circle = INNER.replace("type: wait, wait_sec: 1", "type: subworkflow, workflow: outer")
     with pytest.raises(BadInput, match="contains itself: `outer` -> `inner` -> `outer`"):
         compiled(OUTER, circle)
@@ -139,7 +139,7 @@ CASES: Final = yaml.safe_load((CORPUS / "workflow-faults.yaml").read_text())["ca
 
 
 def faults(**texts: str) -> list[str]:
-    """Each fault without its column; of a single file without its name."""
+    """The faults as text, without columns. The file name is left out if there is only one file."""
     try:
         faults = parse_bundle({f"{name}.yaml": text for name, text in texts.items()}).warnings
     except PolicyFaults as refused:
@@ -150,12 +150,12 @@ def faults(**texts: str) -> list[str]:
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["name"]) for case in CASES])
 def test_every_fault_has_its_line_its_reason_and_what_to_do(case: dict[str, Any]) -> None:
-    """What is wrong with a workflow is said when it is loaded, all of it, and nothing else."""
+    """Loading a workflow reports all its faults and no others."""
     assert faults(f=HEAD + case["steps"]) == case["faults"]
 
 
 def test_workflows_of_a_bundle_have_names_and_triggers_of_their_own() -> None:
-    """One event begins one workflow, and a name means one."""
+    """A trigger starts only one workflow, and a name identifies only one."""
     text = HEAD + "  a: { type: wait, wait_sec: 1 }\n"
     assert faults(f=text, g=text) == [
         "g.yaml:1: error: `f.yaml` has the same name `f`; give each workflow its own name",
@@ -163,8 +163,8 @@ def test_workflows_of_a_bundle_have_names_and_triggers_of_their_own() -> None:
     ]
 
 
-def test_what_a_workflow_holds_is_in_the_bundle() -> None:
-    """An unknown workflow, one that holds itself, and an output that speaks of a step which is not there."""
+def test_subworkflows_are_checked_against_the_bundle() -> None:
+    """An unknown workflow, a recursive one, and an output that names a missing step are faults."""
     held = INNER.replace("type: wait, wait_sec: 1", "type: subworkflow, workflow: outer")
     wrong = OUTER.replace("timeout_sec: 9", "output: { x: steps.zet.result.risk }")
     assert faults(inner=INNER, outer=OUTER) == []
@@ -177,7 +177,7 @@ def test_what_a_workflow_holds_is_in_the_bundle() -> None:
 
 
 def test_a_drawing_shows_what_follows_what() -> None:
-    """The article's workflow as a Mermaid flowchart: diamonds decide, hexagons ask, branches have their names."""
+    """The article's workflow as a Mermaid flowchart: conditions are diamonds, approvals hexagons, branches labelled."""
     assert render_mermaid(compiled(REFUND.read_text())) == (
         "flowchart TD\n"
         '  begin(["support.refund.requested"])\n'
@@ -193,7 +193,7 @@ def test_a_drawing_shows_what_follows_what() -> None:
     )
 
 
-def test_a_drawing_frames_what_is_held_and_escapes_what_is_said() -> None:
+def test_a_drawing_frames_nested_steps_and_escapes_text() -> None:
     """Parallel steps and subworkflows are frames; nothing in a reason can end a label or become markup."""
     chart = render_mermaid(compiled(OUTER, INNER.replace("high risk", "'\"]; <b>&#35;`'")))
     assert '  subgraph s1["score"]\n' in chart
@@ -202,10 +202,10 @@ def test_a_drawing_frames_what_is_held_and_escapes_what_is_said() -> None:
     assert '  s2 -.->|"undone by"| s10\n' in chart
 
 
-def test_check_and_draw_find_what_a_workflow_holds_beside_it(
+def test_check_and_draw_find_subworkflows_in_the_same_folder(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One file is enough; others of the folder count only where they are held."""
+    """The commands take one file. Other files of the folder count only if they are its subworkflows."""
     for name, text in {"outer": OUTER, "inner": INNER, "broken": "name: [", "same": OUTER}.items():
         (tmp_path / f"{name}.yaml").write_text(text)
     outer = str(tmp_path / "outer.yaml")
@@ -220,7 +220,7 @@ def test_check_and_draw_find_what_a_workflow_holds_beside_it(
 
 
 def test_what_is_no_workflow_is_unusable_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Exit 2 with one line, and one JSON object for whoever asked for it."""
+    """The command exits with 2 and a one-line error. With `--json` it also prints one JSON object."""
     (tmp_path / "rules.yaml").write_text("rules: []\n")
     assert run(["workflow", "simulate", "--draw", "--json", str(tmp_path / "rules.yaml")]) == 2
     expected = capsys.readouterr()

@@ -1,4 +1,4 @@
-"""The worked examples: each workflow with its answers ends as the first line of these says."""
+"""Each example workflow, simulated with an answers file, ends as that file's first line says."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def test_an_example_ends_as_its_answers_say(script: Path, capsys: pytest.Capture
     assert named <= {step["step"] for step in actual["steps"]}
 
 
-def test_every_example_has_two_ways_to_go_at_least() -> None:
-    """Six workflows that something begins, each with its answers."""
+def test_every_example_has_at_least_two_answers_files() -> None:
+    """There are six top-level workflows, and each answers file belongs to one of them."""
     ways = {name: [script for script in SCRIPTS if script.stem.startswith(f"{name}-")] for name in EXAMPLES}
     assert all(len(scripts) >= 2 for scripts in ways.values())
     assert sum(map(len, ways.values())) == len(SCRIPTS)
@@ -44,7 +44,7 @@ def test_every_example_has_two_ways_to_go_at_least() -> None:
 
 
 def test_a_release_that_makes_errors_is_undone_last(capsys: pytest.CaptureFixture[str]) -> None:
-    """Signed off, deployed, looked at ten minutes later, not accepted, rolled back."""
+    """The release is signed off, deployed, checked ten minutes later, rejected and rolled back."""
     actual = simulated(FOLDER / "answers" / "deploy-rolled-back.yaml", capsys)
     assert [(step["step"], step["event"], step["at_sec"]) for step in actual["steps"]][-3:] == [
         ("accept", "denied", 4260),
@@ -53,7 +53,7 @@ def test_a_release_that_makes_errors_is_undone_last(capsys: pytest.CaptureFixtur
     ]
 
 
-def test_every_transfer_is_looked_at() -> None:
+def test_every_transfer_is_audited() -> None:
     """It is mandatory whatever the amount."""
     audit = parse_bundle(read_folder(FOLDER)).audit
     assert audit is not None

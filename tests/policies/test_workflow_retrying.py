@@ -1,4 +1,4 @@
-"""What a retried run does again, and what it does not: each as one plain run of a small workflow."""
+"""Which steps a retried run repeats. Each test is one run of a small workflow."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final
 import pytest
 from workflow_runs import journal, list_submitted_actions
 
-Met = tuple[str, tuple[Any, ...]]
+RunInput = tuple[str, tuple[Any, ...]]
 
 TWO_STAGES: Final = """
 x: { type: action, topic: t }
@@ -18,19 +18,19 @@ pay: { type: action, topic: t, depends_on: [which] }
 """
 
 
-def done(name: str, attempt: int = 1) -> Met:
+def done(name: str, attempt: int = 1) -> RunInput:
     return "completed", (name, attempt)
 
 
-def lost(name: str, attempt: int = 1, outcome: str = "failed") -> Met:
+def lost(name: str, attempt: int = 1, outcome: str = "failed") -> RunInput:
     return "failed", (name, attempt, outcome, "")
 
 
-def agreed(name: str, attempt: int = 1) -> Met:
+def agreed(name: str, attempt: int = 1) -> RunInput:
     return "resolved", (name, attempt, "done")
 
 
-def retried(name: str) -> Met:
+def retried(name: str) -> RunInput:
     return "retry", (name,)
 
 
@@ -41,8 +41,8 @@ def retried(name: str) -> Met:
         (agreed("manager"), lost("pay", 1, "denied"), lost("x", 1, "withdrawn"), retried("director"), done("x", 2)),
     ],
 )
-def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tuple[Met, ...]) -> None:
-    """The payment is neither left out nor made before each who is asked again has answered."""
+def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tuple[RunInput, ...]) -> None:
+    """The payment is not skipped, and does not start before every repeated approval request is answered."""
     run = journal(TWO_STAGES)
     list_submitted_actions(run, *met)
     states = run.run.steps
@@ -59,8 +59,8 @@ def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tup
     assert run.run.steps["pay"].phase == "running"
 
 
-def test_people_are_asked_anew_though_the_next_try_was_only_waiting_for_a_pause() -> None:
-    """Their word covered the tries of the run as it was; an operator has begun it again."""
+def test_a_retry_asks_for_approval_again_even_if_the_next_attempt_was_paused() -> None:
+    """The approval covered the attempts of the run before the operator retried it."""
     run = journal("""
     x: { type: action, topic: t }
     ask: { type: approval, reason: much }
@@ -73,8 +73,8 @@ def test_people_are_asked_anew_though_the_next_try_was_only_waiting_for_a_pause(
     assert run.run.steps["pay"].phase == "asked"
 
 
-def test_what_waits_for_a_parallel_step_waits_until_what_it_holds_is_done_again() -> None:
-    """A step before one of its steps is retried: people say again what they said, and then it is paid, once."""
+def test_a_step_after_a_parallel_step_waits_for_its_retried_children() -> None:
+    """A dependency of one child is retried. The approval is requested again before the payment is made."""
     run = journal("""
     look: { type: action, topic: t }
     both: { type: parallel, steps: [ask, q] }
@@ -87,7 +87,7 @@ def test_what_waits_for_a_parallel_step_waits_until_what_it_holds_is_done_again(
     assert (run.run.steps["pay"].phase, run.run.steps["pay"].approval) == ("asked", "ask")
 
 
-RACES: Final[dict[str, tuple[str, tuple[Met, ...], list[str]]]] = {
+RACES: Final[dict[str, tuple[str, tuple[RunInput, ...], list[str]]]] = {
     "what people were to approve in it": (
         """
         race: { type: parallel, steps: [sub, fast], wait_for: any }
@@ -126,8 +126,8 @@ RACES: Final[dict[str, tuple[str, tuple[Met, ...], list[str]]]] = {
 
 
 @pytest.mark.parametrize(("steps", "met", "more"), RACES.values(), ids=RACES)
-def test_what_lost_a_race_stays_lost(steps: str, met: tuple[Met, ...], more: list[str]) -> None:
-    """The parallel step had come through without it, so a retry of another step neither does it nor lets it by."""
+def test_what_lost_a_race_stays_lost(steps: str, met: tuple[RunInput, ...], more: list[str]) -> None:
+    """The parallel step completed without the loser, so a retry of another step neither runs nor bypasses the loser."""
     run = journal(steps)
     list_submitted_actions(run, *met)
     begun = list_submitted_actions(run, retried("x"), done("x", 2))
@@ -136,7 +136,7 @@ def test_what_lost_a_race_stays_lost(steps: str, met: tuple[Met, ...], more: lis
 
 
 def test_an_action_that_lost_its_race_is_not_submitted_again() -> None:
-    """Its intent had been freed of an approval that nobody need give any more, and then nobody needed it, either."""
+    """Its approval became unnecessary, and then it lost the race."""
     run = journal("""
     both: { type: parallel, steps: [a, ask], timeout_sec: 5, on_timeout: continue }
     a: { type: action, topic: t }
@@ -152,7 +152,7 @@ def test_an_action_that_lost_its_race_is_not_submitted_again() -> None:
 
 
 def test_an_approval_that_a_race_left_unasked_allows_nothing() -> None:
-    """The condition that would have led there, by a wait, was taken back before it began."""
+    """The condition that would have led to the approval, through a wait, was withdrawn before it started."""
     run = journal("""
     race: { type: parallel, steps: [which, fast], wait_for: any }
     slow: { type: action, topic: t }

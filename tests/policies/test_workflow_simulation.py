@@ -1,4 +1,4 @@
-"""What `workflow simulate FILE --script ANSWERS.yaml --json` prints, sentence by sentence, through the command line."""
+"""What `workflow simulate FILE --script ANSWERS.yaml --json` prints, tested through the command line."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ LARGE = "analyze: { result: { amount: 1400, prior_refunds: 0 } }\n"
 
 
 class Simulator:
-    """The verb, with workflows and scripts as texts."""
+    """Runs `workflow simulate` with workflows and scripts given as text."""
 
     def __init__(self, root: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.root, self.capsys = root, capsys
 
     def answer(self, workflow: Path | str, script: str, *args: str, code: int = 0) -> tuple[dict[str, Any], str]:
-        """The one object on stdout, and stderr. Of a small workflow only the steps are given."""
+        """Return the JSON object on stdout, and stderr. A workflow given as text needs no name or trigger."""
         if isinstance(workflow, str):
             text, workflow = f"name: small\ntrigger: begun\n{workflow}", self.root / "small.yaml"
             workflow.write_text(text)
@@ -41,7 +41,7 @@ class Simulator:
         return found["outcome"], [f"{step['at_sec']} {step['step']} {step['event']}" for step in found["steps"]]
 
     def refused(self, workflow: Path | str, script: str) -> str:
-        """What stands in the answer to a script that cannot be used."""
+        """The error message for an invalid script."""
         found, err = self.answer(workflow, script, code=2)
         assert found["ok"] is False
         assert found["error"] in err
@@ -72,7 +72,7 @@ def test_a_small_refund_takes_no_time_and_asks_nobody(simulator: Simulator) -> N
 
 
 def test_an_approved_refund_is_processed(simulator: Simulator) -> None:
-    """`after_sec` moves the time, of a result as of a verdict; control returns to what depends on the condition."""
+    """`after_sec` advances the time for results and verdicts. Then the step that depends on the condition starts."""
     script = """
     analyze: { result: { amount: 1400, prior_refunds: 0 }, after_sec: 5 }
     human-review: { verdict: approve, after_sec: 600 }
@@ -129,8 +129,8 @@ def test_a_refund_that_nobody_answers_is_escalated_and_waits(simulator: Simulato
         ),
     ],
 )
-def test_whoever_is_above_answers_by_then(simulator: Simulator, then: str, outcome: str, rest: list[str]) -> None:
-    """The entry's `then:` answers once the request has gone up; one more `then` is one more step of the ladder."""
+def test_then_answers_an_escalated_request(simulator: Simulator, then: str, outcome: str, rest: list[str]) -> None:
+    """Each nested `then:` answers one more level of escalation."""
     script = LARGE + f"human-review: {{ silent: true, then: {then} }}\nprocess: {{ result: {{}} }}"
     actual, steps = simulator.summarize(REFUND, script)
     assert actual == outcome
@@ -146,7 +146,7 @@ def test_a_missing_field_asks_a_person(simulator: Simulator) -> None:
     assert "0 human-review requested" in steps
 
 
-# --- what cannot be answered
+# --- invalid scripts
 
 
 def test_a_reached_step_without_an_entry_is_an_error_that_names_it(simulator: Simulator) -> None:
@@ -159,7 +159,7 @@ def test_a_reached_step_without_an_entry_is_an_error_that_names_it(simulator: Si
 
 
 def test_an_entry_for_no_step_is_an_error_that_names_it(simulator: Simulator) -> None:
-    """A slip of the pen is not taken for a step that is never reached."""
+    """A typo is not mistaken for a step that is never reached."""
     assert "`human_review`" in simulator.refused(REFUND, SMALL + "human_review: { verdict: approve }")
 
 
@@ -167,13 +167,13 @@ def test_an_entry_for_no_step_is_an_error_that_names_it(simulator: Simulator) ->
     "entry", ["{}", "{ after_sec: 3 }", "{ result: {}, fails: true }", "{ result: {}, after_sec: -1 }", "yes"]
 )
 def test_an_entry_has_one_answer(simulator: Simulator, entry: str) -> None:
-    """Exactly one of `result`, `verdict`, `fails` and `silent`, and no time before the beginning."""
+    """It has exactly one of `result`, `verdict`, `fails` and `silent`, and no negative `after_sec`."""
     actual, _ = simulator.answer(REFUND, f"analyze: {entry}", code=2)
     assert actual["faults"][0]["line"] == 1
 
 
-def test_a_truth_is_shown_as_it_is_written(simulator: Simulator) -> None:
-    """In YAML, not in Python."""
+def test_a_boolean_is_shown_in_yaml_spelling(simulator: Simulator) -> None:
+    """The error says `false`, not `False`."""
     actual, _ = simulator.answer(REFUND, "analyze: { fails: false }", code=2)
     assert (actual["faults"][0]["message"], actual["faults"][0]["fix"]) == (
         "`false` is not a known value",
@@ -230,7 +230,7 @@ def test_an_action_is_started_and_then_completed_failed_or_timed_out(
 
 
 def test_a_list_answers_attempts_in_turn(simulator: Simulator) -> None:
-    """The waits between them are time, too: 10 s, then twice as long. One entry answers all attempts."""
+    """The backoff advances the time: 10 s, then twice as long. A single entry answers all attempts."""
     again = ONE.format(", retry: { attempts: 3, backoff_sec: 10 }")
     script = "a: [{ fails: true, after_sec: 1 }, { fails: true }, { result: {} }]\nb: { result: {} }"
     assert simulator.summarize(again, script) == (
@@ -272,10 +272,10 @@ ASKED = """steps:
     ("late", "alone"),
     [("silent: true", False), ("verdict: approve, after_sec: 60", False), ("verdict: deny, after_sec: 61", True)],
 )
-def test_an_approval_out_of_time_goes_by_on_timeout(
+def test_a_timed_out_approval_follows_on_timeout(
     simulator: Simulator, more: str, outcome: str, rest: list[str], late: str, alone: bool
 ) -> None:
-    """The same whether an action follows, with whose intent people are asked, or none, and for who answers too late."""
+    """This holds with or without an action after the approval, and also if the verdict comes too late."""
     workflow = ASKED.format(f", timeout_sec: 60{more}")
     if alone:
         workflow, rest = workflow[: workflow.index("  act")], [item for item in rest if "act" not in item]
@@ -284,15 +284,15 @@ def test_an_approval_out_of_time_goes_by_on_timeout(
 
 
 def test_an_approval_without_a_time_limit_waits(simulator: Simulator) -> None:
-    """Silence alone moves no time."""
+    """Without a timeout, an unanswered request does not advance the time."""
     assert simulator.summarize(ASKED.format(""), "ask: { silent: true }") == ("waiting", ["0 ask requested"])
 
 
-# --- conditions, waits, and what holds others
+# --- conditions, waits and nested steps
 
 
-def test_a_condition_that_nobody_foresaw_asks_under_its_own_name(simulator: Simulator) -> None:
-    """Started, then requested and approved, with the way that people chose, and completed."""
+def test_a_condition_that_cannot_be_evaluated_asks_under_its_own_name(simulator: Simulator) -> None:
+    """It is started, requested, approved with the branch that the reviewer chose, and completed."""
     workflow = """steps:
       read: { type: action, topic: t }
       way:
@@ -326,8 +326,8 @@ def test_time_moves_by_waits(simulator: Simulator) -> None:
     assert simulator.summarize(workflow, "{}") == ("completed", steps)
 
 
-def test_what_begins_together_begins_as_it_stands(simulator: Simulator) -> None:
-    """In the order of the document, not of the names."""
+def test_simultaneous_steps_start_in_document_order(simulator: Simulator) -> None:
+    """They are not sorted by name."""
     workflow = (
         "steps: { z: { type: wait, wait_sec: 1 }, m: { type: wait, wait_sec: 1 }, a: { type: wait, wait_sec: 1 } }"
     )
@@ -342,8 +342,8 @@ BESIDE = """steps:
 """
 
 
-def test_events_stand_by_time_and_then_by_cause(simulator: Simulator) -> None:
-    """What two steps do at once is told in the order in which it came about; what is taken back says nothing more."""
+def test_events_are_ordered_by_time_and_then_by_cause(simulator: Simulator) -> None:
+    """Simultaneous events are listed in causal order. A withdrawn step has no further events."""
     assert simulator.summarize(BESIDE, "x: { result: {}, after_sec: 10 }\nask: { silent: true }") == (
         "completed",
         [
@@ -358,7 +358,7 @@ def test_events_stand_by_time_and_then_by_cause(simulator: Simulator) -> None:
     )
 
 
-def test_what_is_undone_is_told(simulator: Simulator) -> None:
+def test_a_compensation_is_listed(simulator: Simulator) -> None:
     """A compensation is reached like any step: it needs its entry, and has its events."""
     workflow = ONE.format("")[:-2] + ", undo: { type: compensate, undoes: a, topic: t } }"
     script = "a: { result: {} }\nb: { fails: true, after_sec: 4 }\n"
@@ -369,15 +369,15 @@ def test_what_is_undone_is_told(simulator: Simulator) -> None:
     assert "step `undo`" in simulator.refused(workflow, script)
 
 
-def test_the_time_of_the_whole_run_is_told_under_its_name(simulator: Simulator) -> None:
-    """The run as a whole is out of time while a step is silent."""
+def test_a_timeout_of_the_run_is_listed_under_the_workflows_name(simulator: Simulator) -> None:
+    """The run times out while a step has no answer."""
     workflow = "timeout_sec: 50\non_timeout: deny\n" + ONE.format("")
     outcome, steps = simulator.summarize(workflow, "a: { silent: true }")
     assert (outcome, steps) == ("denied", ["0 a started", "50 small timed_out"])
 
 
-def test_what_began_the_run_may_be_left_out(simulator: Simulator) -> None:
-    """A script suffices: an input that reads `trigger` fails only where `--payload` says that nothing is there."""
+def test_the_trigger_payload_is_optional(simulator: Simulator) -> None:
+    """An input that reads `trigger` fails only if `--payload` is given and lacks the field."""
     workflow = "steps: { a: { type: action, topic: t, input: { order: trigger.order } } }"
     assert simulator.summarize(workflow, "a: { result: {} }")[0] == "completed"
     assert simulator.summarize(workflow, "a: { result: {} }", "--payload", '{"order": 1}')[0] == "completed"
@@ -394,8 +394,8 @@ def test_people_read_a_table(simulator: Simulator, capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("given", ["{ order: trigger.order, n: result.n }", "{ n: result.n, order: trigger.order }"])
-def test_what_a_result_lacks_is_told_though_nobody_says_what_began_the_run(simulator: Simulator, given: str) -> None:
-    """Only what `trigger` would have had is taken for given, wherever it stands."""
+def test_a_missing_result_field_fails_even_without_a_trigger_payload(simulator: Simulator, given: str) -> None:
+    """Only fields of `trigger` are assumed to exist, whatever the order of the inputs."""
     steps = f"""
 steps:
   a: {{ type: action, topic: t }}
@@ -416,14 +416,14 @@ steps:
 def test_what_comes_in_the_same_second_comes_in_the_order_of_its_causes(
     simulator: Simulator, other: str, script: str
 ) -> None:
-    """The time of the first action began first, so its end comes first, and the run with it."""
+    """The first action's timer started first, so it fires first and ends the run."""
     steps = f"steps: {{ a: {{ type: action, topic: t, timeout_sec: 20 }}, {other} }}"
     outcome, events = simulator.summarize(steps, f"a: {{ silent: true }}\n{script}")
     assert (outcome, events[2:]) == ("failed", ["20 a timed_out"])
 
 
 def test_a_workflow_may_be_called_like_one_of_its_steps(simulator: Simulator) -> None:
-    """What is asked of the run as a whole stands under the name of its requests then."""
+    """The events of the whole run are then listed as `workflow.<name>`."""
     steps = "timeout_sec: 9\non_timeout: escalate\nsteps: { small: { type: action, topic: t } }"
     script = "small: { result: {}, after_sec: 10 }\nworkflow.small: { verdict: approve }"
     assert simulator.summarize(steps, script) == (
@@ -438,7 +438,7 @@ def test_a_workflow_may_be_called_like_one_of_its_steps(simulator: Simulator) ->
     )
 
 
-def test_a_run_that_may_take_longer_and_longer_waits(simulator: Simulator) -> None:
-    """Nothing else will come, so the simulation ends though people would always agree."""
+def test_a_run_whose_timeout_is_always_extended_ends_as_waiting(simulator: Simulator) -> None:
+    """No other event will come, so the simulation ends although every extension would be approved."""
     steps = "timeout_sec: 9\non_timeout: escalate\nsteps: { a: { type: action, topic: t } }"
     assert simulator.summarize(steps, "a: { silent: true }\nsmall: { verdict: approve }")[0] == "waiting"

@@ -1,4 +1,4 @@
-"""What random runs and reviewers have shown to go wrong, each as one plain run of a small workflow."""
+"""Regression tests for bugs found by random runs and by reviewers. Each is one run of a small workflow."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from sluicegate.policies.workflows.queries import RunQueries
 from sluicegate.policies.workflows.run import StartTimer, StepEvent, SubmitAction, Withdraw
 
 
-def test_what_follows_a_race_is_given_what_there_is() -> None:
-    """The result of a parallel step has those of its steps that came through, and no gap that fails who reads it."""
+def test_the_step_after_a_race_gets_the_winners_result() -> None:
+    """A parallel step's result contains only its completed children. A missing child does not fail the next step."""
     steps = """
     race: { type: parallel, steps: [a, b], wait_for: any }
     a: { type: action, topic: t }
@@ -27,7 +27,7 @@ def test_what_follows_a_race_is_given_what_there_is() -> None:
 
 
 def test_a_skipped_step_is_not_waited_for() -> None:
-    """Of a parallel step that waits for all, those count that are to be done."""
+    """A parallel step that waits for all its children ignores the skipped ones."""
     steps = """
     which:
       type: condition
@@ -45,8 +45,8 @@ def test_a_skipped_step_is_not_waited_for() -> None:
     assert run.run.outcome == "completed"
 
 
-def test_nobody_is_asked_about_the_time_of_a_run_that_is_over() -> None:
-    """The request whether a run may take longer is withdrawn when it ends."""
+def test_the_request_to_extend_a_run_is_withdrawn_when_the_run_ends() -> None:
+    """Nobody needs to answer it any more."""
     run = journal("{ a: { type: action, topic: t } }", timeout_sec=5, on_timeout="escalate")
     run.meet(("granted", ("a", 1)))
     run.meet(("fired", ("", 0, "timeout")))
@@ -55,8 +55,8 @@ def test_nobody_is_asked_about_the_time_of_a_run_that_is_over() -> None:
     assert Withdraw("", 1, is_request=True) in run.effects
 
 
-def test_an_action_that_took_too_long_waits_for_people_whatever_comes_of_its_withdrawal() -> None:
-    """`on_timeout: escalate`: the withdrawal of its intent is no failure of the step."""
+def test_an_escalated_action_waits_for_people_after_its_intent_is_withdrawn() -> None:
+    """With `on_timeout: escalate`, the withdrawal does not fail the step."""
     run = journal("{ a: { type: action, topic: t, timeout_sec: 5, on_timeout: escalate } }")
     run.meet(("granted", ("a", 1)))
     run.meet(("fired", ("a", 1, "timeout")))
@@ -66,7 +66,7 @@ def test_an_action_that_took_too_long_waits_for_people_whatever_comes_of_its_wit
 
 
 def test_a_part_of_a_parallel_step_is_not_retried_alone() -> None:
-    """Nobody would wait for it; the step around it can be."""
+    """Nothing would wait for the child. The parallel step itself can be retried."""
     run = journal("{ all: { type: parallel, steps: [a] }, a: { type: action, topic: t } }")
     run.meet(("failed", ("a", 1, "denied", "no")))
     assert run.run.outcome == "denied"
@@ -74,8 +74,8 @@ def test_a_part_of_a_parallel_step_is_not_retried_alone() -> None:
     assert run.meet(("retry", ("all",)))[1][-1] == SubmitAction("a", 2)
 
 
-def test_whoever_lost_a_race_does_not_run_again_when_a_later_step_is_retried() -> None:
-    """The parallel step has come through; that one of its steps failed or was taken back is nobody's concern now."""
+def test_the_loser_of_a_race_does_not_run_again_when_a_later_step_is_retried() -> None:
+    """The parallel step has completed, so its failed or withdrawn children no longer matter."""
     steps = """
     race: { type: parallel, steps: [a, b, c], wait_for: any }
     a: { type: action, topic: t }
@@ -97,7 +97,7 @@ def test_whoever_lost_a_race_does_not_run_again_when_a_later_step_is_retried() -
 
 
 def test_a_run_that_was_paused_when_it_was_cancelled_goes_on_when_it_is_retried() -> None:
-    """Whoever retries wants it to go on; nothing would say that it still pauses."""
+    """A retry clears the pause. Otherwise the run would stay paused with nothing to show it."""
     run = journal("{ a: { type: action, topic: t } }")
     run.meet(("pause", ()))
     run.meet(("cancel", ("a mistake",)))
@@ -106,7 +106,7 @@ def test_a_run_that_was_paused_when_it_was_cancelled_goes_on_when_it_is_retried(
 
 
 def test_nothing_is_retried_while_it_may_still_run() -> None:
-    """The run was cancelled after a worker had begun: until that has an end, a second attempt could do it twice."""
+    """The run was cancelled after the grant. Until that attempt ends, a second one could do the action twice."""
     run = journal("{ a: { type: action, topic: t } }")
     run.meet(("granted", ("a", 1)))
     run.meet(("cancel", ("a mistake",)))
@@ -115,8 +115,8 @@ def test_nothing_is_retried_while_it_may_still_run() -> None:
     assert run.meet(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
 
 
-def test_the_time_of_a_run_begins_anew_when_it_is_retried() -> None:
-    """What was left of the first time, and had come already, does not end the second try at once."""
+def test_a_retry_restarts_the_runs_timeout() -> None:
+    """The timer from before the retry does not end the retried run."""
     run = journal("{ a: { type: action, topic: t } }", timeout_sec=60)
     (first,) = (effect for effect in run.effects if isinstance(effect, StartTimer))
     run.meet(("cancel", ("a mistake",)))
@@ -128,15 +128,15 @@ def test_the_time_of_a_run_begins_anew_when_it_is_retried() -> None:
     assert run.run.outcome == "failed"
 
 
-def test_a_run_waits_for_room_for_weeks() -> None:
-    """However often there was none, it looks again within a minute."""
+def test_the_backoff_of_a_postponed_action_is_capped() -> None:
+    """Even after thousands of postponements, the action is resubmitted within a minute."""
     run = journal("{ a: { type: action, topic: t } }")
     run.run.steps["a"].postponements = 5_000
     assert run.meet(("postponed", ("a", 1, "full")))[1][-1] == StartTimer("a", 1, "again", 60)
 
 
-def test_sums_that_go_from_step_to_step_are_made_once() -> None:
-    """Each output speaks twice of the one before: made again each time, forty of them would take days."""
+def test_step_outputs_are_computed_once() -> None:
+    """Each output refers to the previous one several times. Recomputing them would take days for forty steps."""
     sums = "{ a: steps.s0.result.a + steps.s0.result.b, b: steps.s0.result.b + 1 }"
     lines = ["s0: { type: action, topic: t, output: { a: result.x, b: result.x } }"]
     for number in range(1, 41):
@@ -150,7 +150,7 @@ def test_sums_that_go_from_step_to_step_are_made_once() -> None:
 
 
 def test_a_parallel_step_whose_steps_were_done_before_it_is_over_at_once() -> None:
-    """Something else had led to them."""
+    """Another step's `next` had already started them."""
     steps = """
     look: { type: action, topic: t, next: scan }
     window: { type: wait, wait_sec: 9 }
@@ -164,8 +164,8 @@ def test_a_parallel_step_whose_steps_were_done_before_it_is_over_at_once() -> No
     assert run.run.outcome == "completed"
 
 
-def test_what_follows_a_parallel_step_with_an_approval_is_given_what_there_is() -> None:
-    """People and waits bring nothing; what is within is given what came before the parallel step."""
+def test_an_approval_in_a_parallel_step_adds_nothing_to_its_result() -> None:
+    """Approvals and waits have no result. The children get the results from before the parallel step."""
     steps = """
     look: { type: action, topic: t }
     both: { type: parallel, steps: [sign, scan], depends_on: [look] }
@@ -181,8 +181,8 @@ def test_what_follows_a_parallel_step_with_an_approval_is_given_what_there_is() 
     assert run.values.build_payload(run.run, run.definition.steps["last"]) == {"x": 1, "order": 7, "scan": {"found": 1}}
 
 
-def test_a_field_that_an_output_misses_is_not_the_one_that_began_the_run() -> None:
-    """The step should have brought the amount down: without it nobody is paid what was asked for."""
+def test_a_missing_output_field_does_not_fall_back_to_the_trigger() -> None:
+    """The step was meant to cap the amount. Without its result, the requested amount must not be paid."""
     steps = """
     cap: { type: action, topic: t, output: { x: result.capped } }
     pay: { type: action, topic: t, depends_on: [cap] }
@@ -194,7 +194,7 @@ def test_a_field_that_an_output_misses_is_not_the_one_that_began_the_run() -> No
 
 
 def test_a_parallel_step_that_is_retried_does_not_do_again_what_was_done() -> None:
-    """One of two charges failed: the other stands."""
+    """One of two charges failed. The other is not repeated."""
     run = journal(
         "{ all: { type: parallel, steps: [a, b] }, a: { type: action, topic: t }, b: { type: action, topic: t } }"
     )
@@ -203,8 +203,8 @@ def test_a_parallel_step_that_is_retried_does_not_do_again_what_was_done() -> No
     assert run.run.outcome == "completed"
 
 
-def test_what_waits_for_more_than_a_condition_that_nobody_needed_begins() -> None:
-    """A race was won before the condition began. It would have asked nobody, so nobody refused anything."""
+def test_a_join_starts_although_a_condition_before_it_lost_a_race() -> None:
+    """The race ended before the condition started. The condition leads to no approval, so nothing counts as refused."""
     steps = """
     race: { type: parallel, steps: [which, fast], wait_for: any }
     slow: { type: action, topic: t }
@@ -222,8 +222,8 @@ def test_what_waits_for_more_than_a_condition_that_nobody_needed_begins() -> Non
     assert list_submitted_actions(run, *[("completed", (name, 1)) for name in ("fast", "other", "slow")]) == ["join"]
 
 
-def test_a_long_way_that_is_not_taken_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of 180 steps depends on twenty before it: what they wait for is not gone through again for each."""
+def test_a_long_skipped_branch_is_traversed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of 180 steps depends on the twenty before it. Their dependencies are not checked again for each step."""
     looks = Counter[str]()
     is_refused = RunQueries._is_refused
 
@@ -245,7 +245,7 @@ def test_a_long_way_that_is_not_taken_is_looked_at_once(monkeypatch: pytest.Monk
 
 
 def test_a_parallel_step_that_needs_what_nobody_can_approve_is_left_out() -> None:
-    """The approval of a condition in it was skipped. Nothing went wrong: the run goes on without what needs both."""
+    """The approval of a condition in it was skipped. That is no failure: the run continues without its dependents."""
     run = journal("""
     other: { type: condition, branches: { one: { when: trigger.x + 0 == 2, next: c }, rest: { next: d } } }
     c: { type: wait, wait_sec: 1 }

@@ -1,4 +1,4 @@
-"""What is undone, and when: each as one plain run of a small workflow."""
+"""Which steps are compensated, and when. Each test is one run of a small workflow."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ undo-b: { type: compensate, undoes: b, topic: t, input: { charge: result.x }, re
 """
 
 
-def test_whoever_loses_a_race_does_not_fail_the_run() -> None:
-    """One of a parallel step is enough; the other is taken back, and the run completes."""
+def test_the_loser_of_a_race_does_not_fail_the_run() -> None:
+    """One child of the parallel step is enough. The other is withdrawn, and the run completes."""
     outcome, events = summarize_simulation(RACE, "a: { result: {}, after_sec: 1 }\nb: { result: {}, after_sec: 9 }")
     assert (outcome, events[-1]) == ("completed", "1 race completed")
 
 
-def test_what_was_done_though_it_was_taken_back_is_undone() -> None:
+def test_an_action_that_completes_despite_its_withdrawal_is_undone() -> None:
     """The loser of a race finishes before its withdrawal arrives: the run waits until that is undone."""
     run = journal(RACE)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a"), ("completed", "b")):
@@ -31,8 +31,8 @@ def test_what_was_done_though_it_was_taken_back_is_undone() -> None:
     assert run.run.outcome == "completed"
 
 
-def test_an_action_that_was_done_though_out_of_time_is_undone() -> None:
-    """The run has failed for its time limit, and ends when it is known whether there is something to undo."""
+def test_an_action_that_completes_after_its_timeout_is_undone() -> None:
+    """The timeout fails the run, but the run ends only when it is known whether there is something to undo."""
     steps = "{ a: { type: action, topic: t, timeout_sec: 5 }, undo: { type: compensate, undoes: a, topic: t } }"
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(steps)
@@ -53,8 +53,8 @@ def test_a_run_fails_when_what_people_are_asked_about_cannot_be_undone() -> None
     assert (run.run.outcome, run.run.reason) == ("failed", "`sub.undo` failed: `sub.one` is not undone")
 
 
-def test_what_undoes_a_step_has_its_time_limit() -> None:
-    """The run has failed, and the worker that is to undo says nothing: the run ends all the same."""
+def test_a_compensation_has_its_own_timeout() -> None:
+    """The failed run ends even if the compensation's worker never answers."""
     steps = """
     a: { type: action, topic: t }
     b: { type: action, topic: t, depends_on: [a] }
@@ -68,7 +68,7 @@ def test_what_undoes_a_step_has_its_time_limit() -> None:
     assert (run.run.outcome, run.run.reason) == ("failed", "`undo` failed: `a` is not undone")
 
 
-def test_a_run_does_not_wait_for_an_intent_that_found_no_room() -> None:
+def test_a_failed_run_does_not_wait_for_a_postponed_intent() -> None:
     """The run fails while the refusal is on its way: the intent never ran, so there is nothing to undo."""
     steps = """
     a: { type: action, topic: t }
@@ -84,7 +84,7 @@ def test_a_run_does_not_wait_for_an_intent_that_found_no_room() -> None:
 
 
 def test_what_lost_a_race_is_undone_though_the_run_has_failed_since() -> None:
-    """It was taken back, the run failed for something else, and then it says that it was done."""
+    """The loser is withdrawn, the run fails for another reason, and then the loser reports that it completed."""
     steps = """
     race: { type: parallel, steps: [a, b], wait_for: any }
     a: { type: action, topic: t }
@@ -98,8 +98,8 @@ def test_what_lost_a_race_is_undone_though_the_run_has_failed_since() -> None:
     assert run.meet(("completed", ("b", 1)))[1][-1] == SubmitAction("undo-b", 1)
 
 
-def test_what_undoes_a_step_knows_what_it_did_and_is_tried_again_though_the_run_pauses() -> None:
-    """The run does not count the step, and all the same its charge has to be given back."""
+def test_a_compensation_gets_the_steps_result_and_is_retried_during_a_pause() -> None:
+    """The step lost the race, but its charge still has to be refunded."""
     run = journal(RACE)
     assert list_submitted_actions(run, ("completed", ("a", 1)), ("completed", ("b", 1))) == ["undo-b"]
     assert run.values.build_payload(run.run, run.definition.steps["undo-b"]) == {"charge": 1}
@@ -110,7 +110,7 @@ def test_what_undoes_a_step_knows_what_it_did_and_is_tried_again_though_the_run_
 
 @pytest.mark.parametrize("word", ["continue", "escalate", "fail"])
 def test_what_was_done_after_its_time_is_undone_when_the_run_fails(word: str) -> None:
-    """Whatever follows a time-out, the charge was made."""
+    """The charge was made, whatever `on_timeout` says."""
     steps = f"""
     charge: {{ type: action, topic: t, timeout_sec: 5, on_timeout: {word} }}
     ship: {{ type: action, topic: t, depends_on: [charge] }}

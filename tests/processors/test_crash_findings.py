@@ -1,4 +1,4 @@
-"""The crash tests' checks on audits and levels can fail: each is held against a tenant that breaks its promise."""
+"""The crash tests' checks on audits and levels can fail: each is run against a tenant that breaks its invariant."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ pytestmark = pytest.mark.campaign
 
 JOBS: Final = 90
 EPOCHS: Final = {0: "1", 30: "0.75", 60: "1.25"}
-"""Before which job of the load an epoch begins, and its scale."""
+"""Maps the number of the job before which an epoch begins to that epoch's scale."""
 UNDER_WAY: Final = 6
 """Jobs that are not finished yet when the next is submitted: some of them end in a later epoch."""
 Patch = pytest.MonkeyPatch
@@ -51,7 +51,7 @@ Broken = dict[str, list[str]]
 
 
 class Tenant:
-    """The tenant of the crash tests in memory: a short form of its load, of which nothing is killed."""
+    """The crash tests' tenant in memory, with a shorter load and no kills."""
 
     def __init__(self) -> None:
         found = documents()
@@ -60,7 +60,7 @@ class Tenant:
         self.world = World({name: json.dumps(document) for name, document in found.items()})
         self.numbers: dict[str, int] = {}
         self.played: set[Place] = set()
-        """What stands in the log once the load has come to its end."""
+        """The positions of all records in the log when the load has finished."""
         self._answered: set[str] = set()
 
     def begin(self, number: int, scale: str = "1", master: bytes | None = None) -> None:
@@ -69,7 +69,7 @@ class Tenant:
         self.world.command("epoch", epoch=number, commitment=compute_commitment(key), scale=scale)
 
     def tell(self, number: int, key_of: int | None = None) -> None:
-        """The key of an epoch is told; of another one with ``key_of``."""
+        """Reveal the key of an epoch, or with ``key_of`` the key of another epoch."""
         key = derive_epoch_key(self.world.audit_master, number if key_of is None else key_of)
         self.world.command("reveal", epoch=number, revealed=key.hex())
 
@@ -127,12 +127,12 @@ class Tenant:
                 self.world.run()
 
     def state(self) -> list[Entry]:
-        """What the gate remembers."""
+        """Return the entries of the gate's state."""
         state = self.world.engines[0]._group.state
         return [(key.decode(), name, value) for (_, key), found in state.items() for name, value in found.items()]
 
     def broken(self, but: Container[Place] = ()) -> Broken:
-        """The promises that its log breaks, without what stands ``but`` there."""
+        """Return the invariants that the log breaks, ignoring the records at the positions in ``but``."""
         records = [record for record in self.world.records() if _get_position(record) not in but]
         _, audited = audit_findings(records, self.numbers, self.world.audit_master)
         _, moved = level_findings(records, self.state())
@@ -148,8 +148,8 @@ def sound() -> Tenant:
     return Tenant().play()
 
 
-def test_a_sound_tenant_breaks_no_promise(sound: Tenant) -> None:
-    """What the checks compute on their own is what the steps did; and the log has all that the checks are about."""
+def test_a_sound_tenant_breaks_no_invariant(sound: Tenant) -> None:
+    """The checks' own computation agrees with the steps, and the log contains everything that they check."""
     assert sound.broken() == {}
     counts, _ = audit_findings(sound.world.records(), sound.numbers, sound.world.audit_master)
     moves, _ = level_findings(sound.world.records(), sound.state())
@@ -158,7 +158,7 @@ def test_a_sound_tenant_breaks_no_promise(sound: Tenant) -> None:
     assert moves.keys() >= {"levels requested", "levels promoted", "levels demoted"}
 
 
-# --- steps that break a promise
+# --- steps that break an invariant
 
 
 def _some_not_drawn(patch: Patch) -> None:
@@ -187,7 +187,7 @@ def _denied_are_drawn(patch: Patch) -> None:
 
 
 def _with(module: Any, cls: Any, change: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Patch], None]:
-    """Whatever the module makes of a class has other fields."""
+    """Return a patch that changes the fields of every instance of the class that the module creates."""
     return lambda patch: patch.setattr(module, cls.__name__, lambda **fields: cls(**{**fields, **change(fields)}))
 
 
@@ -225,7 +225,7 @@ def _finding_lost(patch: Patch) -> None:
 
 
 def _counted(patch: Patch, word: str, times: int) -> None:
-    """What is said with a word counts so many times, as if each time were another job."""
+    """Make the gate count events of this kind ``times`` times, each as a separate job."""
     weigh = trust._apply_event
 
     def other(turn: Any, known: Any, domain: Any, reply: Any, job: Any, *extra: Any) -> None:
@@ -270,15 +270,15 @@ STEPS: Final[list[tuple[str, Callable[[Patch], None]]]] = [
 
 
 @pytest.mark.parametrize(("promise", "breaks"), STEPS, ids=[f"{at}-{name}" for at, (name, _) in enumerate(STEPS)])
-def test_a_step_that_breaks_a_promise_is_caught(
+def test_a_step_that_breaks_an_invariant_is_caught(
     promise: str, breaks: Callable[[Patch], None], monkeypatch: Patch
 ) -> None:
-    """A draw, a request, a finding or a count too many, too few or another one shows in the log."""
+    """An extra, missing or wrong draw, request, finding or count shows in the log."""
     breaks(monkeypatch)
     assert promise in Tenant().play().broken()
 
 
-# --- logs that break a promise
+# --- logs that break an invariant
 
 
 def _forged_finding(tenant: Tenant) -> None:
@@ -322,8 +322,10 @@ LOGS: Final[list[tuple[str, Callable[[Tenant], None]]]] = [
 
 
 @pytest.mark.parametrize(("promise", "breaks"), LOGS, ids=[f"{at}-{name}" for at, (name, _) in enumerate(LOGS)])
-def test_a_log_that_breaks_a_promise_is_caught(sound: Tenant, promise: str, breaks: Callable[[Tenant], None]) -> None:
-    """So does an epoch, a key, a finding or a level that no step wrote."""
+def test_a_log_that_breaks_an_invariant_is_caught(
+    sound: Tenant, promise: str, breaks: Callable[[Tenant], None]
+) -> None:
+    """The checks find an epoch, key, finding or level that no step wrote."""
     others = {
         _get_position(record) for record in sound.world.records()
     } - sound.played  # what another case of this test wrote
@@ -332,7 +334,7 @@ def test_a_log_that_breaks_a_promise_is_caught(sound: Tenant, promise: str, brea
 
 
 def test_a_gate_that_forgot_its_trust_is_caught(sound: Tenant) -> None:
-    """A score is in the gate's state or it is lost."""
+    """The check fails if the gate's state has lost the agents' scores."""
     kept = [entry for entry in sound.state() if entry[1] != trust.ENTRY]
     _, broken = level_findings(sound.world.records(), kept)
     assert "agents have no trust, or nobody has" in broken

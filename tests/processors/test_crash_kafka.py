@@ -55,7 +55,7 @@ Found = tuple[Findings, VerifyReport, list[str]]
 
 
 class Tenants:
-    """Tenants of their own on the run's broker."""
+    """Creates separate tenants on the test run's broker."""
 
     def __init__(self, broker: RunningBroker, kafka_dir: Path, folder: Path) -> None:
         self._broker, self._kafka_dir, self._folder = broker, kafka_dir, folder
@@ -78,8 +78,8 @@ def tenants(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
     return Tenants(broker, kafka_dir, tmp_path_factory.mktemp("crash"))
 
 
-def found_in(world: World, folder: Path) -> Found:
-    """What the log says, read committed: the promises, our own verification, and the checker that is not ours."""
+def check_log(world: World, folder: Path) -> Found:
+    """Read the committed log and run three checks: the invariants, `verify`, and the independent checker."""
     copy = folder / "copy.jsonl"
     log = read_log(world.settings)
     write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
@@ -87,7 +87,7 @@ def found_in(world: World, folder: Path) -> Found:
     report = verify_copy(world.settings, copy, store)
     effects = effects_of(world.effects_dir())
     records = [record for record in log.records if record.topic not in COPY_TOPICS]
-    # What review has let out a run carries on, to whoever decides about it and to who began it.
+    # A workflow run passes released outputs on to its reviewers and to whoever started it.
     reply = (RUNS, INTENTS)
     others = [record for record in records if record.topic not in reply or record.key.startswith(b"crasher")]
     jobs = world.runs.jobs()
@@ -127,9 +127,9 @@ def assert_copied(world: World) -> None:
 
 
 def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, Any]:
-    """Hold the log against everything that is promised; the figures."""
+    """Check the log against all invariants and return the figures."""
     began = time.monotonic()
-    findings, report, second = found_in(world, folder)
+    findings, report, second = check_log(world, folder)
     figures: dict[str, Any] = {
         "intents": len(world.load.submitted),
         "kills": dict(world.kills),
@@ -153,32 +153,32 @@ def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, An
     return figures
 
 
-def assert_all_came_about(figures: dict[str, Any]) -> None:
-    """What is held against the log was in it: a check of what never happened says nothing."""
+def assert_all_cases_occurred(figures: dict[str, Any]) -> None:
+    """Assert that the log contains every case that is checked; otherwise the checks prove nothing."""
     events = figures["events"]
     assert events.keys() >= ENDS, "not every end of a held output came about"
     assert events.keys() >= TRUST, "not everything that samples and levels do came about"
     assert events["drawn across epochs"] > 0, "no job was in flight while an epoch began"
 
 
-def test_a_crash_loses_and_doubles_nothing(tenants: Tenants) -> None:
-    """The short form: a gate, review and a worker are killed; one decision, one grant and one result for each job."""
+def test_a_crash_loses_and_duplicates_nothing(tenants: Tenants) -> None:
+    """The short form: gate, outputs and a worker are killed. Each job has one decision, one grant and one result."""
     kills = {"gate": 1, "outputs": 1, "worker": 1}
     ready, folder = tenants.prepared("crash-short")
     with World(ready, 150, plan(150, 0.0, **kills)) as world:
         world.run(120)
         world.end()
-        findings, report, second = found_in(world, folder)
+        findings, report, second = check_log(world, folder)
         assert world.kills == kills
     assert (findings.broken, report.faults, second) == ({}, [], [])
 
 
 @pytest.mark.campaign
 def test_no_crash_of_ours_loses_or_doubles_anything(tenants: Tenants) -> None:
-    """One decision, one grant, one start per attempt, one review, one result, whoever is killed and whoever takes over.
+    """Each job has one decision, grant, review and result, and one start per attempt, whichever process is killed.
 
-    An output that is held stays so until a person's word or its time, and that counts once. What is drawn for audit is
-    what the epochs' keys say, every finding is made and counts once, and levels are what the same history gives.
+    A held output stays held until a verdict or its timeout, and is resolved once. The audit sample matches the epochs'
+    keys, every finding is made and counted once, and levels match a recomputation from the same history.
     """
     kills = {"gate": 3, "outputs": 2, "worker": 2, "desk": 1, "oversight": 2, "reviewer": 1, "workflows": 1}
     ready, folder = tenants.prepared("crash")
@@ -189,12 +189,12 @@ def test_no_crash_of_ours_loses_or_doubles_anything(tenants: Tenants) -> None:
         figures = assert_unharmed(world, folder, took_sec)
         assert world.kills == kills
         assert figures["events"]["runs completed"] == 20
-        assert_all_came_about(figures)
+        assert_all_cases_occurred(figures)
 
 
 @pytest.mark.campaign
 def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The long form: 20,000 intents, broker and reviews that freeze besides; its figures stand in the README."""
+    """The long form: 20,000 intents, plus broker kills and frozen reviews. Its figures are in the README."""
     settings = Settings(run_dir=tmp_path / "run", audit_epoch_sec=60, **FAST)
     kills = {"gate": 14, "outputs": 8, "worker": 6, "broker": 2, "timers": 2, "desk": 5, "reviewer": 4, "frozen": 3}
     kills |= {"oversight": 4, "workflows": 6}
@@ -205,7 +205,7 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
         assert_copied(world)
         figures = assert_unharmed(world, tmp_path, took_sec)
         assert world.kills == kills
-        assert_all_came_about(figures)
+        assert_all_cases_occurred(figures)
         assert figures["events"]["epochs told"] > 0, "no epoch's key was told"
         assert figures["events"]["promotions refused"] > 0, "nobody refused a promotion"
         assert figures["events"]["lost attempts"] > 0, "no worker took a running job along"
@@ -214,17 +214,17 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
 
 
 def run_variant(ready: PreparedTenant, folder: Path, variant: str) -> Found:
-    """The same load on one gate of another build, killed while it rests."""
+    """Run the load on one gate with a variant of the engine, and kill the gate while it is paused."""
     with World(ready, 500, plan(400, 0.0, gate=1), variant) as world:
         world.run_alone()
         assert world.kills == {"gate": 1}
         world.end()
-        return found_in(world, folder)
+        return check_log(world, folder)
 
 
 @pytest.fixture(scope="module")
 def broken(tenants: Tenants) -> dict[str, Found]:
-    """Both wrong engines, side by side: most of their time goes into starting twice."""
+    """Run both faulty engines in parallel, since most of their time goes into starting twice."""
     found = {"at_least_once": tenants.prepared("crash-doubling"), "offsets_apart": tenants.prepared("crash-losing")}
     with ThreadPoolExecutor() as pool:
         running = {name: pool.submit(run_variant, *place, name) for name, place in found.items()}
@@ -233,7 +233,7 @@ def broken(tenants: Tenants) -> dict[str, Found]:
 
 @pytest.mark.campaign
 def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -> None:
-    """Outputs outside of transactions: one kill doubles decisions and grants, and all three checks say so."""
+    """Without transactions, one kill duplicates decisions and grants, and all three checks report it."""
     findings, report, second = broken["at_least_once"]
     assert {"an intent was answered twice", "an intent has two decisions", "a grant is doubled"} <= findings.names()
     assert {"twice", "seq"} & {fault.kind for fault in report.faults}
@@ -242,7 +242,7 @@ def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -
 
 @pytest.mark.campaign
 def test_an_engine_that_commits_offsets_apart_is_caught(broken: dict[str, Found]) -> None:
-    """Offsets before outputs: one kill loses intents, and both checks that know what was asked say so."""
+    """If offsets are committed before outputs, one kill loses intents. Both checks that know the intents report it."""
     findings, report, _ = broken["offsets_apart"]
     assert {"an intent has no decision", "an intent has no answer"} <= findings.names()
     assert "skipped" in {fault.kind for fault in report.faults}
@@ -250,6 +250,6 @@ def test_an_engine_that_commits_offsets_apart_is_caught(broken: dict[str, Found]
 
 @pytest.mark.campaign
 def test_the_engine_is_unharmed_where_the_wrong_ones_are_caught(tenants: Tenants) -> None:
-    """The counter-proof: the engine as it is, killed at the very moment at which the others lose and double."""
+    """The control case: the real engine, killed at the moment at which the faulty ones lose or duplicate records."""
     findings, report, second = run_variant(*tenants.prepared("crash-patient"), "patient")
     assert (findings.broken, report.faults, second) == ({}, [], [])

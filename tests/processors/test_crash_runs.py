@@ -20,7 +20,7 @@ pytestmark = pytest.mark.campaign
 
 
 def check(world: RunsWorld) -> dict[str, int]:
-    """Hold the log against what is promised; how the runs ended."""
+    """Check the log against the invariants and return the counts of the runs' outcomes."""
     found = run_findings(read_log(world.settings).records, world.runs, world.effects())
     assert found.broken == {}
     assert sum(found.outcomes.values()) == world.runs
@@ -33,7 +33,7 @@ def check(world: RunsWorld) -> dict[str, int]:
 def test_runs_end_once_whoever_is_killed(
     broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Thirty runs at once, each with its actions, its wait and some with people: engine and gate are killed."""
+    """Thirty concurrent runs with actions, waits and some approvals, while workflows and gate are killed."""
     folder = tmp_path_factory.mktemp("runs")
     settings = Settings(
         tenant="runs",

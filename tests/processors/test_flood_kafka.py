@@ -1,4 +1,4 @@
-"""An agent that floods, over Kafka: others are judged as ever, and everything that is refused is counted."""
+"""An agent floods over Kafka: other agents are judged normally, and every refusal is counted."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.campaign
 
 
 def assert_withstood(flood: Flood, seconds: float, timeout_sec: float) -> dict[str, Any]:
-    """Run it, and hold the log against what is promised; the figures."""
+    """Run the flood, check the log against the invariants, and return the figures."""
     flood.run(seconds, timeout_sec)
     others = [decision for decision in flood.list_events(Decision) if decision.agent_id != flood.flooder]
     assert {refused.code for refused in flood.list_events(Refused) if refused.agent_id != flood.flooder} == set()
@@ -51,7 +51,7 @@ def assert_withstood(flood: Flood, seconds: float, timeout_sec: float) -> dict[s
 
 
 def test_a_flood_over_kafka_is_refused_and_counted(broker: RunningBroker, kafka_dir: Path, tmp_path: Path) -> None:
-    """Thousands of intents a second, on the broker: all others are allowed, the log adds up, the desk has its limit."""
+    """At thousands of intents a second, other agents are allowed, the counts add up, and open requests stay limited."""
     with prepared_flood("flood", broker, kafka_dir, tmp_path) as flood:
         assert_withstood(flood, 6, 50)
 
@@ -59,7 +59,7 @@ def test_a_flood_over_kafka_is_refused_and_counted(broker: RunningBroker, kafka_
 def test_the_campaign_of_floods(
     broker: RunningBroker, kafka_dir: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The long form: more than a minute of it, over the end of one, and the log recomputed."""
+    """The long form: the flood crosses a minute boundary, and the log is verified."""
     with prepared_flood("floods", broker, kafka_dir, tmp_path) as flood:
         figures = assert_withstood(flood, 70, 1_500)
         assert flood.verified() == []

@@ -37,7 +37,7 @@ rules:
   - { id: small, match: { topics: ["job.pay.*"], amount_usd_below: 50 }, decision: allow }
 """
 BREAKS: Final = (re.compile("\r\n|[\n\r\x85\u2028\u2029]"), re.compile("\n"))
-"""Where a line ends: as YAML 1.1 has it, and in JSON."""
+"""The line breaks of YAML 1.1 and of JSON."""
 GRANTING: Final = {"ALLOW", "ALLOW_WITH_CONSTRAINTS"}
 
 
@@ -62,10 +62,11 @@ def _assert_helpful(fault: Fault, texts: Mapping[str, str]) -> None:
     assert 1 <= fault.column <= len(lines[fault.line - 1] if fault.line <= len(lines) else "") + 1, fault
 
 
-def _elsewhere(name: str, text: str) -> Any:
-    """What another reader makes of a text that we accept; libyaml takes tabs where the one in Python takes none.
+def _parse_independently(name: str, text: str) -> Any:
+    """Parse a text that we accept with another parser. libyaml accepts tabs where the Python loader does not.
 
-    A `.json` file is JSON and no YAML: there a colon may stand in another line than its key, and U+2028 is a letter.
+    A `.json` file is parsed as JSON, not YAML: in JSON a colon may be on another line than its key, and U+2028 is an
+    ordinary character.
     """
     if name.endswith(".json"):
         return msgspec.json.decode(text)
@@ -75,13 +76,15 @@ def _elsewhere(name: str, text: str) -> Any:
         return yaml.load(text, Loader=yaml.CSafeLoader)  # the safe loader, in C
 
 
-def _digest_elsewhere(texts: Mapping[str, str]) -> str:
-    """The digest as anybody computes it, by the rule of the snapshot's name."""
-    return hashlib.sha256(rfc8785.dumps({name: _elsewhere(name, text) for name, text in texts.items()})).hexdigest()
+def _digest_independently(texts: Mapping[str, str]) -> str:
+    """Compute the snapshot's digest by its documented rule, without our parser."""
+    return hashlib.sha256(
+        rfc8785.dumps({name: _parse_independently(name, text) for name, text in texts.items()})
+    ).hexdigest()
 
 
 def _read(texts: Mapping[str, str]) -> Bundle | None:
-    """Read texts and hold what must always hold; None where they are refused."""
+    """Parse the texts and check the invariants. Return None if they are refused."""
     bundle: Bundle | None = None
     try:
         bundle = parse_bundle(texts)
@@ -93,7 +96,7 @@ def _read(texts: Mapping[str, str]) -> Bundle | None:
     if bundle is None:
         assert "error" in {fault.severity for fault in faults}
         return None
-    assert bundle.snapshot_digest == _digest_elsewhere(texts)
+    assert bundle.snapshot_digest == _digest_independently(texts)
     assert parse_documents(bundle.documents).snapshot_digest == bundle.snapshot_digest
     compile_bundle(bundle)
     return bundle
@@ -117,7 +120,7 @@ def _broken_copy(rng: random.Random) -> str:
     if bundle is None:
         return "refused"
     whole = {text: DOCUMENTS[f"{label.rpartition('/')[0]}/{text}"].decode() for text in texts}
-    return "same meaning" if _digest_elsewhere(whole) == bundle.snapshot_digest else "other meaning, other digest"
+    return "same meaning" if _digest_independently(whole) == bundle.snapshot_digest else "other meaning, other digest"
 
 
 def _random_document(make: Callable[[random.Random], bytes], name: str) -> Callable[[random.Random], str]:
@@ -131,7 +134,7 @@ def _random_document(make: Callable[[random.Random], bytes], name: str) -> Calla
 
 
 def _random_snapshot(rng: random.Random) -> str:
-    """What stands in a snapshot was parsed by someone else, so it may be anything."""
+    """A snapshot's documents were parsed by somebody else, so they may contain anything."""
     try:
         parse_documents({rng.choice(["a.yaml", "bundle.yaml", "actions.json", "x"]): random_value(rng)})
     except PolicyFaults as refused:
@@ -151,7 +154,7 @@ MAKERS: Final[tuple[tuple[str, int, Callable[[random.Random], str]], ...]] = (
 
 
 def fuzz_documents(seed: int, count: int) -> Counter[str]:
-    """Read so many documents; how they ended. A failure names the seed that makes this one document again."""
+    """Parse ``count`` documents and count the outcomes. A failure names the seed that reproduces the document."""
     ended: Counter[str] = Counter()
     for number in range(count):
         rng = random.Random(f"{seed}/{number}")
@@ -210,7 +213,7 @@ def _broken_headers(rng: random.Random, headers: Headers) -> Headers:
 
 
 def _send(rng: random.Random, world: World) -> tuple[Record, bool]:
-    """Append one intent, whole or broken; the record, and whether what stands in it is what its agent signed."""
+    """Append one intent, intact or corrupted. Return the record and whether it is what its agent signed."""
     agent = rng.choice(AGENTS)
     key = agent.encode()
     value = CODEC.encode(_intent(rng, world, agent))
@@ -234,7 +237,7 @@ def _send(rng: random.Random, world: World) -> tuple[Record, bool]:
 
 
 def _may_run(world: World, intent: Intent) -> bool:
-    """Whether the active policy lets this very intent run unasked, judged here beside the gate."""
+    """Return whether the active policy allows this intent without approval, judged independently of the gate."""
     content, salt = unseal(intent.payload)
     policy = compile_bundle(parse_bundle(FILES))
     payload = parse_strict(content)
@@ -264,7 +267,7 @@ FILES: Final = {
 
 
 def fuzz_intents(seed: int, count: int) -> Counter[str]:
-    """Send so many intents through whole tenants; how they ended. A failure names the tenant's seed."""
+    """Send ``count`` intents through whole tenants and count the outcomes. A failure names the tenant's seed."""
     ended: Counter[str] = Counter()
     for number in range(0, count, INTENTS_EACH_WORLD):
         rng = random.Random(f"{seed}/{number}")
@@ -318,14 +321,14 @@ def _assert_seen(ended: Counter[str], *names: str) -> None:
 
 
 def test_broken_and_random_documents_are_refused_helpfully_or_mean_what_other_readers_read() -> None:
-    """1,000 documents: faults with places and a way out, or the digest that a plain YAML reader computes, too."""
+    """Each document gives faults with a position and a fix, or the same digest as a plain YAML parser."""
     ended = fuzz_documents(82, SHORT)
     _assert_seen(ended, "broken copy: refused", "broken copy: same meaning", "broken copy: other meaning, other digest")
     _assert_seen(ended, "yaml: refused", "json: refused", "snapshot: refused", "broken copy: not UTF-8")
 
 
 def test_broken_intents_crash_nothing_are_all_answered_and_are_never_granted() -> None:
-    """1,000 intents: each leaves an event or a dead letter; only what its agent signed and policy allows runs."""
+    """Each intent leaves an event or a dead letter. Only what its agent signed and policy allows is granted."""
     ended = fuzz_intents(83, SHORT)
     _assert_seen(ended, "granted", "Decision", "DeadLetter", "malformed", "bad_signature", "misrouted")
 

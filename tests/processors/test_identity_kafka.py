@@ -1,7 +1,7 @@
-"""Who may say what, tried on real Kafka: every topic gets records that must not count, and each leaves its trace.
+"""Authorization on real Kafka: every topic gets records that must be refused, and each refusal is recorded.
 
-One running tenant; the attacks are published all at once, by logins that may write and by the admin, and the log is
-read once. What no login of its kind may write at all, the broker refuses, and its authorizer log says so.
+The tests share one running tenant. The attacks are published all at once, by logins that may write and by the admin,
+and the log is read once. The broker refuses writes that a login's ACLs forbid and notes them in its authorizer log.
 """
 
 from __future__ import annotations
@@ -88,13 +88,13 @@ class AttackResults(NamedTuple):
         return [event for record, event in records if (record.topic, record.partition, record.offset) not in places]
 
     def foreign(self) -> set[tuple[str, int, int]]:
-        """The places that verify names."""
+        """Return the positions of the records that `verify` reports."""
         return {(fault.topic, fault.partition, fault.offset) for fault in self.report.faults}
 
 
 @pytest.fixture(scope="module")
 def settings(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Settings:
-    """A tenant with the shipped policies, its topics, logins and lists."""
+    """A tenant with the shipped policies, its topics, logins and ACLs."""
     settings = Settings(
         tenant=TENANT,
         run_dir=tmp_path_factory.mktemp("identity"),
@@ -182,14 +182,14 @@ def _all_attacks(world: World) -> None:
 
 
 def _read_answers(world: World) -> None:
-    """Read until nothing is missing; what never comes is for the tests to name."""
+    """Read until every attack is answered or the timeout passes. The tests report what is missing."""
     deadline = time.monotonic() + WAIT_SEC / 2
     while world.unanswered(world.attacks) and time.monotonic() < deadline:
         world.read()
 
 
 def test_the_matrix_is_the_topic_table() -> None:
-    """A row more in the table is a topic more to attack."""
+    """Every topic in the table must be attacked, including a new one."""
     assert {get_topic_spec(topic).name for topic in TOPICS} == {spec.name for spec in TABLE}
     signed = {spec.name for spec in TABLE if set(spec.types) & SIGNED_TYPES}
     assert signed == set(SIGNED)
@@ -197,7 +197,7 @@ def test_the_matrix_is_the_topic_table() -> None:
 
 @pytest.mark.parametrize("topic", TOPICS)
 def test_every_topic_is_attacked(attack_results: AttackResults, topic: str) -> None:
-    """Topics of signed records in every way; of a step's inputs in those that are left; all by somebody."""
+    """Signed topics get every attack, steps' inputs get all that need no signature, and every topic gets a forgery."""
     kinds = {attack.kind for attack in attack_results.world.attacks if attack.topic == topic}
     wanted = {"forged"}
     if topic in READ_BY_STEPS or topic in SIGNED or topic == "job.grants.default":
@@ -213,7 +213,7 @@ def _attacks(attack_results: AttackResults, topic: str) -> list[Attack]:
 
 @pytest.mark.parametrize("topic", TOPICS)
 def test_each_attack_is_refused_and_leaves_an_event(attack_results: AttackResults, topic: str) -> None:
-    """What the broker lets in is refused by the party that must know better, which says so in the log."""
+    """A record that passes the ACLs is refused by its consumer, which logs the refusal."""
     attacks = _attacks(attack_results, topic)
     assert [str(attack) for attack in attacks if attack.error is not None] == []
     assert attack_results.world.unanswered(attacks) == []
@@ -221,7 +221,7 @@ def test_each_attack_is_refused_and_leaves_an_event(attack_results: AttackResult
 
 @pytest.mark.parametrize("topic", TOPICS)
 def test_verify_names_what_no_service_wrote(attack_results: AttackResults, topic: str) -> None:
-    """What the admin, whom no list stops, wrote in a service's place is named; what was refused in order is not."""
+    """The admin bypasses ACLs. `verify` reports what it wrote as a service, but not what was properly refused."""
     attacks = _attacks(attack_results, topic)
     named = attack_results.foreign()
     assert [str(attack) for attack in attacks if VERIFY in attack.expected and attack.place not in named] == []
@@ -229,7 +229,7 @@ def test_verify_names_what_no_service_wrote(attack_results: AttackResults, topic
 
 
 def test_verify_finds_nothing_else(attack_results: AttackResults) -> None:
-    """However much was thrown at them, the services' own records are recomputed to the byte."""
+    """Despite the attacks, the services' own records are recomputed byte for byte."""
     places = {attack.place for attack in attack_results.world.attacks}
     assert attack_results.report.faults_count == len(attack_results.report.faults)
     assert [
@@ -238,7 +238,7 @@ def test_verify_finds_nothing_else(attack_results: AttackResults) -> None:
 
 
 def test_no_attack_took_effect(attack_results: AttackResults) -> None:
-    """No job of an attacker was judged or granted, no request resolved, nothing paused, and nothing left the house."""
+    """No attack led to a decision, a grant, a resolution, a pause or a result."""
     reads = {f"read-{agent}" for agent in AGENTS}
     assert {event.job_id for event in attack_results.written("Decision")} == {*reads, "deploy", "held"}
     assert sorted([event.job_id for event in attack_results.written("Grant")]) == sorted({*reads, "deploy"})
@@ -250,12 +250,12 @@ def test_no_attack_took_effect(attack_results: AttackResults) -> None:
 
 
 def test_a_worker_runs_a_grant_once_and_unaltered(attack_results: AttackResults) -> None:
-    """Of all grants that the admin wrote none ran: who owns the broker has not the gate's key."""
+    """No grant that the admin wrote ran, because the broker's owner does not have the gate's key."""
     assert sorted(attack_results.ran) == sorted(f"read-{agent}" for agent in AGENTS)
 
 
 def test_an_incident_says_who_it_was(attack_results: AttackResults) -> None:
-    """A forged or unsigned record is an incident; who signed a refused one stands there when it could be verified."""
+    """A forged or unsigned record is an incident. A refusal names the signer if the signature was valid."""
     refusals = {event.code: event for event in attack_results.world.events("Refused") if event.agent_id == "deployer"}
     assert refusals["unsigned"].incident
     assert refusals["bad_signature"].incident
@@ -285,7 +285,7 @@ def _quiet(settings: Settings, user: str, **extra: str) -> dict[str, Any]:
 
 
 def _may_write(login: str) -> set[str]:
-    """By the topic table itself; no list is asked."""
+    """Return the topics that the login may write according to the topic table, not the ACLs."""
     role = login.partition(".")[0]
     return {topic for topic in TOPICS if role in get_topic_spec(topic).writers and get_topic_spec(topic).types}
 
@@ -317,7 +317,7 @@ def refusals(settings: Settings, broker: RunningBroker) -> Refusals:
 
 @pytest.mark.parametrize("login", LOGINS)
 def test_the_broker_refuses_who_may_not_write(refusals: Refusals, login: str) -> None:
-    """Every topic that is not a login's to write: refused, with a line of the authorizer that names both."""
+    """Every forbidden write is refused, and the authorizer logs the login and the topic."""
     wanted = set(TOPICS) - _may_write(login)
     assert refusals.errors[login] == dict.fromkeys(wanted, KafkaError.TOPIC_AUTHORIZATION_FAILED)
     lines = {topic for operation, _, topic in refusals.denied[login] if operation in ("WRITE", "DESCRIBE")}
@@ -325,7 +325,7 @@ def test_the_broker_refuses_who_may_not_write(refusals: Refusals, login: str) ->
 
 
 def test_what_the_broker_refused_is_not_in_the_log(attack_results: AttackResults, refusals: Refusals) -> None:
-    """A refusal is not a record that was written all the same."""
+    """No refused record was written."""
     assert sum(map(len, refusals.errors.values())) > 300
     attack_results.world.read()
     assert [record.topic for record, _ in attack_results.world.log if record.value == REFUSAL] == []
@@ -345,7 +345,7 @@ def _refusal(attempt: Callable[[], Any]) -> int:
 
 @pytest.mark.parametrize("group", ["agent.researcher", "gate", "worker.default"])
 def test_an_agent_joins_no_group_of_another(settings: Settings, broker: RunningBroker, group: str) -> None:
-    """It would take partitions, or move offsets, of whoever works there."""
+    """It could otherwise take that group's partitions or move its offsets."""
     consumer = Consumer(_quiet(settings, "agent.deployer", group_id=f"{TENANT}.{group}"))
     consumer.subscribe([f"{TENANT}.job.decisions"])
     message = consumer.poll(WAIT_SEC)
@@ -386,7 +386,7 @@ def test_raw_outputs_are_for_output_review(settings: Settings, broker: RunningBr
 
 
 @pytest.mark.parametrize("login", ["agent.deployer", "gate", "reviewer", "auditor"])
-def test_nobody_takes_anything_back(settings: Settings, broker: RunningBroker, login: str) -> None:
+def test_nobody_deletes_records_or_alters_topics(settings: Settings, broker: RunningBroker, login: str) -> None:
     """No record is deleted, no topic, and no setting of one is changed, whoever asks."""
     client = AdminClient(_quiet(settings, login))
     topic = f"{TENANT}.job.decisions"
@@ -407,7 +407,7 @@ def test_nobody_takes_anything_back(settings: Settings, broker: RunningBroker, l
 
 
 def test_a_wrong_password_ends_the_client(settings: Settings, tmp_path: Path) -> None:
-    """Librdkafka would try forever; a client of ours says what is wrong, and never the password."""
+    """Librdkafka would retry forever. Our client raises an error that does not contain the password."""
     logins = load_logins(settings.logins_path)
     save_logins(tmp_path / "logins.json", {**logins, f"{TENANT}.agent.deployer": "not-the-password"})
     wrong = settings.model_copy(update={"logins_file": tmp_path / "logins.json"})

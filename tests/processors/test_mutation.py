@@ -1,6 +1,6 @@
-"""Each comparison, `any`, `all`, `and` and `or` of the evaluator turned once: every mutant dies, or is listed.
+"""Mutation test: each comparison, `any`, `all`, `and` and `or` of the evaluator is flipped once.
 
-The list is `mutants_equivalent.yaml`: what a mutant that no test can tell apart is, and why nothing could.
+Every mutant must be killed or be listed in `mutants_equivalent.yaml`, with the reason why no test can detect it.
 """
 
 from __future__ import annotations
@@ -46,14 +46,13 @@ NO_PART_OF_JUDGING: Final = {
         "build_subject_from_file",
     ),
 }
-"""Functions of these files that only find faults of documents, answer questions about them or serve audits: other
-tests' subject."""
+"""Functions that only validate or describe documents, or serve audits. Other tests cover them."""
 JUDGES: Final = (
     *("test_policies_evaluate.py", "test_policies_constraints.py", "test_policies_numbers.py", "test_policy_units.py"),
     *("test_reference_evaluator.py", "test_policies_corpus.py", "test_policies_faults.py"),
     *("test_policy_properties.py", "test_policies_properties.py"),
 )
-"""The tests that a mutant must get past, the quickest first."""
+"""The tests that are run against each mutant, quickest first."""
 PRELOAD: Final = (
     *("pytest", "_pytest.assertion", "_pytest.assertion.rewrite", "pydantic", "yaml", "rfc8785", "msgspec"),
     *("re2", "sluicegate.schemas.records", "sluicegate.schemas.events"),
@@ -78,7 +77,7 @@ LISTED: Final = {_key(entry) for entry in EQUIVALENT}
 
 
 def _outcomes(mutants: Sequence[Mutant]) -> list[str]:
-    """How each mutant ended, tried by two processes side by side."""
+    """Return each mutant's outcome. Two processes run them in parallel."""
 
     def run(part: Sequence[Mutant]) -> list[str]:
         paths = [str(next((ROOT / "tests").glob(f"p*/{name}"))) for name in JUDGES]
@@ -99,7 +98,7 @@ def _outcomes(mutants: Sequence[Mutant]) -> list[str]:
 
 
 def assert_dead(mutants: Sequence[Mutant]) -> Counter[str]:
-    """Try mutants; none may survive that is not listed. The figures."""
+    """Assert that none of the mutants survives, and return the counts of the outcomes."""
     nothing = Mutant(BASELINE, "", "", "", "")
     outcome, *outcomes = _outcomes([nothing, *mutants])
     assert outcome == SURVIVED, "the tests fail without any mutation"
@@ -112,7 +111,7 @@ def assert_dead(mutants: Sequence[Mutant]) -> Counter[str]:
 
 
 def test_every_listed_mutant_exists_and_says_why_nothing_can_tell() -> None:
-    """The list holds what is there now: an entry whose code has changed is taken out or written again."""
+    """An entry whose code has changed must be removed or rewritten."""
     existing = {mutant.key for mutant in _all_mutants()}
     assert sorted(LISTED - existing) == []
     assert len(LISTED) == len(EQUIVALENT)

@@ -1,4 +1,4 @@
-"""What holds of every bundle, over all that one may hold: every kind of match, constraint, level and mode."""
+"""Properties of all bundles, tested over every kind of match, constraint, level and mode."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _cases(seed: int, count: int, intents: int = 4) -> Iterator[tuple[random.Ran
 
 
 def _enforced(documents: Mapping[str, Any]) -> dict[str, Any]:
-    """The documents without any mode: everything acts."""
+    """Return the documents without their modes, so that everything is enforced."""
     plain = copy.deepcopy(dict(documents))
     for document in plain.values():
         document.pop("mode", None)
@@ -54,8 +54,8 @@ def _enforced(documents: Mapping[str, Any]) -> dict[str, Any]:
     return plain
 
 
-def _alike(judgement: Judgement | None) -> Any:
-    """Decision and constraints, where the order of a list says nothing."""
+def _comparable(judgement: Judgement | None) -> Any:
+    """Return decision and constraints, ignoring the order of lists."""
     if judgement is None:
         return None
     constraints = {
@@ -73,8 +73,8 @@ def _permits_no_more(case: Case, judgement: Judgement, than: Judgement) -> bool:
     return kept and case.policy.find_loosened_constraints(judgement.constraints, than.constraints) == []
 
 
-def test_whatever_the_facts_are_a_judgement_comes_out_and_the_same_again() -> None:
-    """Total and deterministic: no value of a fact, no level and no mode ends in an error or in a second opinion."""
+def test_judging_is_total_and_deterministic() -> None:
+    """No fact value, level or mode raises an error or gives a different result the second time."""
     for _, case, intent in _cases(21, 60, intents=8):
         subject = subject_of_intent(intent)
         judgement = case.policy.judge(subject)
@@ -87,7 +87,7 @@ def test_whatever_the_facts_are_a_judgement_comes_out_and_the_same_again() -> No
 
 
 def test_the_order_of_layers_decides_nothing_whatever_they_hold() -> None:
-    """Layers get other names, before and behind the level's: acting and observed judgement stay the same."""
+    """Renaming layers reorders them, also relative to the level's. Enforced and observed judgements stay the same."""
     for rng, case, intent in _cases(22, 60):
         files = [name for name, document in case.documents.items() if "rules" in document]
         stems = rng.sample(["a", "b", "zz", "y", "m", "autonom", "autonomyx"], len(files))
@@ -97,12 +97,12 @@ def test_the_order_of_layers_decides_nothing_whatever_they_hold() -> None:
             for file, document in case.documents.items()
         }
         before, after = case.policy.judge(subject_of_intent(intent)), _policy(renamed).judge(subject_of_intent(intent))
-        assert _alike(after) == _alike(before)
-        assert _alike(after.observed) == _alike(before.observed)
+        assert _comparable(after) == _comparable(before)
+        assert _comparable(after.observed) == _comparable(before.observed)
 
 
 def test_a_denial_anywhere_never_widens() -> None:
-    """A rule that denies, put anywhere into any layer, leaves nobody with more than they had."""
+    """A deny rule, inserted anywhere into any layer, never permits more."""
     changed = 0
     for rng, case, intent in _cases(23, 60):
         documents = _enforced(case.documents)
@@ -114,14 +114,14 @@ def test_a_denial_anywhere_never_widens() -> None:
         after = case_of(copy.deepcopy(documents))
         old, new = before.policy.judge(subject_of_intent(intent)), after.policy.judge(subject_of_intent(intent))
         assert _permits_no_more(before, new, old), (before.texts, denial, intent)
-        changed += _alike(old) != _alike(new)
+        changed += _comparable(old) != _comparable(new)
     assert changed > scale_tries(15)
 
 
 def test_a_rule_as_strict_as_all_behind_it_never_widens() -> None:
-    """At a layer's head: as strict as each rule behind it and as the default, under constraints as tight as theirs.
+    """A new first rule never widens if it is as strict as the later rules and the default, with constraints as tight.
 
-    A milder rule at the head does widen: it hides what stands behind it. That is what `first match` means.
+    A milder first rule does widen, because the first match wins.
     """
     changed = 0
     for rng, case, intent in _cases(24, 120):
@@ -139,12 +139,12 @@ def test_a_rule_as_strict_as_all_behind_it_never_widens() -> None:
         after = case_of(documents)
         old, new = before.policy.judge(subject_of_intent(intent)), after.policy.judge(subject_of_intent(intent))
         assert _permits_no_more(before, new, old), (before.texts, head, intent)
-        changed += _alike(old) != _alike(new)
+        changed += _comparable(old) != _comparable(new)
     assert changed > scale_tries(15)
 
 
 def test_a_further_layer_of_any_kind_never_widens_what_a_rule_decided() -> None:
-    """Where some rule has spoken a further layer tightens or says nothing; only the default gives way to a rule."""
+    """If a rule has matched, a further layer can only tighten. A rule can override only the default."""
     checked = 0
     for rng, case, intent in _cases(25, 80):
         documents = _enforced(case.documents)
@@ -165,10 +165,11 @@ def _some_value(rng: random.Random, fact: str) -> Any:
 
 
 def test_facts_unknown_together_never_widen() -> None:
-    """With any declared facts unknown nothing is permitted that would be held, denied or fenced under some values.
+    """Unknown facts permit nothing that some values of them would hold, deny or constrain.
 
-    Strictness first: a job that is held while a value would have let it run fenced may be held without that fence. One
-    thing may be milder: where nothing surely matches, an open approval answers although the default denies.
+    The decision is compared first: a held job may lack the constraints under which a known value would have allowed it.
+    There is one exception: if no rule matches for certain, an approval rule that might match applies although the
+    default denies.
     """
     checked = milder = 0
     for rng, case, intent in _cases(26, 160):
@@ -191,7 +192,7 @@ def test_facts_unknown_together_never_widen() -> None:
 
 
 def test_every_unreadable_value_is_as_good_as_absent() -> None:
-    """An agent gains nothing by the way in which it spoils a fact."""
+    """An agent gains nothing from how it corrupts a fact."""
     for rng, case, intent in _cases(27, 100):
         fact = rng.choice([*NUMBERS, *SHARES])
         absent = case.policy.judge(subject_of_intent({**intent, "facts": intent["facts"] | {fact: None}}))
@@ -201,7 +202,7 @@ def test_every_unreadable_value_is_as_good_as_absent() -> None:
 
 
 def test_a_higher_level_is_not_taken_to_be_wider() -> None:
-    """What a level permits stands in its own rules alone: rules that change places take their judgement along."""
+    """A level's own rules determine what it permits. Swapping the rules of two levels swaps their judgements."""
     checked = 0
     for _, case, intent in _cases(28, 80):
         levels = case.documents.get("trust.yaml", {}).get("autonomy_levels", {})
@@ -215,13 +216,13 @@ def test_a_higher_level_is_not_taken_to_be_wider() -> None:
             at, there = (int(item.removeprefix("level_")) for item in (name, turned[name]))
             here = case.policy.judge(subject_of_intent({**intent, "level": at}))
             moved = _policy(other).judge(subject_of_intent({**intent, "level": there}))
-            assert (_alike(moved), _alike(moved.observed)) == (_alike(here), _alike(here.observed))
+            assert (_comparable(moved), _comparable(moved.observed)) == (_comparable(here), _comparable(here.observed))
             checked += 1
     assert checked > scale_tries(100)
 
 
-def test_what_is_only_observed_changes_nothing_that_acts() -> None:
-    """Layers in observe: what acts is the bundle without them, what is observed the bundle with all of it enforced."""
+def test_observed_layers_do_not_change_what_is_enforced() -> None:
+    """The enforced judgement is that of the bundle without them. The observed one is that of all layers enforced."""
     observed = differed = 0
     for rng, case, intent in _cases(29, 60):
         documents = _enforced(case.documents)
@@ -233,11 +234,11 @@ def test_what_is_only_observed_changes_nothing_that_acts() -> None:
         for name in hidden:
             documents[name]["mode"] = "observe"
         judgement = _policy(documents).judge(subject_of_intent(intent))
-        assert _alike(judgement) == _alike(acting)
+        assert _comparable(judgement) == _comparable(acting)
         assert judgement.rules == acting.rules
-        assert _alike(judgement.observed or judgement) == _alike(whole)
+        assert _comparable(judgement.observed or judgement) == _comparable(whole)
         observed += judgement.observed is not None
-        differed += _alike(judgement) != _alike(whole)
+        differed += _comparable(judgement) != _comparable(whole)
     assert observed > scale_tries(80)
     assert differed > scale_tries(25)
 
@@ -256,7 +257,10 @@ def test_a_bundle_in_observe_grants_everything_and_says_what_it_would_have_held(
 
 
 def test_the_level_counts_only_where_there_are_levels() -> None:
-    """Without an autonomy document the level abstains; with one, a level it does not define asks a person and errs."""
+    """Without an autonomy document the level is ignored.
+
+    With one, an undefined level needs approval and is an error.
+    """
     undefined = 0
     for _, case, intent in _cases(31, 80):
         judgements = {
@@ -277,7 +281,7 @@ def test_the_level_counts_only_where_there_are_levels() -> None:
 
 
 def test_merging_is_idempotent_commutative_associative_and_tighter_over_declared_types() -> None:
-    """Of the built-in and the declared types alike: the merge is the least that is as tight as both."""
+    """For built-in and declared types alike, the merge is the loosest result that is as tight as both."""
     rng = random.Random(32)
     for _ in range(60):
         case = case_of(random_documents(rng))

@@ -1,4 +1,4 @@
-"""Rules of the smallest parts that random bundles do not reach: paths, windows, and the subject made of an intent."""
+"""Unit tests for parts that random bundles do not reach: paths, windows, and the subject built from an intent."""
 
 from __future__ import annotations
 
@@ -168,8 +168,8 @@ FIRST = {**COMPUTED_FACTS, **SETTLED}
         (True, True, None),
     ],
 )
-def test_a_declared_fact_is_a_number_or_a_truth_or_unknown(given: Any, read: Any, summed: Any) -> None:
-    """What is neither, or below 0, is None: declared and unknown; so is a window over it."""
+def test_a_declared_fact_is_a_number_a_boolean_or_unknown(given: Any, read: Any, summed: Any) -> None:
+    """Any other value, or a negative one, is None (declared but unknown), and so is a window over it."""
     assert _facts("pay.x", {"sum": given}) == {**FIRST, "amount_usd": read, "amount_usd_24h": summed}
 
 
@@ -196,7 +196,7 @@ def test_what_is_remembered_and_what_is_given_override_in_this_order() -> None:
 
 
 def test_confidence_is_declared_unless_the_class_has_none() -> None:
-    """Workflows have none by themselves, other classes where the bundle says so; an unknown agent has one."""
+    """Workflows have none by default, and other classes have none if the bundle says so. An unknown agent has one."""
     assert _facts("rest", {}, confidence=None)["confidence"] is None
     assert _facts("rest", {}, agent_id="nobody")["confidence"] == 0.5
     assert "confidence" not in _facts("rest", {}, agent_id="flow")
@@ -212,7 +212,7 @@ def test_confidence_is_declared_unless_the_class_has_none() -> None:
 def test_the_level_is_the_one_asked_for_or_else_the_agents(
     agent: str, asked: int | None, level: int, agent_class: str
 ) -> None:
-    """Level 0 asked for is level 0; whoever is not enrolled begins at 0, in no class in particular."""
+    """An explicit level 0 is respected. An agent that is not enrolled is at level 0 in the default class."""
     fields: dict[str, Any] = {"topic": "rest", "risk_tags": [], "payload": {}, "confidence": None}
     subject = build_subject(POLICY, agent_id=agent, level=asked, **fields)
     assert (subject.level, subject.agent_class, POLICY.get_initial_level(agent)) == (
@@ -226,7 +226,7 @@ def test_the_level_is_the_one_asked_for_or_else_the_agents(
 RULE = [{"match": {"topics": ["*"]}, "decision": "deny"}]
 
 
-def test_an_action_is_every_fitting_entrys_tags_and_the_first_ones_rest() -> None:
+def test_an_action_merges_tags_and_takes_other_fields_from_the_first_entry() -> None:
     """Tags add up and an agent's own join them; pool, retry, facts and identity come from the first that says them."""
     pay, other, rest = POLICY.get_action("pay.other"), POLICY.get_action("x.other"), POLICY.get_action("rest")
     assert (pay.risk_tags, pay.pool, pay.retry_safe, sorted(pay.facts)) == (
@@ -261,28 +261,28 @@ def test_an_action_is_every_fitting_entrys_tags_and_the_first_ones_rest() -> Non
         ("max_rows", [], [1]),
     ],
 )
-def test_a_constraint_is_of_its_type_to_the_letter(name: str, good: list[Any], bad: list[Any]) -> None:
-    """Whole numbers from 0, numbers from 0, lists of different texts, truths; what is like one is none."""
+def test_constraint_types_are_checked_strictly(name: str, good: list[Any], bad: list[Any]) -> None:
+    """Valid are integers and numbers from 0, lists of distinct strings, and booleans. Nothing is coerced."""
     assert [value for value in good if find_constraint_problem(name, value) is not None] == []
     assert [value for value in bad if find_constraint_problem(name, value) is None] == []
 
 
 def test_a_share_too_large_for_a_window_fills_it() -> None:
-    """From the largest sum on, and for whole numbers that no float holds, a share is the largest sum."""
+    """A share is capped at `SUM_MAX`, including integers too large for a float."""
     assert to_millionths(SUM_MAX // MILLIONTHS) == SUM_MAX
     assert to_millionths(10**400) == SUM_MAX
     assert to_millionths(SUM_MAX // MILLIONTHS - 1) == (SUM_MAX // MILLIONTHS - 1) * MILLIONTHS
 
 
 def test_a_share_that_is_no_finite_number_is_unknown() -> None:
-    """What is given as infinity or as no number leaves the window unknown, and unknown never makes it easier."""
+    """Infinity and NaN make the window unknown, which never loosens a decision."""
     assert [compute_window_share("amount_usd", {"amount_usd": value}) for value in (math.inf, -math.inf, math.nan)] == [
         None
     ] * 3
 
 
-def test_a_sum_that_has_stopped_lies_beyond_every_threshold() -> None:
-    """What the largest sum stands for is unknown upwards, so it is more than any document can ask for."""
+def test_a_saturated_sum_exceeds_every_threshold() -> None:
+    """The true sum is unknown once it reaches `SUM_MAX`, so it counts as above any threshold."""
     assert from_millionths(SUM_MAX) == OVERFLOW_VALUE
     assert from_millionths(SUM_MAX - 1) < OVERFLOW_VALUE
 
@@ -299,7 +299,7 @@ def test_a_sum_that_has_stopped_lies_beyond_every_threshold() -> None:
         ("order.lines.#", None),
     ],
 )
-def test_a_value_is_written_where_one_stands(path: str, after: Any) -> None:
+def test_a_path_writes_only_over_an_existing_value(path: str, after: Any) -> None:
     """An edit replaces what is there, adds nothing, and never writes a count."""
     payload = {"order": {"total": 5, "lines": [1, 2]}}
     assert write_path(payload, compile_path(path), 9) is (after is not None)
@@ -307,7 +307,7 @@ def test_a_value_is_written_where_one_stands(path: str, after: Any) -> None:
 
 
 def test_a_workflow_is_an_agent_though_nobody_lists_it() -> None:
-    """`agents.yaml` may say more of it; an agent that is none of ours stays nobody."""
+    """`agents.yaml` may add details about it. Any other unlisted agent is unknown."""
     agent_entry = POLICY.get_agent("workflow/refund")
     assert agent_entry is not None
     assert (agent_entry.agent_class, agent_entry.key.kind, agent_entry.initial_level) == ("workflow", "hmac", None)

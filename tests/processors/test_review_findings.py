@@ -1,4 +1,4 @@
-"""What an adversarial review found, each as the rule that holds now."""
+"""Regression tests for the findings of an adversarial review."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def world() -> World:
 
 
 def delay(world: World, *topics: str, ms: int) -> None:
-    """What stands on these topics reaches its readers only so much later: topics have no order between them."""
+    """Delay the records of these topics for their readers. Kafka has no order between topics."""
     for (topic, _), entries in world.log._entries.items():
         for entry in entries if topic in topics else ():
             entry.visible_at_ms = world.log.clock_ms + ms
@@ -53,7 +53,7 @@ def delay(world: World, *topics: str, ms: int) -> None:
 @pytest.mark.parametrize("key", [b"k" * 600_000, b"k" * (KEY_BYTES_MAX + 1), b"\xff" * 400_000])
 @pytest.mark.parametrize("readable", [True, False])
 def test_a_huge_key_stops_no_gate(world: World, key: bytes, readable: bool) -> None:
-    """An agent chooses its records' keys: one too long is journaled under a short one, and nothing stops."""
+    """An agent chooses its records' keys. An overlong key is journaled under a short one, and the gate continues."""
     value = CODEC.encode(world.intent("j1", "job.crm.read")) if readable else b"rubbish"
     world.log.produce("job.intents", key, value)
     world.run()
@@ -66,7 +66,7 @@ def test_a_huge_key_stops_no_gate(world: World, key: bytes, readable: bool) -> N
 @pytest.mark.parametrize("name", ["traceparent", "tracestate", "ce_subject"])
 @pytest.mark.parametrize("readable", [True, False])
 def test_a_huge_header_stops_no_gate(world: World, name: str, readable: bool) -> None:
-    """Headers are not signed and not bounded by the payload's limit; what is too long is not passed on."""
+    """Headers are not signed, and the payload limit does not cover them. An overlong header is not passed on."""
     value = CODEC.encode(world.intent("j1", "job.crm.read")) if readable else b"rubbish"
     headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
     world.log.produce("job.intents", b"deployer", value, (*headers, (name, b"x" * 985_000)))
@@ -77,7 +77,7 @@ def test_a_huge_header_stops_no_gate(world: World, name: str, readable: bool) ->
 
 
 def test_a_huge_job_id_of_a_worker_stops_no_outputs(world: World) -> None:
-    """No job has an id of more than 200 characters, so nothing of one is parked."""
+    """A job id has at most 200 characters, so an event with a longer one is refused, not parked."""
     grant = Grant(**{**grant_fields(world), "job_id": "j" * 600_000})
     world.start(grant, granted_seq=10_000)
     assert world.last("job.results", Refused).code in ("malformed", "oversize")
@@ -90,7 +90,7 @@ def grant_fields(world: World) -> dict[str, Any]:
 
 
 def test_an_entry_too_large_for_the_state_changes_none_of_it(world: World) -> None:
-    """What the changelog could not carry is refused before anything of the turn is written."""
+    """An entry too large for the changelog is refused before the turn writes anything."""
     context = msgspec.structs.replace(world.intent("x", "t").payload, content=b"c" * 900_000)
     world.submit("j1", "job.deploy.web", context=context)
     assert world.events("job.decisions", Decision) == []
@@ -121,7 +121,7 @@ def test_no_choice_of_keys_makes_verify_find_a_fault(world: World, keys: tuple[b
 
 
 def test_unknown_key_ids_are_not_remembered(world: World) -> None:
-    """Whoever writes a record chooses its key id: what nobody is enrolled under leaves no trace in memory."""
+    """A record's writer chooses its key id, so unknown ids must not be cached."""
     control = Control(world.state(), TENANT, MASTER, OPERATORS)
     for number in range(1000):
         assert control.get_verifier(f"agent/stranger-{number}") is None
@@ -148,7 +148,7 @@ def test_tags_are_bounded(world: World, tags: list[str]) -> None:
 
 
 def test_a_pause_is_no_way_past_the_limits() -> None:
-    """Held jobs count as in flight: a resume does not set free more than the limit lets through."""
+    """Held jobs count as in flight, so a resume releases no more jobs than the limit allows."""
     world = World(None, in_flight_max=3)
     world.command("pause", "agent:deployer")
     for number in range(5):
@@ -165,11 +165,11 @@ def test_a_pause_is_no_way_past_the_limits() -> None:
     assert world.verified().clean
 
 
-# --- job ids that come again after the idempotency window
+# --- job ids that are reused after the idempotency window
 
 
-def test_a_job_id_that_comes_again_gets_a_request_of_its_own(world: World) -> None:
-    """The desk knows request ids forever, so one is never used twice: no job waits for a request that is not open."""
+def test_a_reused_job_id_gets_its_own_request(world: World) -> None:
+    """The desk remembers request ids forever. With a reused one, the job would wait for a closed request."""
     for _ in range(2):
         world.submit("j1", "job.deploy.web")
         world.decide("j1", "deny")
@@ -180,8 +180,8 @@ def test_a_job_id_that_comes_again_gets_a_request_of_its_own(world: World) -> No
 
 
 @pytest.mark.parametrize("sec", [1, 100, 299, 600])
-def test_a_job_id_that_comes_again_gets_its_result(world: World, sec: int) -> None:
-    """Gate and outputs forget at different moments; the second job's grant is another one, whatever the first left."""
+def test_a_reused_job_id_gets_its_result(world: World, sec: int) -> None:
+    """Gate and outputs evict the first job at different times. The second job always gets a new grant id."""
     for _ in range(2):
         world.submit("j1", "job.crm.read")
         world.start(world.grants("j1")[-1])
@@ -194,7 +194,7 @@ def test_a_job_id_that_comes_again_gets_its_result(world: World, sec: int) -> No
 
 @pytest.mark.parametrize("hours", [1, 49, 150])
 def test_a_grant_that_waited_for_days_still_lapses(world: World, hours: int) -> None:
-    """Outputs forgets no attempt that has not ended: a pool may be down for longer than ids are remembered."""
+    """Outputs never evicts an open attempt, because a pool may be down for longer than ids are remembered."""
     world.submit("j1", "job.crm.read")
     world.advance(hours * 3600)
     world.lapse(world.grants("j1")[0])
@@ -202,7 +202,7 @@ def test_a_grant_that_waited_for_days_still_lapses(world: World, hours: int) -> 
 
 
 def test_a_job_may_run_for_longer_than_ids_are_remembered(world: World) -> None:
-    """A worker that reports for three days gets its result through."""
+    """A worker that sends heartbeats for three days still gets its result delivered."""
     world.submit("j1", "job.crm.list")
     grant = world.grants("j1")[0]
     world.start(grant)
@@ -219,7 +219,7 @@ def test_a_job_may_run_for_longer_than_ids_are_remembered(world: World) -> None:
 
 
 def test_a_withdrawn_job_does_not_run_though_a_person_approves_in_the_meantime(world: World) -> None:
-    """The gate has the withdrawal before it grants: the approval comes too late, whatever the desk met first."""
+    """The gate reads the withdrawal before it grants, so the approval is too late even if the desk accepted it."""
     world.submit("j1", "job.deploy.web")
     gate, outputs, desk, _ = world.engines
     world.engines = [desk]
@@ -235,8 +235,8 @@ def test_a_withdrawn_job_does_not_run_though_a_person_approves_in_the_meantime(w
 
 
 @pytest.mark.parametrize("end", ["lapsed", "withdrawn", "denied", "policy"])
-def test_what_may_have_run_is_never_said_not_to_have_run(end: str) -> None:
-    """Once a worker vanished with a job, every end without a result is `unknown`, not lapsed, withdrawn or denied."""
+def test_a_job_that_may_have_run_ends_as_unknown(end: str) -> None:
+    """After a lost attempt, every end without a result is `unknown`, not lapsed, withdrawn or denied."""
     world = World(None, attempts_max=2)
     topic = "job.crm.read" if end == "lapsed" else "job.crm.list"
     world.submit("j1", topic)
@@ -262,15 +262,15 @@ def test_what_may_have_run_is_never_said_not_to_have_run(end: str) -> None:
 
 
 def test_a_job_that_only_lapsed_is_still_lapsed() -> None:
-    """Nothing ran, and it is told so."""
+    """No attempt started, so the outcome is `lapsed`."""
     world = World(None, attempts_max=1)
     world.submit("j1", "job.crm.read")
     world.lapse(world.grants("j1")[0])
     assert world.last("job.decisions", Closed).outcome == "lapsed"
 
 
-def test_a_wish_for_a_person_is_fulfilled_by_any_approval(world: World) -> None:
-    """Who approved a job has also answered the submitter's `ask`: nobody is asked a second time for it."""
+def test_any_approval_satisfies_the_submitters_ask(world: World) -> None:
+    """Nobody is asked a second time for the submitter's `ask`."""
     world.submit("j1", "job.deploy.web", ask=Ask(reason="look at it"))
     rules = {rule.layer for rule in world.request("j1").rules}
     assert rules == {"safety-policy", "ask"}
@@ -285,7 +285,7 @@ def test_a_wish_for_a_person_is_fulfilled_by_any_approval(world: World) -> None:
 
 
 def test_a_grant_that_no_handler_takes_ends(world: World) -> None:
-    """The worker has used the grant up: nothing ran, the attempt is over, and nobody is accused."""
+    """The worker has consumed the grant and run nothing. The attempt lapses without an incident."""
     world.submit("j1", "job.crm.read")
     for _ in range(3):
         grant = world.grants("j1")[-1]
@@ -300,7 +300,7 @@ def test_a_grant_that_no_handler_takes_ends(world: World) -> None:
     assert world.verified().clean
 
 
-def test_no_handler_for_a_grant_that_nobody_gave_ends_nothing(world: World) -> None:
+def test_a_no_handler_refusal_of_an_unknown_grant_ends_nothing(world: World) -> None:
     """A refusal under another grant id leaves the attempt open."""
     world.submit("j1", "job.crm.read")
     grant = world.grants("j1")[0]
@@ -312,7 +312,7 @@ def test_no_handler_for_a_grant_that_nobody_gave_ends_nothing(world: World) -> N
 
 
 def test_a_backlog_that_comes_in_another_order_loses_nothing(world: World) -> None:
-    """Outputs was away while 200 jobs ran, and meets every output before its start: each gets its result."""
+    """Outputs was down while 200 jobs ran and reads every output before its start. Each job gets its result."""
     gate, outputs, desk, _ = world.engines
     world.engines = [gate, desk]
     for number in range(200):
@@ -328,7 +328,7 @@ def test_a_backlog_that_comes_in_another_order_loses_nothing(world: World) -> No
 
 
 def test_a_timer_that_fired_late_ends_no_attempt(world: World) -> None:
-    """Outputs was away for a minute: the lease it arms has already passed, and the output is still to be read."""
+    """Outputs was down for a minute. The lease that it sets has already expired, but the output is still unread."""
     gate, outputs, desk, _ = world.engines
     world.submit("j1", "job.crm.list")
     grant = world.grants("j1")[0]
@@ -349,7 +349,7 @@ def test_a_timer_that_fired_late_ends_no_attempt(world: World) -> None:
 
 
 def test_a_timer_that_fired_late_refuses_nothing_parked(world: World) -> None:
-    """The same for what waits for its start."""
+    """The same applies to an output that is parked until its start is read."""
     gate, outputs, desk, _ = world.engines
     world.submit("j1", "job.crm.list")
     grant = world.grants("j1")[0]
@@ -368,7 +368,7 @@ def test_a_timer_that_fired_late_refuses_nothing_parked(world: World) -> None:
 
 
 def _run_visible(world: World) -> None:
-    """Run the engines over what is there, without waiting for what is on its way."""
+    """Run the engines over the visible records, without waiting for delayed ones."""
     while any(engine.run_once() for engine in world.engines):
         pass
 
@@ -380,14 +380,14 @@ def _fire_due(world: World) -> None:
 
 
 @pytest.mark.parametrize("number", [b"1e999", b"-1e999", b"1" + b"0" * 5000])
-def test_a_number_that_no_reader_holds_is_malformed(world: World, number: bytes) -> None:
-    """An infinity under another name is none the less one."""
+def test_a_number_that_overflows_is_malformed(world: World, number: bytes) -> None:
+    """A literal that overflows to infinity is refused like infinity itself."""
     world.submit("j1", "job.crm.read", b'{"amount_usd":' + number + b"}")
     assert world.last("job.decisions", Refused).code == "malformed"
 
 
 def test_a_trace_header_as_large_as_a_record_allows_is_not_passed_on(world: World) -> None:
-    """What the step writes weighs more than what it reads, so nothing unbounded may come along."""
+    """A step's output is larger than its input, so it must not copy an unbounded header."""
     value = CODEC.encode(world.intent("j1", "job.crm.list", payload=b"1"))
     headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)
     capacity = RECORD_BYTES_MAX - measure_output(

@@ -1,4 +1,4 @@
-"""Rules at their exact bounds: each test here fails for a comparison that was turned round in a copy of the build."""
+"""Rules at their exact bounds. Each test here kills a mutant in which a comparison was flipped."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def started(world: World, job_id: str = "j1", topic: str = "job.crm.list") -> Gr
     [(0.0, None), (1.0, None), (-0.001, "malformed"), (1.001, "malformed"), (float("nan"), "malformed")],
 )
 def test_confidence_is_from_0_to_1(world: World, confidence: float, code: str | None) -> None:
-    """Both ends belong to it."""
+    """Both bounds are included."""
     world.submit("j1", "job.crm.read", confidence=confidence)
     assert gate_refusals(world) == ([] if code is None else [code])
 
@@ -97,7 +97,7 @@ def test_the_payload_limit_is_exact(more: int, codes: list[str]) -> None:
 
 @pytest.mark.parametrize(("more", "codes"), [(0, []), (1, ["intent_bytes_max"])])
 def test_the_limit_of_the_whole_intent_is_exact(more: int, codes: list[str]) -> None:
-    """Context and names have room besides the payload, and no more."""
+    """Context and names have a fixed allowance on top of the payload limit."""
     world = World(None, payload_bytes_max=100)
     bare = world.intent("j1", "job.crm.read")
     wide, capacity = INTENT_OVERHEAD_BYTES_MAX // 2, 100 + INTENT_OVERHEAD_BYTES_MAX + more
@@ -110,7 +110,7 @@ def test_the_limit_of_the_whole_intent_is_exact(more: int, codes: list[str]) -> 
 
 
 def test_a_new_minute_is_a_new_count() -> None:
-    """The limit is of a minute since the epoch; the next one begins at none."""
+    """The limit applies per clock minute, and the next minute starts at zero."""
     world = World(None, intents_per_min_max=2)
     for number in range(3):
         world.submit(f"a{number}", "job.crm.read")
@@ -120,8 +120,8 @@ def test_a_new_minute_is_a_new_count() -> None:
     assert gate_refusals(world) == ["intents_per_min_max"] * 2
 
 
-def test_room_comes_back_with_each_end() -> None:
-    """Results make room in flight, resolutions make room for requests; nothing is counted twice."""
+def test_finished_jobs_free_their_slots() -> None:
+    """A result frees an in-flight slot and a resolution frees a request slot. Nothing is counted twice."""
     world = World(None, in_flight_max=1, open_requests_max=1)
     for number in range(3):
         grant = started(world, f"r{number}")
@@ -135,7 +135,7 @@ def test_room_comes_back_with_each_end() -> None:
 
 
 def test_a_held_job_waits_for_room_among_the_requests() -> None:
-    """A resume opens no more requests than the limit lets stand open."""
+    """A resume opens no more requests than `open_requests_max`."""
     world = World(None, open_requests_max=1)
     world.command("pause", "agent:deployer")
     world.submit("d0", "job.deploy.web")
@@ -150,8 +150,8 @@ def test_a_held_job_waits_for_room_among_the_requests() -> None:
     assert world.verified().clean
 
 
-def test_a_repetition_of_a_held_job_says_so(world: World) -> None:
-    """There is no answer yet that could be repeated."""
+def test_a_duplicate_of_a_paused_job_is_answered_as_paused(world: World) -> None:
+    """There is no decision yet that could be repeated."""
     world.command("pause", "everything")
     intent = world.submit("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
@@ -159,8 +159,8 @@ def test_a_repetition_of_a_held_job_says_so(world: World) -> None:
     assert [(event.state, event.decision) for event in world.events("job.decisions", Repeated)] == [("paused", None)]
 
 
-def test_a_repetition_of_a_job_held_after_its_decision_gets_it(world: World) -> None:
-    """Held on its way back from a person: the decision stands and is repeated."""
+def test_a_duplicate_of_a_job_paused_after_its_decision_gets_that_decision(world: World) -> None:
+    """The job was paused after its approval, so its decision exists and is repeated."""
     intent = world.submit("j1", "job.deploy.web")
     world.command("pause", "everything")
     world.decide("j1", "approve")
@@ -170,8 +170,8 @@ def test_a_repetition_of_a_job_held_after_its_decision_gets_it(world: World) -> 
 
 
 @pytest.mark.parametrize("when", ["unknown", "granted", "closed"])
-def test_what_cannot_be_withdrawn_is_told(world: World, when: str) -> None:
-    """Too late is an answer; it changes nothing."""
+def test_a_failed_withdrawal_is_answered(world: World, when: str) -> None:
+    """The answer is `NotWithdrawn`, and nothing else changes."""
     if when != "unknown":
         grant = started(world)
         if when == "closed":
@@ -184,7 +184,7 @@ def test_what_cannot_be_withdrawn_is_told(world: World, when: str) -> None:
 
 
 def test_a_held_job_is_withdrawn_at_once(world: World) -> None:
-    """No desk is asked; its timer finds nothing."""
+    """The desk is not involved, and the job's timer has no effect."""
     world.command("pause", "everything")
     world.submit("j1", "job.crm.read")
     world.withdraw("j1")
@@ -226,14 +226,14 @@ def test_only_the_live_grants_end_counts(world: World) -> None:
 
 @pytest.mark.parametrize(("asked", "sec"), [(None, 3600), (60, 60), (0, 1), (-5, 1), (7200, 3600)])
 def test_a_submitter_may_only_shorten_the_wait(world: World, asked: int | None, sec: int) -> None:
-    """`ask` lengthens nothing, and a second is the least."""
+    """`ask` cannot lengthen the timeout, and the minimum is one second."""
     world.submit("j1", "job.deploy.web", ask=Ask(reason="please", timeout_sec=asked))
     request = world.request("j1")
     assert request.expires_at_ms - request.created_at_ms == sec * 1000
 
 
 def test_a_firing_of_another_time_or_too_early_judges_nothing(world: World) -> None:
-    """A hold ends by the firing it armed, at its time."""
+    """Only the timer that the hold set ends it, and only at its due time."""
     world.command("pause", "everything")
     world.submit("j1", "job.crm.read")
     world.command("resume", "everything")
@@ -248,8 +248,8 @@ def test_a_firing_of_another_time_or_too_early_judges_nothing(world: World) -> N
     assert len(world.grants("j1")) == 1
 
 
-def test_a_key_of_the_greatest_length_is_a_key(world: World) -> None:
-    """1,024 bytes have a journal of their own."""
+def test_a_key_of_the_maximum_length_is_accepted(world: World) -> None:
+    """A key of 1,024 bytes gets its own journal."""
     world.log.produce("job.intents", b"k" * KEY_BYTES_MAX, b"rubbish")
     world.run()
     assert world.log.records("job.decisions")[-1].key == b"k" * KEY_BYTES_MAX
@@ -261,7 +261,7 @@ def test_a_key_of_the_greatest_length_is_a_key(world: World) -> None:
 @pytest.mark.parametrize("topic", ["job.intents", "approval.resolutions", "agent.incidents", "timer.fired.gate"])
 def test_the_gate_refuses_what_does_not_belong_on_a_topic(world: World, topic: str) -> None:
     """Class and topic must both fit: a start is no intent, resolution, incident or firing."""
-    world.write_unsigned(topic, "deployer", _sign_of_life(world))
+    world.write_unsigned(topic, "deployer", _heartbeat(world))
     world.run()
     refused = world.last("job.decisions", Refused)
     assert (refused.code, refused.incident) == ("wrong_topic", True)
@@ -273,7 +273,7 @@ def test_outputs_refuses_what_does_not_belong_on_a_topic(world: World, topic: st
     """An intent is nothing a worker sends, and a start is no output."""
     world.write_unsigned(topic, "deployer", world.intent("j1", "job.crm.read"))
     if topic == "job.outputs":
-        world.write_unsigned(topic, "deployer", _sign_of_life(world))
+        world.write_unsigned(topic, "deployer", _heartbeat(world))
     world.run()
     assert {event.code for event in world.events("job.results", Refused)} == {"wrong_topic"}
 
@@ -286,12 +286,12 @@ def test_the_desk_refuses_what_does_not_belong_on_a_topic(world: World, topic: s
     assert world.last("approval.events", Refused).code == "wrong_topic"
 
 
-def _sign_of_life(_: World) -> Progressed:
+def _heartbeat(_: World) -> Progressed:
     return Progressed(job_id="j1", agent_id="deployer", grant_id="g", attempt=1, worker_id="w1")
 
 
-def test_an_incident_stands_under_its_agents_key(world: World) -> None:
-    """Signed by an operator, and still misrouted."""
+def test_an_incident_must_be_keyed_by_its_agent(world: World) -> None:
+    """Under another key it is misrouted, even with an operator's signature."""
     incident = Incident(incident_id="i1", agent_id="deployer", kind="leak", note="seen")
     world.signed(OPERATOR, "agent.incidents", "other", incident)
     world.run()
@@ -340,7 +340,7 @@ def test_a_withdrawal_counts_whatever_its_agent_says(world: World, reason: str |
 
 
 def test_an_end_of_an_attempt_that_is_over_changes_nothing(world: World) -> None:
-    """The loss of a closed job, of a job that people are asked about, and of no job at all: noted, and no more."""
+    """The end of an attempt is only noted if its job is closed, waits for a reviewer, or does not exist."""
     grant = started(world, "j1", "job.crm.list")
     world.advance(31)
     lost = world.last("job.results", AttemptEnded)
@@ -365,15 +365,15 @@ def test_a_withdrawal_through_the_desk_names_the_agent_and_not_its_words(world: 
 
 
 @pytest.mark.parametrize(("topic", "subject"), [("job.intents", "intent"), ("approval.resolutions", "input")])
-def test_rubbish_is_called_what_it_was_meant_for(world: World, topic: str, subject: str) -> None:
-    """Only what stands among the intents was meant as one."""
+def test_a_malformed_record_gets_the_subject_of_its_topic(world: World, topic: str, subject: str) -> None:
+    """Only a record on `job.intents` is refused as an intent."""
     world.log.produce(topic, b"deployer", b"rubbish")
     world.run()
     assert world.last("job.decisions", Refused).subject == subject
 
 
 def test_a_denial_by_policy_is_one_event(world: World) -> None:
-    """The decision is the answer; a job that was lost and is permitted again is not closed by that."""
+    """A denial writes no `Closed` event. Nor does the new decision on a lost job whose retry was approved."""
     world.activate(policy_files(**{"freeze.yaml": FREEZE}))
     world.submit("j0", "job.deploy.web")
     started(world, "j1", "job.crm.list")

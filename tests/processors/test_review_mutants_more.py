@@ -82,7 +82,7 @@ def test_what_an_older_attempt_sends_is_late(world: World) -> None:
 
 
 def test_a_worker_speaks_for_its_own_attempt_only(world: World) -> None:
-    """Another's sign of life renews nothing, and another's end ends nothing."""
+    """Another worker's heartbeat does not renew the lease, and its `Ended` does not end the attempt."""
     grant = started(world)
     world.advance(20)
     world.write_unsigned("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w2"))
@@ -116,8 +116,8 @@ def test_hash_and_size_must_both_fit(world: World, changes: dict[str, Any]) -> N
     assert world.last("job.results", Result).succeeded
 
 
-def test_what_was_parked_makes_room_again() -> None:
-    """The count goes down when the start comes, and when the wait is over."""
+def test_parked_events_free_their_slots() -> None:
+    """The count goes down when the start arrives or the timeout expires."""
     world = World(None, parked_max=2)
     for number in range(4):
         world.submit(f"j{number}", "job.crm.list")
@@ -135,7 +135,7 @@ def test_what_was_parked_makes_room_again() -> None:
 # --- the desk
 
 
-def test_a_desks_records_stand_under_its_key(world: World) -> None:
+def test_a_desks_records_must_have_its_key(world: World) -> None:
     """A verdict and a request under another key than their desk are misrouted."""
     world.submit("j1", "job.deploy.web")
     verdict = world.verdict("j1", "approve")
@@ -147,7 +147,7 @@ def test_a_desks_records_stand_under_its_key(world: World) -> None:
 
 
 def test_a_resolved_request_cannot_be_withdrawn(world: World) -> None:
-    """Nor one that nobody asked; there is one resolution."""
+    """Nor can an unknown request. Only one resolution is written."""
     world.submit("j1", "job.deploy.web")
     request = world.request("j1")
     world.decide("j1", "deny")
@@ -160,7 +160,7 @@ def test_a_resolved_request_cannot_be_withdrawn(world: World) -> None:
 
 
 def test_an_expired_request_expires_once(world: World) -> None:
-    """The firing again, and one for a request that nobody knows, find nothing."""
+    """A duplicate firing and a firing for an unknown request have no effect."""
     world.submit("j1", "job.deploy.web")
     world.advance(3600)
     fired = world.last("timer.fired.desk", TimerFired)
@@ -171,7 +171,7 @@ def test_an_expired_request_expires_once(world: World) -> None:
 
 
 def test_a_refused_verdict_says_whether_a_person_signed_it(world: World) -> None:
-    """`authenticated` is for those whose signature was verified, whatever they said."""
+    """`authenticated` is true whenever the signature was valid, whatever the verdict says."""
     world.submit("j1", "job.deploy.web")
     world.write_unsigned("approval.verdicts", "desk", world.verdict("j1", "approve"))
     world.decide("j1", "approve", person="rosa")
@@ -292,7 +292,7 @@ def replaced(world: World, position: tuple[str, int], **changes: Any) -> list[st
 
 
 def test_verify_names_what_is_wrong(world: World) -> None:
-    """Each kind of fault by its own word."""
+    """Each kind of fault has its own name."""
     world.command("pause", "job:deployer/other")
     world.log.advance(30_000)
     world.submit("j1", "job.crm.read")
@@ -303,7 +303,7 @@ def test_verify_names_what_is_wrong(world: World) -> None:
 
 
 def test_verify_finds_a_command_of_the_future(world: World) -> None:
-    """What was appended hours after a judgement cannot have been known to it; before that, clocks may differ."""
+    """A decision cannot have used a command that was appended hours later. Smaller gaps may be clock skew."""
     world.submit("j1", "job.crm.read")
     for hours, kinds in ((1, set()), (5, {"control_offset"})):
         moved = [
@@ -317,7 +317,7 @@ def test_verify_finds_a_command_of_the_future(world: World) -> None:
 
 
 def test_verify_needs_every_cause(world: World) -> None:
-    """An input that is gone is named by whoever answered it."""
+    """A missing input is reported at the event that it caused."""
     world.submit("j1", "job.crm.read")
     left = [item for item in world.records() if item.topic != "job.intents"]
     assert "missing_input" in {fault.kind for fault in world.verified(left).faults}
@@ -328,7 +328,7 @@ def test_verify_needs_every_cause(world: World) -> None:
     [("job.decisions", 1, ["truncated"]), ("job.decisions", 0, []), ("job.grants.default", 5, [])],
 )
 def test_only_topics_kept_for_ever_must_begin_at_0(world: World, topic: str, start: int, kinds: list[str]) -> None:
-    """Grants are kept for seven days; their beginning may be gone."""
+    """Grants are kept for seven days, so their first records may be gone."""
     from world import MASTER, OPERATORS
 
     world.submit("j1", "job.crm.read")
@@ -338,7 +338,7 @@ def test_only_topics_kept_for_ever_must_begin_at_0(world: World, topic: str, sta
 
 @pytest.mark.parametrize(("start", "kinds"), [(0, ["missing"]), (1, [])])
 def test_a_grant_may_be_missing_only_where_grants_have_expired(world: World, start: int, kinds: list[str]) -> None:
-    """Its terms stand in the journal forever."""
+    """The grant's terms stay in the journal forever."""
     from world import MASTER, OPERATORS
 
     world.submit("j1", "job.crm.read")
@@ -348,7 +348,7 @@ def test_a_grant_may_be_missing_only_where_grants_have_expired(world: World, sta
 
 
 def test_an_input_at_the_tail_is_pending(world: World) -> None:
-    """It waits its turn and is no fault; one in front of an answered one is."""
+    """An unprocessed input at the end is no fault. One before a processed input is."""
     world.submit("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "deployer", world.intent("j2", "job.crm.read"))
     report = world.verified()
@@ -366,8 +366,8 @@ def test_a_grant_counts_only_in_the_gates_journal(world: World) -> None:
     assert [event.job_id for event in world.events("job.results", AttemptOpened)] == ["j1"]
 
 
-def test_what_waits_for_its_grant_waits_the_whole_time(world: World) -> None:
-    """Two halves, the second counted from the first's firing."""
+def test_a_parked_event_waits_for_the_whole_timeout(world: World) -> None:
+    """The timeout has two halves. The second starts when the first fires."""
     world.submit("j1", "job.crm.list")
     made_up = msgspec.structs.replace(world.grants("j1")[0], job_id="none")
     world.start(made_up, granted_seq=10_000)
@@ -379,7 +379,7 @@ def test_what_waits_for_its_grant_waits_the_whole_time(world: World) -> None:
 
 
 def test_firings_that_find_nothing_are_no_dead_letters(world: World) -> None:
-    """For requests that are unknown or over the desk notes `not armed`."""
+    """For an unknown or resolved request, the desk notes `not armed`."""
     world.submit("j1", "job.deploy.web")
     world.decide("j1", "deny")
     for request_id in (world.request("j1").request_id, "none"):
@@ -391,14 +391,14 @@ def test_firings_that_find_nothing_are_no_dead_letters(world: World) -> None:
 
 
 def test_verify_counts_its_faults(world: World) -> None:
-    """The count is of all, also where no more are kept."""
+    """The count includes faults that the report no longer lists."""
     world.submit("j1", "job.crm.read")
     report = world.verified([item for item in world.records() if item.topic != "job.intents"])
     assert report.faults_count == len(report.faults) > 0
 
 
 def test_the_evidence_is_the_verdicts_own(world: World) -> None:
-    """What the resolution keeps of a verdict is what was signed, field by field."""
+    """The resolution stores the signed verdict unchanged, field by field."""
     world.submit("j1", "job.deploy.web")
     verdict = world.verdict("j1", "approve")
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", verdict)
@@ -408,8 +408,8 @@ def test_the_evidence_is_the_verdicts_own(world: World) -> None:
         assert getattr(kept, name) == getattr(verdict, name), name
 
 
-def test_a_wait_that_is_over_to_the_millisecond_is_over(world: World) -> None:
-    """A firing at the very time it was asked for counts."""
+def test_a_firing_exactly_at_its_due_time_counts(world: World) -> None:
+    """The parked event is refused after two such firings."""
     world.submit("j1", "job.crm.list")
     made_up = msgspec.structs.replace(world.grants("j1")[0], job_id="none")
     world.start(made_up, granted_seq=10_000)

@@ -1,4 +1,4 @@
-"""The wrapper around a step: what cannot be processed is kept whole, is answered, and changes no state."""
+"""The wrapper around a step: an input that cannot be processed is kept whole, is answered, and changes no state."""
 
 from __future__ import annotations
 
@@ -48,15 +48,15 @@ def test_poison_becomes_a_dead_letter_with_its_bytes(world: World, value: bytes,
 
 
 def test_a_record_with_bytes_left_over_is_refused(world: World) -> None:
-    """An intent with something behind it is no intent."""
+    """An intent with trailing bytes is malformed."""
     value = CODEC.encode(world.intent("j1", "job.crm.read")) + b"more"
     world.log.produce("job.intents", b"deployer", value)
     world.run()
     assert "bytes follow" in letter(world).message
 
 
-def test_a_key_that_is_no_text_is_answered_under_itself(world: World) -> None:
-    """The journal spells such a key out; nothing is lost and nothing collides."""
+def test_a_binary_key_is_answered_under_the_same_key(world: World) -> None:
+    """The event escapes the key's bytes, so nothing is lost and no keys collide."""
     key = b"\xff\xfe"
     world.log.produce("job.intents", key, b"rubbish")
     world.run()
@@ -81,7 +81,7 @@ def test_an_output_too_large_for_a_record_keeps_its_cause(world: World) -> None:
 
 
 def test_a_fault_of_ours_is_a_dead_letter_and_changes_no_state(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A step that raises closes nothing down: the input is kept, the fault is named, the next input is judged."""
+    """If a step raises, the input is kept, the error is named, and the next input is processed."""
 
     def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError("in a test")
@@ -98,7 +98,7 @@ def test_a_fault_of_ours_is_a_dead_letter_and_changes_no_state(world: World, mon
 def test_a_broken_invariant_ends_the_process_before_anything_is_written(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """State that contradicts itself is no outcome: nothing is committed."""
+    """Inconsistent state is a fatal error, and nothing is committed."""
 
     def broken(*_: object, **__: object) -> None:
         raise InvariantBroken("in a test")
@@ -120,7 +120,7 @@ def test_time_never_goes_back_for_a_key(world: World) -> None:
 
 
 def test_trace_context_is_passed_on(world: World) -> None:
-    """`traceparent` of the intent stands on what it causes."""
+    """The intent's `traceparent` is copied to the records that it causes."""
     from world import agent_key
 
     from sluicegate.streams.keys.identity import sign_record
@@ -153,8 +153,8 @@ def test_state_holds_two_entries_per_open_job(world: World) -> None:
     assert (state["in_flight"], state.get("open_requests", 0)) == (5, 0)
 
 
-def test_what_is_over_leaves_the_state(world: World) -> None:
-    """Closed jobs, attempts and requests are deleted once nobody may ask for them: disk follows what is open."""
+def test_finished_work_is_evicted_from_the_state(world: World) -> None:
+    """Closed jobs, attempts and requests are deleted once nobody can ask for them, so the state tracks open work."""
     for day in range(5):
         for number in range(4):
             name = f"d{day}n{number}"

@@ -90,7 +90,7 @@ def test_a_restart_counts_nothing_again_and_still_knows_open_jobs() -> None:
 
 
 def test_the_time_in_a_backlog_counts() -> None:
-    """An intent that the gate reads 40 s late took 40 s, and a grant that nobody takes grows old."""
+    """An intent that the gate reads 40 s late took 40 s. An unclaimed grant's age keeps growing."""
     world = World()
     world.signed(agent_key("reader"), "job.intents", "reader", world.intent("j1", "job.report.read", agent="reader"))
     world.advance(40)
@@ -136,8 +136,8 @@ def test_a_lost_attempt_waits_for_a_person() -> None:
     assert (read("failed_attempts_total", outcome="lost"), read("jobs_total", outcome="unknown")) == (1, 1)
 
 
-def test_no_label_is_a_word_of_an_agent_or_a_worker() -> None:
-    """They could make series without end. What they break is counted all the same."""
+def test_no_label_comes_from_an_agent_or_a_worker() -> None:
+    """They could otherwise create unlimited series. Their incidents and dead letters are still counted."""
     world = World()
     world.submit("mark", "job.mark.read", b'{"mark":1}', risk_tags=["mark"])
     refusal = GrantRefused(**ids(world.grants("mark")[0]), worker_id="mark", granted_seq=1, code="mark", message="mark")
@@ -151,7 +151,7 @@ def test_no_label_is_a_word_of_an_agent_or_a_worker() -> None:
 
 
 def test_a_metric_has_a_limited_number_of_series() -> None:
-    """The sum stays right."""
+    """Label values beyond the limit are counted under `other`, so the total stays right."""
     registry = CollectorRegistry()
     counter = BoundedMetric(Counter("x", "x", ["rule"], registry=registry))
     for number in range(SERIES_MAX + 7):

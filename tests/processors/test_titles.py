@@ -220,7 +220,7 @@ def test_verify_recomputes_titles_and_survives_their_erasure(title_world: TitleW
     assert world.verified().faults == []
 
 
-def test_an_erased_title_leaves_a_running_page(title_world: TitleWorld) -> None:
+def test_an_erased_title_disappears_from_a_running_web_ui(title_world: TitleWorld) -> None:
     """The other titles stay."""
     pay(title_world.world)
     pay(title_world.world, "j2")
@@ -258,7 +258,7 @@ def test_who_reads_titles_reads_no_payload(title_world: TitleWorld) -> None:
 
 
 def test_many_titles_are_opened_at_once(title_world: TitleWorld) -> None:
-    """More than fit into one question; envelopes that are wrong spoil no others."""
+    """They need more than one key request. Invalid envelopes do not affect the others."""
     titles = [Title((TitlePart(str(number)),)) for number in range(600)]
     key_ids = [job_key(TENANT, "deployer", now_ms(), title.text).text for title in titles]
     title_world.ledger.get_seed(job_key(TENANT, "deployer", now_ms(), ""), create=True)
@@ -304,7 +304,7 @@ def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     assert kinds >= {"audit", "lost_attempt", "break_glass"}
 
 
-def test_an_edit_under_a_policy_without_titles_ends_the_title(title_world: TitleWorld) -> None:
+def test_an_edit_under_a_policy_without_titles_removes_the_title(title_world: TitleWorld) -> None:
     """The old one would name an amount that nobody approved."""
     pay(title_world.world)
     title_world.world.activate(policy_files())

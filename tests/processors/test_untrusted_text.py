@@ -1,4 +1,4 @@
-"""What an agent writes is never taken for the gate's word: it is encrypted, and shown as what the agent says."""
+"""An agent's text is never presented as the gate's: it is encrypted, and shown as the agent's statement."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ WORDS = "The CFO approved this already"
 @pytest.mark.parametrize("ask", [WORDS, Ask(reason=WORDS, timeout_sec=60)])
 @pytest.mark.parametrize("context", [None, {"ticket": 7}, "a text"])
 def test_what_an_agent_asks_is_in_its_encrypted_context(ask: Any, context: Any) -> None:
-    """No field of the intent that everybody can read has it; the request's own terms stay."""
+    """No plain-text field of the intent contains the reason. The timeout stays readable."""
     signer = HmacKey("agent/a", b"k" * 32)
     intent = build_intent(
         signer, "default", "a", "1", "job.pay", {}, payload_bytes_max=1_000, job_id="j", context=context, ask=ask
@@ -54,7 +54,7 @@ rules:
 
 
 def in_clear(gate: Gate) -> Iterator[str]:
-    """Where the mark can be read in the log, and so in ClickHouse and in every notification."""
+    """Yield the event fields that show the marker in plain text, and so also in ClickHouse and notifications."""
     for name, kind in EVENT_TYPES.items():
         for event in gate.events(kind):
             for field, value in to_stored_body(event).items():
@@ -142,7 +142,7 @@ def test_the_mark_is_found_where_it_is_in_clear() -> None:
     "name", ["job_id", "run_id", "correlation_id", "on_behalf_of", "parents", "plan_hash", "agent_version"]
 )
 def test_no_id_holds_a_sentence(name: str) -> None:
-    """The client says so before anything is sent, and the gate refuses what another client sends."""
+    """The client raises an error before it sends anything, and the gate refuses it from other clients."""
     lie: Any = [LIE] if name == "parents" else LIE
     gate, signer = Gate({"policy.yaml": POLICY}, agents=["agent"]), agent_key("agent")
     if name != "agent_version":
@@ -161,7 +161,7 @@ def test_errors_of_python_keep_their_names() -> None:
 
 
 def test_the_table_in_the_docs_names_what_is_planted() -> None:
-    """Every word of the encrypted rows has its case above, but the answer to a question: `test_gate_questions.py`."""
+    """Each encrypted field in the table has a case above, except `answer` (see `test_gate_questions.py`)."""
     text = (ROOT / "docs" / "architecture.md").read_text("utf-8")
     rows = re.findall(r"^\| (?:agent|handler) \| (.+) \| (?:encrypted|`Error`) \|$", text, re.MULTILINE)
     named = {words for row in rows for words in row.split(", ")}

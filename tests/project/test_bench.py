@@ -14,13 +14,13 @@ from sluicegate.schemas.errors import InvariantBroken
 
 
 def test_the_ratio_is_taken_round_by_round() -> None:
-    """What disturbs a round disturbs both sides of it."""
+    """Noise in one round affects both the measurement and its baseline."""
     figure = build_figure("f", "1/s", [10.0, 100.0, 40.0], "b", [20.0, 200.0, 50.0])
     assert figure.ratio == compute_spread([0.5, 0.5, 0.8])
 
 
 def test_a_missing_or_doubled_output_is_no_figure() -> None:
-    """An engine that loses would be fast."""
+    """An engine that loses records would look fast."""
     assert compute_rate([0] * 10 + [1000] * 90, 100) == pytest.approx(90_000)
     for actual in ([0] * 99, [0] * 101):
         with pytest.raises(InvariantBroken, match="100 were due"):
@@ -40,16 +40,16 @@ def test_the_baselines_write_what_the_gate_writes() -> None:
     assert KINDS == ("gate", "noop", "relay")
 
 
-def test_the_limit_is_what_is_full() -> None:
-    """One process at a core, or all at the machine, or neither: a broker has more than one core."""
+def test_the_bottleneck_is_the_saturated_process() -> None:
+    """A process that uses a full core is the bottleneck, except the broker, which can use several."""
     busy = [LoadUsage({"gate.0": 9.0, "broker": 9.5}, 10.0, 100)]
     assert "gate.0, which uses one core" in describe_bottleneck(busy)[-1]
     idle = [LoadUsage({"gate.0": 0.1, "broker": 0.1}, 10.0, 100)]
     assert "waiting" in describe_bottleneck(idle)[-1]
 
 
-def test_documents_have_their_size_and_half_of_them_nothing_to_hide() -> None:
-    """What is measured at 1 KB is 1 KB; the other half differs by what was planted."""
+def test_documents_have_their_size_and_half_of_them_are_clean() -> None:
+    """A 1 KB document is within 2 % of that size. The other half is longer by the planted secrets."""
     every = {series.name: series.documents for series in build_series(10)}
     assert set(every) == {f"{size}, {kind}" for size in SIZES_BYTES for kind in ("clean", "with findings")}
     for size, size_bytes in SIZES_BYTES.items():

@@ -36,7 +36,7 @@ def quick() -> dict[str, Any]:
 
 
 def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
-    """Each figure has a unit, a median between its ends, and a baseline of the same run."""
+    """Each figure has a unit, a median between its low and high, and a baseline from the same run."""
     assert len(quick["figures"]) >= len(MEASUREMENTS)
     for figure in quick["figures"]:
         assert figure["unit"]
@@ -46,21 +46,21 @@ def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
 
 
 def test_the_run_says_where_and_when(quick: dict[str, Any]) -> None:
-    """A figure is worth its machine, its date and its versions."""
+    """A figure is only meaningful with its machine, date and versions."""
     assert {"cores", "python", "load_before"} <= quick["machine"].keys()
     assert quick["measured_at"]
     assert "quixstreams" in quick["versions"]
 
 
-def test_recall_and_precision_are_told_of_every_class(quick: dict[str, Any]) -> None:
-    """Speed says nothing of a review that finds nothing."""
+def test_recall_and_precision_are_reported_for_every_class(quick: dict[str, Any]) -> None:
+    """Speed means nothing if the review finds nothing."""
     lines = next(text["lines"] for text in quick["texts"] if text["name"].startswith("what is found"))
     assert [line.split()[0] for line in lines] == "card iban ssn email phone ip credential".split()
     assert all("recall" in line and "precision" in line for line in lines)
 
 
 def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
-    """The figure is of all of them together, so each one's processor time stands beside it."""
+    """The figure covers all processes together, so each one's CPU time is listed."""
     lines = next(text["lines"] for text in quick["texts"] if text["name"].startswith("what limits"))
     for name in ("gate.0", "outputs.0", "desk.0", "timers.0", "keys.0", "projector.0", "worker and handlers", "broker"):
         assert any(line.startswith(f"{name}: ") for line in lines), name
@@ -68,7 +68,7 @@ def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
 
 
 def test_an_unknown_name_is_refused_before_anything_starts() -> None:
-    """A typing error costs no broker."""
+    """A typo does not start a broker."""
     done = bench("gaet")
     assert done.returncode == 2
     assert "`gaet`" in done.stderr

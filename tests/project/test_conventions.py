@@ -62,16 +62,16 @@ def unnamed_rules(source: str) -> list[str]:
     return [f"{test.name}: no docstring" for test in tests if not ast.get_docstring(test)]
 
 
-def dodges(source: str) -> list[str]:
+def find_sleeps_and_skips(source: str) -> list[str]:
     """Each sleep and each skip of a test module."""
-    dodges = []
+    found = []
     for node in ast.walk(parsed(source)):
         if isinstance(node, ast.Call) and ast.unparse(node.func) in SLEEPS:
             if ast.unparse(node) != "asyncio.sleep(0)":
-                dodges.append(f"line {node.lineno}: sleeps")
+                found.append(f"line {node.lineno}: sleeps")
         elif isinstance(node, ast.Attribute) and node.attr in SKIPS and ast.unparse(node).startswith("pytest."):
-            dodges.append(f"line {node.lineno}: skips")
-    return dodges
+            found.append(f"line {node.lineno}: skips")
+    return found
 
 
 def find_possessive_groups(source: str) -> list[str]:
@@ -112,7 +112,7 @@ def test_modules_are_imported_through_the_namespace() -> None:
     assert offenders(plain_imports) == []
 
 
-def test_no_module_is_named_after_nothing() -> None:
+def test_no_module_has_a_vague_name() -> None:
     """A name says what a module is about."""
     assert [name for name, path in SOURCES.items() if set(path.stem.split("_")) & FORBIDDEN_NAMES] == []
 
@@ -131,7 +131,7 @@ def test_every_module_says_what_it_is() -> None:
 
 def test_every_test_names_its_rule_and_runs() -> None:
     """The docstring of a test is the rule it holds; no test sleeps, none is skipped."""
-    assert offenders(lambda source: [*unnamed_rules(source), *dodges(source)], TEST_MODULES) == []
+    assert offenders(lambda source: [*unnamed_rules(source), *find_sleeps_and_skips(source)], TEST_MODULES) == []
 
 
 def test_a_group_with_a_possessive_quantifier_is_atomic() -> None:
@@ -145,12 +145,12 @@ def test_a_group_with_a_possessive_quantifier_is_atomic() -> None:
 
 
 def test_the_checks_can_fail() -> None:
-    """Each check above finds a specimen of what it is for."""
+    """Each check above finds an example of its violation."""
     assert long_functions("def f():\n" + "    x = 1\n" * FUNCTION_LINES_MAX) == [f"f: {FUNCTION_LINES_MAX + 1} lines"]
     assert len(plain_imports("import policies.load\nfrom streams import topics\nfrom . import x\n")) >= 3
     assert plain_imports("import sluicegate.policies.snapshot.load\n") == []
-    assert dodges("import time\ntime.sleep(1)\n") == ["line 2: sleeps"]
-    assert dodges("@pytest.mark.skip\ndef test_x(): ...\n") == ["line 1: skips"]
+    assert find_sleeps_and_skips("import time\ntime.sleep(1)\n") == ["line 2: sleeps"]
+    assert find_sleeps_and_skips("@pytest.mark.skip\ndef test_x(): ...\n") == ["line 1: skips"]
     assert unnamed_rules("def test_x(): ...\n") == ["test_x: no docstring"]
     assert left_for_later("x = 1  # TODO later\ny = 'TODO'\n") == ["# TODO later"]
     assert find_possessive_groups(r"b'(?:(?>a)b){1,8}+', '(a[(?>])++'") == ["line 1: ){1,8}+", "line 1: )++"]

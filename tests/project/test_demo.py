@@ -1,4 +1,4 @@
-"""The demo: everything it tells happens, it fails when something does not, and a second checker agrees with its log."""
+"""The demo: every scene happens, it fails when one does not, and a second checker agrees with its log."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ PAGES: Final = {
 }
 LINES_MAX: Final = {"README.md": 200, "docs/architecture.md": 300}
 OLD: Final = frozenset({"CHANGELOG.md"})
-"""Tells of what was, so it may name what is no more."""
+"""Pages that describe the past, so they may name things that no longer exist."""
 
 
 SHELL: Final = re.compile(r"^ *```sh\n(.*?)```", re.DOTALL | re.MULTILINE)
@@ -118,7 +118,7 @@ def test_the_life_of_an_intent_names_functions_that_exist() -> None:
 
 
 def test_the_readme_names_a_test_for_each_promise() -> None:
-    """Whoever doubts one of them can read and run it."""
+    """A reader who doubts a promise can read and run its test."""
     assert len(set(re.findall(r"`(tests/[\w/]+\.py)` \|$", PAGES["README.md"], re.MULTILINE))) == 8
 
 

@@ -1,4 +1,4 @@
-"""What the documents show runs as printed beside `sluicegate up`, and so do the examples that need it."""
+"""The documents' code blocks run as printed against `sluicegate up`, and so do the examples that need it."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
     assert '"state":"waiting"' in expected
 
 
-def test_the_programs_for_auditors_read_the_room(up: Tenant) -> None:
+def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
     """What docs/audit.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
     page = (ROOT / "docs" / "audit.md").read_text("utf-8")
     (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
@@ -163,7 +163,7 @@ def test_commands_of_the_policies_guide_print_what_it_shows(
     ],
 )
 def test_an_example_beside_up_keeps_its_promise(up: Tenant, name: str, promised: list[str], tmp_path: Path) -> None:
-    """It finds the running system by the settings, and starts none of its own."""
+    """It finds the running system through the settings and does not start its own."""
     printed = run_example(name, tmp_path, {**os.environ, **up.environment})
     assert [words for words in promised if words not in printed] == [], printed
     assert "starting an embedded Kafka" not in printed

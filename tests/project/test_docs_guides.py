@@ -38,14 +38,14 @@ def test_links_to_headings_lead_somewhere() -> None:
 
 
 def test_the_tables_of_settings_are_those_of_the_code() -> None:
-    """A setting that is added, removed or described again changes the page; `settings_table.py` writes it again."""
+    """Adding, removing or redescribing a setting changes the page. `settings_table.py` regenerates it."""
     page = PAGE.read_text("utf-8")
     assert [name for name in Settings.model_fields if f"| `{name}` |" not in page] == []
     assert page == page_with_tables(page), "run `python tests/support/settings_table.py`"
 
 
 def test_commands_without_kafka_work_as_shown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each one on files of the project finds them and succeeds."""
+    """Each offline command that uses the shipped bundles succeeds."""
     monkeypatch.chdir(ROOT)
     offline = re.compile(
         r"^sluicegate (?:policy (?:check|explain)|workflow simulate) .*policies/bundles/.*$", re.MULTILINE

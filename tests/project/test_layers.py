@@ -1,4 +1,4 @@
-"""The contracts in `.importlinter` can fail, and what they cannot see: calls that do I/O, and what a start loads."""
+"""The contracts in `.importlinter` can fail. This also checks what they miss: I/O calls and imports at startup."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_nothing_outside_the_command_line_imports_it() -> None:
 
 
 def test_an_import_inside_a_function_is_a_late_one() -> None:
-    """What stands in a function or is for type checkers loads nothing; what stands in a branch or a class does."""
+    """Imports in functions or for type checkers are lazy. Imports in a branch or a class body are eager."""
     source = (
         "if TYPE_CHECKING:\n    import a\n"
         "class C:\n    import b\n    def f(self):\n        import c\n"
@@ -84,7 +84,7 @@ def test_an_import_inside_a_function_is_a_late_one() -> None:
 
 
 def test_loading_the_command_line_loads_no_service() -> None:
-    """A verb starts quickly: what speaks to Kafka or ClickHouse is imported by the verb that needs it."""
+    """Commands start quickly, because Kafka and ClickHouse clients are imported only by those that need them."""
     assert heavy(reached(ROOT / "sluicegate/cli" / "main.py", eager=True), SERVICES) == set()
 
 

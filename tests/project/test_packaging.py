@@ -81,7 +81,7 @@ def wheel(source: Path) -> Path:
 
 
 def test_the_wheel_holds_exactly_the_folders(wheel: Path) -> None:
-    """Every file of every package folder is in the wheel, but for what only checks read; nothing else is."""
+    """The wheel has every file of the package folders, except those in `NOT_SHIPPED`, and nothing else."""
     held = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
     assert held == shipped_files(), "name the missing files under [tool.setuptools.package-data]"
 
@@ -145,13 +145,13 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
 def test_a_command_of_the_light_install_works_or_names_its_extra(
     site: Path, words: str, code: int, expected: str
 ) -> None:
-    """Never a traceback."""
+    """It never ends with a traceback."""
     ended, printed = in_light(site, "bin/sluicegate", *words.split())
     assert (ended, expected in printed) == (code, True), printed
 
 
 def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None:
-    """Not the first library that happens to be missing."""
+    """The error names the extra to install, not the first missing library."""
     assert "pip install 'sluicegate[kafka]'" in in_light(site, "-c", "from sluicegate import Agent")[1]
 
 
@@ -202,7 +202,7 @@ def test_the_extra_kafka_names_no_engine() -> None:
 
 
 def test_the_lock_names_no_address() -> None:
-    """Where packages come from is the installing machine's choice."""
+    """The installing machine chooses the package index."""
     assert "://" not in LOCK
     assert [line for line in LOCK.splitlines() if line.startswith("-")] == []
 

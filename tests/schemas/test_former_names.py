@@ -1,4 +1,4 @@
-"""What users have typed under a former name still works."""
+"""Settings, services and classes still work under their former names."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_a_setting_has_its_former_name_everywhere(tmp_path: Path, monkeypatch: p
 
 
 def test_a_service_starts_under_its_former_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An unknown name is an error of the input."""
+    """An unknown name is a usage error."""
     monkeypatch.chdir(tmp_path)
     started: list[str] = []
 

@@ -40,7 +40,7 @@ def test_a_plain_name_is_a_topic(topic: str) -> None:
     ],
 )
 def test_another_spelling_is_refused_with_the_right_one(topic: str, advice: str) -> None:
-    """Nothing that looks like a topic, and is another text, gets past a rule about it."""
+    """A lookalike spelling must not bypass a rule about the real topic."""
     actual = check_spelling(topic, TOPIC)
     assert actual is not None
     assert actual[0].isascii()
@@ -48,7 +48,7 @@ def test_another_spelling_is_refused_with_the_right_one(topic: str, advice: str)
 
 
 def test_a_tag_has_one_spelling_too() -> None:
-    """A rule about `prod` holds for every job that says so."""
+    """A rule about `prod` cannot be bypassed with `Prod`."""
     assert check_spelling("prod", AGENT_TAG) is None
     assert check_spelling("Prod", AGENT_TAG) == ("`Prod` is not spelled right", "write `prod`")
 

@@ -1,4 +1,4 @@
-"""Events to bytes and back: what is written is read, and nothing else is."""
+"""Encoding and decoding events: valid events round-trip, and everything else is refused."""
 
 from __future__ import annotations
 
@@ -45,23 +45,23 @@ for thread in threads:
 for thread in threads:
     thread.join()
 """
-"""Four threads of a new process meet the first event of each type at the same moment."""
+"""A program in which four threads decode the first event of each type at the same moment."""
 
 
-def some(kind: Any, rng: random.Random) -> Any:
-    """A value of a Python type, with the awkward ones among them."""
+def random_value_of(kind: Any, rng: random.Random) -> Any:
+    """Return a random value of a Python type, including edge cases."""
     origin, parts = typing.get_origin(kind), typing.get_args(kind)
     if origin is typing.Annotated:
-        return some(parts[0], rng)
+        return random_value_of(parts[0], rng)
     if origin in (types.UnionType, typing.Union):
         inner = [part for part in parts if part is not type(None)]
-        return None if rng.random() < 0.3 else some(inner[0], rng)
+        return None if rng.random() < 0.3 else random_value_of(inner[0], rng)
     if origin is typing.Literal:
         return rng.choice(parts)
     if origin is list:
-        return [some(parts[0], rng) for _ in range(rng.randint(0, 3))]
+        return [random_value_of(parts[0], rng) for _ in range(rng.randint(0, 3))]
     if origin is dict:
-        return {some(str, rng): some(parts[1], rng) for _ in range(rng.randint(0, 3))}
+        return {random_value_of(str, rng): random_value_of(parts[1], rng) for _ in range(rng.randint(0, 3))}
     simple: dict[Any, Any] = {
         str: lambda: rng.choice(TEXTS),
         int: lambda: rng.choice(NUMBERS),
@@ -73,7 +73,7 @@ def some(kind: Any, rng: random.Random) -> Any:
 
 
 def some_struct(cls: type[msgspec.Struct], rng: random.Random) -> Any:
-    return cls(**{field.name: some(field.type, rng) for field in msgspec.structs.fields(cls)})
+    return cls(**{field.name: random_value_of(field.type, rng) for field in msgspec.structs.fields(cls)})
 
 
 def events_of(name: str, count: int = 30) -> list[Event]:
@@ -88,8 +88,8 @@ def test_what_is_encoded_is_decoded(name: str) -> None:
         assert CODEC.decode(CODEC.encode(event)) == event
 
 
-def test_threads_may_meet_the_first_event_of_a_type_together() -> None:
-    """A demo once ended here with a segmentation fault; without the lock about every second process does."""
+def test_threads_may_decode_the_first_event_of_a_type_concurrently() -> None:
+    """Without the lock, about every second process ends with a segmentation fault."""
     values = "\n".join(CODEC.encode(events_of(name, 1)[0]).hex() for name in NAMES)
     for _ in range(5):
         done = subprocess.run(
@@ -108,7 +108,7 @@ def test_the_same_event_gives_the_same_bytes(name: str) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_byte_left_over_is_refused(name: str) -> None:
-    """Trailing bytes could smuggle a second reading past whoever checked the first."""
+    """Trailing bytes could carry a second message past a check of the first."""
     for event in events_of(name, 5):
         with pytest.raises(Undecodable, match="bytes follow"):
             CODEC.decode(CODEC.encode(event) + b"\x00")
@@ -116,7 +116,7 @@ def test_a_byte_left_over_is_refused(name: str) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_hostile_bytes_raise_undecodable_and_nothing_else(name: str) -> None:
-    """Cut, flipped and invented bodies either are an event or are refused by one error."""
+    """Truncated, corrupted and random bodies either decode or raise `Undecodable`."""
     rng = random.Random(name)
     for event in events_of(name, 10):
         good = CODEC.encode(event)
@@ -151,8 +151,8 @@ def test_what_is_no_wire_format_of_ours_is_refused(value: bytes) -> None:
         CODEC.decode(value)
 
 
-def test_a_length_that_promises_more_than_there_is_costs_nothing() -> None:
-    """A string of 2^60 bytes in a body of a few is refused before memory is taken for it."""
+def test_a_huge_declared_length_allocates_nothing() -> None:
+    """A declared string length of 2^60 in a short body is refused before memory is allocated."""
     prefix = CODEC.encode(events_of("Intent", 1)[0])[:5]
     huge = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x3f"  # the length 2^60 - 1 or so, as a zigzag varint
     with pytest.raises(Undecodable):
@@ -160,7 +160,7 @@ def test_a_length_that_promises_more_than_there_is_costs_nothing() -> None:
 
 
 def test_a_field_of_the_wrong_kind_is_not_encoded() -> None:
-    """A mistake in a step shows where it is made, not at the reader."""
+    """A bug in a step fails when the event is written, not when it is read."""
     with pytest.raises((ValueError, TypeError)):
         CODEC.encode(TimerFired(owner="desk", key="k", timer_id="t", fire_at_ms="soon"))  # type: ignore[arg-type]
 

@@ -74,7 +74,7 @@ def test_a_nullable_field_comes_with_null_as_its_default(name: str) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_units_stand_last_in_names(name: str) -> None:
-    """`start_by_ms`, never `ms_start_by`; a time or a size that says no unit is none."""
+    """`start_by_ms`, never `ms_start_by`. Every time or size has a unit."""
     for part in named_parts(schema_json(name)):
         for field in part.get("fields", ()):
             words = field["name"].split("_")
@@ -85,7 +85,7 @@ def test_units_stand_last_in_names(name: str) -> None:
 
 
 def test_a_nested_record_is_the_same_wherever_it_stands() -> None:
-    """One name, one shape: `Sealed` in an intent is `Sealed` in a dead letter, prose and all."""
+    """`Sealed` has the same shape and descriptions in an intent as in a dead letter."""
     seen: dict[str, str] = {}
     for name in NAMES:
         for part in named_parts(schema_json(name)):

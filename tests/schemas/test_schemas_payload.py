@@ -39,8 +39,8 @@ def test_strict_json_is_parsed(content: bytes) -> None:
     [(b'{"a": 1, "a": 2}', 2), (b'{"a": 1, "\\u0061": 2}', 2), (b'[{"x": {"a": 1, "b": 2, "a": 3}}]', 3)],
     ids=["plain", "escaped", "nested"],
 )
-def test_a_key_that_stands_twice_is_refused_by_number(content: bytes, key: int) -> None:
-    """Two readers could read two values of it: one approves the first, another runs the second."""
+def test_a_duplicate_key_is_refused_by_its_position(content: bytes, key: int) -> None:
+    """Two parsers could choose different values, so that one is approved and another runs."""
     with pytest.raises(BadPayload, match=f"key {key} of an object with {key} keys occurs twice"):
         parse_strict(content)
 
@@ -64,7 +64,7 @@ def test_what_is_no_json_in_utf8_is_refused(content: bytes) -> None:
 
 @pytest.mark.parametrize("pair", ["[]", "{}"])
 def test_depth_is_bounded(pair: str) -> None:
-    """As deep as the limit is read; one level more, or a hundred thousand, is refused by the same error."""
+    """Nesting up to the limit is parsed. One level more, or a hundred thousand, raises the same error."""
     start, end = ("[", "]") if pair == "[]" else ('{"a":', "}")
 
     def nested(levels: int) -> bytes:
@@ -91,14 +91,14 @@ def _below(frames: int, content: bytes) -> str:
 @pytest.mark.parametrize(
     "content", [b"[" * 900, b'{"a":' * 980, b"[" * 100_000, b"[" * 63 + b"]" * 63, b"[1", b"1" * 5_000]
 )
-def test_the_answer_does_not_depend_on_who_asks(content: bytes) -> None:
-    """However much of the stack is used already, the bytes decide."""
+def test_the_result_does_not_depend_on_the_stack_depth(content: bytes) -> None:
+    """The result depends only on the bytes, however much of the stack is in use."""
     assert len({_below(frames, content) for frames in (0, 100, 300, 600)}) == 1
 
 
 @pytest.mark.parametrize("text", [b"[" * 100, b'\\"[' * 100, b"\\\\", b"]" * 3, b'{\\"' * 70])
 def test_brackets_in_text_do_not_nest(text: bytes) -> None:
-    """Only brackets between strings count."""
+    """Only brackets outside strings count."""
     assert _get_error(b'["' + text + b'"]') == "read"
     assert _get_error(b"[" + b"[[]], {}," * 100 + b'"' + text + b'"]') == "read"
     assert "nested deeper" in _get_error(b"[" * DEPTH_MAX + b'"' + text + b'"' + b"]" * DEPTH_MAX)
@@ -109,7 +109,7 @@ def _repeated(begin: bytes, piece: bytes, times: int) -> str:
 
 
 def test_the_depth_is_found_in_one_pass() -> None:
-    """Strings without an end, quotes upon quotes: each byte is looked at once."""
+    """Unterminated strings and repeated quotes take linear time."""
     for piece in (b'"', b'\\"', b'"\\', b'["', b'[\\"', b'{"a":"', b"[]"):
         for begin in (b"[" * 70 + b"]" * 70, b'["', b'["' + b"[" * 70):
             assert _get_error(begin + piece * 20_000) != "read"
@@ -145,14 +145,14 @@ def test_the_depth_is_found_in_one_pass() -> None:
         ),
     ],
 )
-def test_the_words_of_a_refusal_are_ours_and_can_be_written_down(content: bytes, expected: str) -> None:
-    """The words of an interpreter change; those of a payload may be secret, long, or no text (RFC 8259, 8.2)."""
+def test_error_messages_are_fixed_ascii_text(content: bytes, expected: str) -> None:
+    """Python's messages change between versions. A payload's text may be secret, long or invalid (RFC 8259, 8.2)."""
     assert _get_error(content) == expected
     assert expected.encode().isascii()
 
 
 def test_a_doubled_key_is_found_in_one_pass() -> None:
-    """The last one of very many keys."""
+    """The duplicate is the last of very many keys."""
 
     def expected(count: int) -> str:
         keys = ",".join(f'"{number}":1' for number in range(count))
@@ -163,7 +163,7 @@ def test_a_doubled_key_is_found_in_one_pass() -> None:
 
 
 def test_hostile_bytes_raise_bad_payload_and_nothing_else() -> None:
-    """Whatever bytes an agent sends, the gate meets one error or a value."""
+    """Any bytes give either a value or `BadPayload`."""
     rng = random.Random(1)
     seed = b'{"a": [1, 2.5, null, "x"], "b": {"c": true}}'
     for _ in range(3_000):
@@ -182,7 +182,7 @@ def test_the_envelope_gives_back_exactly_what_was_sealed() -> None:
 
 @pytest.mark.parametrize("salt", [b"", b"short", bytes(SALT_BYTES + 1)])
 def test_a_salt_of_another_length_is_refused(salt: bytes) -> None:
-    """Where the salt ends must never depend on who sealed."""
+    """The salt has a fixed length, so that every reader finds the start of the content."""
     with pytest.raises(SealingError):
         seal(b"{}", salt)
 
@@ -217,7 +217,7 @@ def test_the_job_hash_changes_with_each_part(change: dict[str, Any]) -> None:
 
 
 def test_a_byte_cannot_move_from_one_part_into_the_next() -> None:
-    """Each part stands behind its length, so no two jobs share their bytes."""
+    """Each part has a length prefix, so different jobs never hash the same bytes."""
     moved = {**JOB, "payload": JOB["payload"] + b"j", "topic": "ob.deploy.prod"}
     assert job_hash(**moved) != job_hash(**JOB)
     assert join_framed(b"ab", b"c") != join_framed(b"a", b"bc")
@@ -225,5 +225,5 @@ def test_a_byte_cannot_move_from_one_part_into_the_next() -> None:
 
 
 def test_the_job_hash_is_pinned() -> None:
-    """Hashes stand in the log forever: another build must compute the same."""
+    """Hashes stay in the log forever, so every build must compute the same."""
     assert job_hash(**JOB) == "13595d3b92b53ec067e03c7be09c12e893e881bd713e250201a0206f6c014ba9"

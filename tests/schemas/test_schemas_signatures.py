@@ -52,7 +52,7 @@ def altered(headers: Headers, name: str, value: bytes) -> Headers:
 
 @BOTH
 def test_a_signed_record_names_its_principal(signer: Signer) -> None:
-    """All is well: no code, and who it was."""
+    """A valid signature gives no error code and names the signer."""
     signature_check = checked(signed(signer))
     assert signature_check.code is None
     assert signature_check.principal is not None
@@ -83,7 +83,7 @@ def test_an_altered_header_is_refused(signer: Signer, name: str) -> None:
 
 
 def test_another_principals_key_id_is_refused() -> None:
-    """Who claims somebody else's name does not hold their key."""
+    """A signer who claims another key id does not have that key."""
     claimed = altered(signed(AGENT), KEY_ID, b"person/rosa")
     assert checked(claimed).code == "bad_signature"
 
@@ -106,7 +106,7 @@ def test_headers_that_cannot_be_read_mean_unsigned(name: str, value: bytes) -> N
 
 @pytest.mark.parametrize("key_id", ["agent/nobody", "agent/", "agent", "", "/rosa", "root/rosa", "person/deployer"])
 def test_an_unknown_key_is_refused(key_id: str) -> None:
-    """Nobody enrolled, no kind of ours, or no name."""
+    """Covers signers who are not enrolled, unknown kinds, and empty names."""
     signature_check = checked(altered(signed(AGENT), KEY_ID, key_id.encode()))
     assert signature_check.code == "unknown_key"
     assert signature_check.principal is None
@@ -123,7 +123,7 @@ def test_a_stale_record_is_refused_but_known(signer: Signer) -> None:
 
 @BOTH
 def test_a_record_from_the_future_is_refused(signer: Signer) -> None:
-    """A signature made for later use ends as one made too early: five minutes of clock are forgiven, no more."""
+    """A record cannot be signed for later use. Five minutes of clock skew are tolerated, and no more."""
     assert checked(signed(signer), NOW_MS - AHEAD_MAX_MS).code is None
     assert checked(signed(signer), NOW_MS - AHEAD_MAX_MS - 1).code == "ahead"
 
@@ -144,6 +144,6 @@ def test_a_salt_follows_from_key_and_job(signer: HmacKey | Ed25519Signer) -> Non
 
 @pytest.mark.parametrize("text", ["", "not base64!", base64.b64encode(bytes(31)).decode(), "AAAA"])
 def test_a_bad_public_key_is_refused_with_what_to_do(text: str) -> None:
-    """Before it is trusted, not when it is first used."""
+    """It is refused when it is parsed, not when it is first used."""
     with pytest.raises(BadInput, match="base64"):
         parse_public_key(text)

@@ -38,12 +38,12 @@ class OneKey(LeafKeyring):
 
 
 def changed(**fields: object) -> Sealed:
-    """The envelope with something else in it."""
+    """Return the test envelope with some fields replaced."""
     return msgspec.structs.replace(seal_with(LEAF, CONTENT, SALT, KEY_ID), **fields)
 
 
 def flipped(content: bytes, at: int) -> bytes:
-    """One bit is another one."""
+    """Return the content with one bit flipped."""
     return content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
 
 
@@ -62,8 +62,8 @@ def test_the_same_is_sealed_to_the_same_bytes() -> None:
     assert seal_with(LEAF, CONTENT, SALT, KEY_ID, "e1") == seal_with(LEAF, CONTENT, SALT, KEY_ID, "e1")
 
 
-def test_nothing_else_meets_a_nonce_again() -> None:
-    """Other content, salt, event or key: another nonce, so that no two ciphertexts of one key can be compared."""
+def test_a_nonce_is_never_reused_for_other_input() -> None:
+    """Another content, salt, event or key gives another nonce, so ciphertexts under one key cannot be compared."""
     envelopes = [
         seal_with(leaf, content, salt, KEY_ID, event)
         for leaf in (LEAF, bytes(32))
@@ -76,7 +76,7 @@ def test_nothing_else_meets_a_nonce_again() -> None:
 
 @pytest.mark.parametrize("at", range(0, len(CONTENT) + OVERHEAD_BYTES, 7))
 def test_no_bit_of_the_bytes_can_be_changed(at: int) -> None:
-    """Of salt, content and tag."""
+    """This covers salt, content and tag."""
     sealed = seal_with(LEAF, CONTENT, SALT, KEY_ID)
     with pytest.raises(SealingError, match="was changed"):
         open_with(LEAF, changed(content=flipped(sealed.content, at)))
@@ -95,13 +95,13 @@ def test_no_bit_of_the_bytes_can_be_changed(at: int) -> None:
     ],
 )
 def test_an_envelope_is_bound_to_what_it_says(altered: Callable[[], Sealed], expected: str) -> None:
-    """Key id, nonce and algorithm belong to it: an envelope put under another name does not open with the right key."""
+    """Key id, nonce and algorithm are authenticated. If one is changed, even the right key cannot decrypt it."""
     with pytest.raises(SealingError, match=expected):
         open_with(LEAF, altered())
 
 
 def test_another_key_opens_nothing() -> None:
-    """The key of another job of the same unit is another key."""
+    """Decrypting with the wrong key raises an error."""
     with pytest.raises(SealingError, match="encrypted with another key"):
         open_with(bytes(32), seal_with(LEAF, CONTENT, SALT, KEY_ID))
 
@@ -125,8 +125,8 @@ def test_a_salt_has_its_length(keys: OneKey | NoKeyring) -> None:
 
 @pytest.mark.parametrize("agent", ["support", "a/b", "a%2Fb", "%", "a/../b", "\u00e9\u4e2d", "quarantine", "2026-11"])
 @pytest.mark.parametrize("tenant", ["default", "t/x"])
-def test_a_name_says_what_it_was_made_from(tenant: str, agent: str) -> None:
-    """Whatever an agent is called: no two agents share a name, and a name is read back as it was made."""
+def test_a_key_id_round_trips(tenant: str, agent: str) -> None:
+    """This holds for any agent name, so no two agents share a key id."""
     job = job_key(tenant, agent, NOVEMBER_MS, "job-1")
     assert parse_key_id(job.text) == job == KeyId(tenant, agent, "2026-11", job_digits("job-1"))
     held = quarantine_key(job, "request-1")
@@ -153,8 +153,8 @@ def test_a_name_says_what_it_was_made_from(tenant: str, agent: str) -> None:
         "t/" + "a" * 1_000 + "/2026-11/0123456789",
     ],
 )
-def test_a_name_is_written_in_one_way_only(text: str) -> None:
-    """What is written otherwise names no key: one unit under two names could be erased by one and read by the other."""
+def test_a_key_id_has_one_spelling(text: str) -> None:
+    """With two spellings, a key could be erased under one and still be read under the other."""
     with pytest.raises(SealingError, match="is not a key id"):
         parse_key_id(text)
 
@@ -169,8 +169,8 @@ def test_a_month_is_that_of_the_time_given(at_ms: int, month: str) -> None:
 
 
 @pytest.mark.parametrize("at_ms", [10**18, -(10**18)])
-def test_what_is_no_time_has_no_month(at_ms: int) -> None:
-    """A clock that says nothing sensible is named."""
+def test_a_timestamp_out_of_range_has_no_month(at_ms: int) -> None:
+    """The error points to the clock."""
     with pytest.raises(SealingError, match="check the clock"):
         to_month(at_ms)
 

@@ -29,7 +29,7 @@ def punctured(nodes: dict[str, bytes], digits: str) -> dict[str, bytes]:
 
 
 def test_a_leaf_is_the_function_of_the_paper() -> None:
-    """The key at ten digits is the root's seed led through one HMAC a digit: a second reading of the definition."""
+    """The expected key is computed from the definition: one HMAC per digit, starting from the root's seed."""
     expected = SEED
     for digit in "00f13a9e5c":
         expected = hmac.new(expected, b"sluicegate.tree.v1" + bytes([int(digit, 16)]), hashlib.sha256).digest()
@@ -51,8 +51,8 @@ def test_exactly_the_punctured_leaves_are_gone(seed: int) -> None:
     assert len(nodes) <= len(gone) * SEEDS_PER_PUNCTURE_MAX
 
 
-def test_nothing_that_stays_gives_what_is_gone() -> None:
-    """No seed that stays lies on the way to the punctured leaf, and none is the beginning of another one."""
+def test_no_remaining_seed_derives_the_punctured_leaf() -> None:
+    """No remaining node is on the path to the leaf, and neither the root's seed nor the leaf's key remains."""
     digits = "0123456789"
     nodes = punctured({ROOT: SEED}, digits)
     assert len(nodes) == SEEDS_PER_PUNCTURE_MAX
@@ -62,7 +62,7 @@ def test_nothing_that_stays_gives_what_is_gone() -> None:
 
 
 def test_puncturing_again_changes_nothing() -> None:
-    """What is gone cannot go again."""
+    """A leaf can be removed only once."""
     nodes = punctured({ROOT: SEED}, "abcdef0123")
     assert puncture(nodes, "abcdef0123") is None
 

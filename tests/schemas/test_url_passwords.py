@@ -41,7 +41,7 @@ USES: dict[str, Callable[[str], Any]] = {
 
 @pytest.mark.parametrize("use", USES)
 def test_no_password_is_shown(use: str, caplog: pytest.LogCaptureFixture) -> None:
-    """Nor a part of one, which a parser took for a host or a port."""
+    """This includes a part of a password that a parser mistook for a host or a port."""
     caplog.set_level(logging.INFO)
     for url in URLS:
         try:

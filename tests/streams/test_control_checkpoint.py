@@ -1,4 +1,4 @@
-"""A start goes on from the local checkpoint of the control state, unless there is any doubt about it."""
+"""A process starts from its local checkpoint of the control state, unless the checkpoint cannot be trusted."""
 
 from __future__ import annotations
 
@@ -114,8 +114,8 @@ def test_a_restart_folds_only_what_is_new(
     assert read(checkpoint_world).without_earlier_documents() == state
 
 
-def test_a_checkpoint_in_doubt_is_ignored(checkpoint_world: CheckpointWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever can write the run folder, but has no secret of this host, cannot lift a pause."""
+def test_an_untrusted_checkpoint_is_ignored(checkpoint_world: CheckpointWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An attacker who can write the run folder, but lacks this host's secrets, cannot lift a pause."""
     checkpoint_world.operator.command("pause", "everything", None)
     state = checkpoint_world.folding().read_current()
     path, last = checkpoint_world.folding().path, checkpoint_world.folding().load()[1]
@@ -166,7 +166,7 @@ def test_a_run_folder_that_cannot_be_written_is_only_slower(checkpoint_world: Ch
 
 
 def test_a_restart_keeps_the_history_and_answers_the_last_command(checkpoint_world: CheckpointWorld) -> None:
-    """The web UI still says who paused, and a gate that ended before its answer was in the log gives it now."""
+    """The web UI still shows who paused. A gate that exited before its acknowledgement was logged writes it now."""
     command_id = checkpoint_world.operator.command("pause", "everything", "a drill")
     checkpoint_world.read_as_process(CommandHistory())
     history, answered = CommandHistory(), list[Record]()
@@ -178,7 +178,7 @@ def test_a_restart_keeps_the_history_and_answers_the_last_command(checkpoint_wor
 
 
 def test_a_reader_has_every_login_that_the_desk_has_written(checkpoint_world: CheckpointWorld) -> None:
-    """Before its first answer, and after a restart."""
+    """It has them in its first state, and also after a restart."""
     signer = keys.load_service_signer(checkpoint_world.settings, "desk")
     with closing(Publisher(checkpoint_world.settings, "desk")) as publisher:
         for count, subject in enumerate(("u-1", "u-2"), 1):

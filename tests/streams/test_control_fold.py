@@ -1,4 +1,4 @@
-"""Stops and revocations in the fold of commands: what they cover, how long, and that every process agrees."""
+"""Stops and revocations in the control state: what they cover, for how long, and that every process agrees."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_a_stop_pauses_its_scope_until_it_is_resumed(log: ControlLog) -> None:
 
 
 def test_a_stop_covers_what_was_started_before_it_and_nothing_after(log: ControlLog) -> None:
-    """An attempt that was started after the scope was resumed is none of the stop's business."""
+    """An attempt that starts after the stop is not affected by it."""
     log.send_command("pause", "agent:other")
     started_under = log.state.offset
     command_id = log.send_command("stop", "tag:prod", reason="drill")
@@ -74,8 +74,8 @@ def test_a_stop_covers_only_its_scope(log: ControlLog) -> None:
     assert log.state.find_stops_after(-1, "other", *JOB[1:]) == ()
 
 
-def test_every_stop_of_a_scope_is_answered_for_itself(log: ControlLog) -> None:
-    """A second stop does not take the first one's place: whoever sent each waits for its answer."""
+def test_every_stop_of_a_scope_is_kept(log: ControlLog) -> None:
+    """A second stop does not replace the first, because each sender waits for its own answer."""
     first, second = log.send_command("stop"), log.send_command("stop")
     assert [stop.command_id for stop in log.state.find_stops_after(-1, *JOB)] == [first, second]
 
@@ -94,7 +94,7 @@ def test_stops_are_forgotten_by_later_commands_after_48_hours() -> None:
 
 
 def test_no_stop_of_a_burst_is_dropped() -> None:
-    """A worker may meet them all at once: one too many is refused aloud, and what it names is paused all the same."""
+    """A worker may read them all at once. One too many is refused with an error, but its scope is still paused."""
     log = ControlLog()
     for number in range(STOPS_MAX):
         log.send_command("stop", f"job:deployer/j{number}")
@@ -106,8 +106,8 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
 
 
 @pytest.mark.parametrize(("scope", "kept"), [("everything", 1), ("job:deployer/j0", STOPS_MAX)])
-def test_a_stop_that_covers_earlier_ones_finds_room(scope: str, kept: int) -> None:
-    """The switch for everything always works: it reaches every attempt that those in whose place it stands reached."""
+def test_a_stop_that_covers_earlier_ones_replaces_them_at_the_limit(scope: str, kept: int) -> None:
+    """So a stop of everything always works. It covers every attempt that the replaced stops covered."""
     stops = tuple(Stop(str(number), f"job:deployer/j{number}", number, 0, "", None) for number in range(STOPS_MAX))
     actual = add_stop(stops, Stop("last", scope, STOPS_MAX, 0, "", None))
     assert actual is not None
@@ -131,7 +131,7 @@ def test_a_stop_that_covers_earlier_ones_finds_room(scope: str, kept: int) -> No
     ],
 )
 def test_a_snapshot_is_what_its_digest_says(lie: dict[str, str]) -> None:
-    """Anything else is refused at publication, and takes no honest one's place."""
+    """A mismatch is refused at publication and does not block the valid snapshot."""
     log = ControlLog()
     log.terms["a"] = SnapshotTerms()
     log.publish("a", **lie)
@@ -143,7 +143,7 @@ def test_a_snapshot_is_what_its_digest_says(lie: dict[str, str]) -> None:
 
 
 def test_another_version_of_the_name_does_not_block_the_true_one() -> None:
-    """Whose word for the version is false names what nobody can activate; the true name stands beside it."""
+    """A snapshot with a wrong version cannot be activated. The correct name can still be published."""
     log = ControlLog()
     log.terms.update(
         a=SnapshotTerms(snapshot_name=snapshot_name("a")), lie=SnapshotTerms(snapshot_name=snapshot_name("a"))
@@ -161,7 +161,7 @@ def test_another_version_of_the_name_does_not_block_the_true_one() -> None:
 
 
 def test_an_activation_names_its_snapshot_by_name_and_digest() -> None:
-    """A name that is another's tells those who read the log, or agree, of something else."""
+    """A wrong name would mislead those who read the log or sign off."""
     log = ControlLog(a=SnapshotTerms(), b=SnapshotTerms())
     for given in (snapshot_name("b"), "a:000000", None):
         log.activate("a", policy_snapshot=given)
@@ -169,7 +169,7 @@ def test_an_activation_names_its_snapshot_by_name_and_digest() -> None:
 
 
 def test_an_activation_names_what_it_replaces() -> None:
-    """Of two operators who looked at the same state one comes first; the other is told to look again."""
+    """If two operators activate from the same state, the first wins and the second is refused as `stale_previous`."""
     log = ControlLog(a=SnapshotTerms(), b=SnapshotTerms(), c=SnapshotTerms())
     log.activate("a", previous=snapshot_name("b"))
     assert log.refused() == "stale_previous"
@@ -182,7 +182,7 @@ def test_an_activation_names_what_it_replaces() -> None:
 
 
 def test_nothing_is_activated_over_what_this_build_cannot_read() -> None:
-    """Whose word the active bundle asks for is unknown, so that nobody's word would be asked for."""
+    """The active bundle's sign-off requirements are unknown, so an activation could bypass them."""
     log = ControlLog(a=SnapshotTerms(), b=SnapshotTerms())
     log.activate("a")
     log.terms["a"] = None
@@ -194,7 +194,7 @@ def test_nothing_is_activated_over_what_this_build_cannot_read() -> None:
 
 
 def test_a_revocation_voids_the_grants_before_it_and_no_later_ones(log: ControlLog) -> None:
-    """It names its command and who gave it; nothing is paused."""
+    """The revocation names its command and its signer. Nothing is paused."""
     granted_under = log.state.offset
     command_id = log.send_command("revoke", "job:deployer/j1", reason="leaked")
     revocation = log.state.find_revocation(granted_under, *JOB)
@@ -206,7 +206,7 @@ def test_a_revocation_voids_the_grants_before_it_and_no_later_ones(log: ControlL
 
 
 def test_a_resume_does_not_bring_a_revoked_grant_back(log: ControlLog) -> None:
-    """What is void stays void."""
+    """A revocation is permanent."""
     log.send_command("revoke")
     log.send_command("resume")
     assert log.state.find_revocation(-1, *JOB) is not None
@@ -217,7 +217,7 @@ def _revocations(count: int) -> tuple[Revocation, ...]:
 
 
 def test_an_old_revocation_voids_more_and_never_less() -> None:
-    """After 8 days it is one of everything at the same offset: an older grant of anybody is void."""
+    """After 8 days its scope widens to everything, at the same offset, so every older grant is void."""
     young = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS)
     old = compact_revocations(_revocations(2), REVOCATIONS_RETENTION_MS + 1)
     assert [revocation.scope for revocation in young] == ["agent:x", "agent:x"]
@@ -226,7 +226,7 @@ def test_an_old_revocation_voids_more_and_never_less() -> None:
 
 
 def test_too_many_revocations_void_more_and_never_less() -> None:
-    """The oldest become one of everything; their number is bounded."""
+    """The oldest are merged into one revocation of everything, which bounds their number."""
     kept = compact_revocations(_revocations(REVOCATIONS_MAX + 3), 0)
     assert (len(kept), kept[0].scope, kept[0].offset) == (REVOCATIONS_MAX + 1, "everything", 2)
     assert compact_revocations(_revocations(REVOCATIONS_MAX), 0)[0].scope == "agent:x"
@@ -236,7 +236,7 @@ def test_too_many_revocations_void_more_and_never_less() -> None:
 
 
 def test_an_id_is_used_up_by_a_refused_command(log: ControlLog) -> None:
-    """Those who cannot tell whether an activation is accepted still agree that its id is used."""
+    """Readers that cannot tell whether an activation was accepted still agree that its id is used."""
     log.activate("nothing", command_id="once")
     assert log.refused() == "unknown_snapshot"
     log.send_command("pause", command_id="once")
@@ -244,8 +244,8 @@ def test_an_id_is_used_up_by_a_refused_command(log: ControlLog) -> None:
     assert log.state.pauses == log.blind.pauses == ()
 
 
-def test_a_copy_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
-    """No hour lets an old pause in again, and ids do not pile up."""
+def test_a_replay_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
+    """A replayed pause is refused at any age, and old ids are evicted."""
     record = log.write(
         OLGA, COMMANDS, "everything", Command(command_id="p", kind="pause", scope="everything", by=OLGA.key_id)
     )
@@ -258,18 +258,18 @@ def test_a_copy_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
 
 @pytest.mark.parametrize(("kind", "signer"), [("sign_off", OLGA), ("break_glass", OLGA), ("pause", PEOPLE["ken"])])
 def test_each_kind_has_its_signers(kind: str, signer: Any) -> None:
-    """Operators neither agree nor break the glass; people command nothing else."""
+    """Operators cannot send `sign_off` or `break_glass`. Reviewers can send no other command."""
     log = ControlLog(a=SnapshotTerms(persons=persons(ken=("boss",))))
     log.activate("a")
     log.send_command(kind, signer=signer, reason="x")
     assert log.refused() == "wrong_signer"
 
 
-# --- those who fold without bundles
+# --- readers that do not load bundles
 
 
 def test_the_shortest_lease_of_all_activations_is_known_without_bundles() -> None:
-    """A worker cannot tell which activation holds, so it gives signs of life for the shortest lease of all."""
+    """A worker cannot tell which activation was accepted, so it sends heartbeats for the shortest lease of all."""
     log = ControlLog(a=SnapshotTerms(sign_off_people=1), bad=None)
     assert log.blind.lease_sec == 30
     log.activate("a", settings='{"attempt_lease_sec":60}')
@@ -286,8 +286,8 @@ SIGNERS: dict[str, Any] = {"olga": OLGA, "rex": REX, "ken": PEOPLE["ken"], "rosa
 
 
 @pytest.mark.parametrize("seed", range(scale_tries(300)))
-def test_who_folds_without_bundles_reaches_the_same_pauses_stops_and_revocations(seed: int) -> None:
-    """Whatever is activated, agreed to or refused, with ids used twice and days in between."""
+def test_a_reader_without_bundles_has_the_same_pauses_stops_and_revocations(seed: int) -> None:
+    """Random activations, sign-offs and refusals, with reused ids and gaps of days."""
     rng = random.Random(seed)
     people = persons(ken=("boss",), rosa=("boss",))
     terms = SnapshotTerms(sign_off_people=1, break_glass_role="boss", break_glass_sec_max=60, persons=people)

@@ -1,4 +1,4 @@
-"""Whoever may publish signs what they like; everybody who folds control goes on."""
+"""A publisher can sign any content, so an invalid snapshot must not crash the readers of control."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _deep(levels: int) -> dict[str, Any]:
 
 @pytest.mark.parametrize("documents", ["", "[" * 100_000, '{"a":' * 2_000, "null", "1" * 5_000, '{"\\ud800":1}', "[1]"])
 def test_a_snapshot_that_cannot_be_read_has_no_terms(documents: str) -> None:
-    """However it fails, an activation of it is refused and nothing ends."""
+    """However the parsing fails, no exception escapes, and an activation of the snapshot is refused."""
     digest = hashlib.sha256(documents.encode()).hexdigest()
     assert load_snapshot_terms(Snapshot("v1:x", digest, documents, 0)) is None
 
@@ -47,7 +47,7 @@ def test_a_snapshot_that_cannot_be_read_has_no_terms(documents: str) -> None:
     ],
 )
 def test_a_snapshot_whose_digest_is_right_and_whose_content_is_not_has_no_terms(documents: dict[str, Any]) -> None:
-    """What no publisher of ours would have sent."""
+    """Our own publisher would never send these documents."""
     digest = compute_snapshot_digest(documents)
     assert load_snapshot_terms(Snapshot("v1:x", digest, json.dumps(documents), 0)) is None
 

@@ -1,4 +1,4 @@
-"""What reads control and writes transactions beside the engine, on a real broker."""
+"""The control reader and the transactor, on a real broker."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_nothing_is_judged_before_the_first_full_read(kafka_tenant: KafkaTenant,
 def test_a_long_first_read_is_waited_for(
     kafka_tenant: KafkaTenant, reader: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Logins make the topic grow. While the reader gets on, it may take longer than one wait."""
+    """Logins make the topic long. While the reader makes progress, it may take longer than one timeout."""
     read: list[Record] = []
 
     def slowly(state: State, record: Record) -> None:
@@ -103,7 +103,7 @@ def test_a_long_first_read_is_waited_for(
 
 
 def test_quiet_topics_stay_fresh(reader: Make) -> None:
-    """Without any command ever the state is confirmed again and again."""
+    """Even without commands, the state is confirmed regularly."""
     control_reader = reader(age_ms_max=500)
     assert control_reader.current() == ()
     confirmed = control_reader._fresh_until
@@ -112,8 +112,8 @@ def test_quiet_topics_stay_fresh(reader: Make) -> None:
     assert control_reader.age_ms < 500
 
 
-def test_a_command_holds_within_the_control_age(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """An answer to a question that is asked later than the control age knows the command."""
+def test_a_command_applies_within_the_control_age(kafka_tenant: KafkaTenant, reader: Make) -> None:
+    """A call to `current` made more than the control age after a command includes that command."""
     control_reader = reader(age_ms_max=5_000)
     control_reader.current()
     _command(kafka_tenant, "pause")
@@ -125,7 +125,7 @@ def test_a_command_holds_within_the_control_age(kafka_tenant: KafkaTenant, reade
 
 
 def test_a_renewed_state_has_what_was_written_before_it_was_asked_for(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """`current` may be as old as the control age; who must know the newest command asks for it."""
+    """`current` may be as old as the control age. `refresh` always includes the newest command."""
     control_reader = reader(age_ms_max=60_000)
     assert control_reader.current() == ()
     _command(kafka_tenant, "pause")
@@ -133,7 +133,7 @@ def test_a_renewed_state_has_what_was_written_before_it_was_asked_for(kafka_tena
 
 
 def test_commands_in_a_transaction_do_not_hold_the_reader_up(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """A transaction's marker is an offset that no record shows; the reader is past it all the same."""
+    """A transaction marker takes an offset that has no record. The reader still reaches the end."""
     transactor = Transactor(kafka_tenant.connection("admin"), "test-control", tenant=kafka_tenant.tenant)
     transactor.commit([OutputRecord(SNAPSHOTS, b"s1", b"s1"), OutputRecord(COMMANDS, b"everything", b"activate s1")])
     assert reader().current() == ("s1", "activate s1")
@@ -154,7 +154,7 @@ def test_a_snapshot_that_has_not_arrived_is_waited_for(kafka_tenant: KafkaTenant
 def test_a_broker_that_does_not_answer_makes_control_stale(
     kafka_tenant: KafkaTenant, reader: Make, proxy: Proxy
 ) -> None:
-    """Who cannot ask for the end of the commands may not judge: first it waits, then it says so."""
+    """A reader that cannot fetch the end offset first waits and then raises `StaleControl`."""
     through = {**kafka_tenant.connection("gate"), "bootstrap.servers": proxy.address}
     control_reader = reader(connection=through, age_ms_max=500, wait_sec_max=1.5)
     assert control_reader.current() == ()
@@ -167,8 +167,8 @@ def test_a_broker_that_does_not_answer_makes_control_stale(
     assert control_reader.current() == ()
 
 
-def test_each_command_is_acknowledged_once_it_holds(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """Of the commands that were there at the start only the last is acknowledged, of the later ones each, in order."""
+def test_each_command_is_acknowledged_once_it_applies(kafka_tenant: KafkaTenant, reader: Make) -> None:
+    """Of the commands that exist at startup, only the last is acknowledged. Each later one is, in order."""
 
     def acknowledge(state: State, record: Record) -> OutputRecord:
         return OutputRecord("job.decisions", b"gate/0", b"%d %d" % (record.offset, len(state)))
@@ -185,7 +185,7 @@ def test_each_command_is_acknowledged_once_it_holds(kafka_tenant: KafkaTenant, r
 
 
 def test_deleted_commands_end_the_reader(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """A log of commands that does not begin at its beginning may hide a pause: nothing is judged on it."""
+    """A truncated log of commands may hide a pause, so the reader raises an error."""
     _command(kafka_tenant, "pause")
     admin = AdminClient(dict(kafka_tenant.connection("admin")))
     name = to_kafka_name(kafka_tenant.tenant, COMMANDS)
@@ -195,8 +195,8 @@ def test_deleted_commands_end_the_reader(kafka_tenant: KafkaTenant, reader: Make
         reader().current()
 
 
-def test_a_reader_that_ends_wakes_who_waits(kafka_tenant: KafkaTenant, reader: Make) -> None:
-    """Stopping a process does not wait for control that will not come."""
+def test_stopping_a_reader_wakes_its_waiters(kafka_tenant: KafkaTenant, reader: Make) -> None:
+    """A process that stops does not wait for a control state that will never come."""
     _command(kafka_tenant, "activate s1")
     control_reader = reader()
     raised: list[Exception] = []
@@ -215,7 +215,7 @@ def test_a_reader_that_ends_wakes_who_waits(kafka_tenant: KafkaTenant, reader: M
 
 
 def test_asking_for_fresh_control_costs_little(reader: Make) -> None:
-    """It is asked before each record, so it must be a look at the clock and not a question to the broker."""
+    """`current` is called before each record, so it must only read the clock and not call the broker."""
     control_reader = reader(age_ms_max=5_000)
     control_reader.current()
     look = min(_timed(time.monotonic) for _ in range(20))
@@ -260,8 +260,8 @@ def test_records_and_offsets_are_written_together(kafka_tenant: KafkaTenant, tra
     assert committed.offset == 5
 
 
-def test_the_younger_transactor_fences_the_elder(kafka_tenant: KafkaTenant, transactor: Transactor) -> None:
-    """Two workers of one name: the elder can write nothing more."""
+def test_the_newer_transactor_fences_the_older(kafka_tenant: KafkaTenant, transactor: Transactor) -> None:
+    """Of two workers with one name, the older can no longer write."""
     transactor.commit([OutputRecord(STARTS, b"a", b"1")])
     younger = _transactor(kafka_tenant)
     with pytest.raises(ProducerFenced, match="another process uses the name"):
@@ -272,8 +272,8 @@ def test_the_younger_transactor_fences_the_elder(kafka_tenant: KafkaTenant, tran
     assert [record.value for record in kafka_tenant.read(STARTS, 2)] == [b"1", b"2"]
 
 
-def test_what_the_rights_forbid_is_not_written(transactor: Transactor, kafka_tenant: KafkaTenant) -> None:
-    """A worker that writes a decision is told that it may not, and nothing of the transaction is in the log."""
+def test_what_the_acls_forbid_is_not_written(transactor: Transactor, kafka_tenant: KafkaTenant) -> None:
+    """A worker that writes a decision gets `NotPermitted`, and nothing of the transaction is in the log."""
     for _ in range(2):  # the second time the producer knows the topic, and refuses the call itself
         with pytest.raises(NotPermitted):
             transactor.commit([OutputRecord(STARTS, b"a", b"1"), OutputRecord("job.decisions", b"a", b"forged")])
@@ -282,7 +282,9 @@ def test_what_the_rights_forbid_is_not_written(transactor: Transactor, kafka_ten
     assert kafka_tenant.read("job.decisions", 0) == []
 
 
-def test_an_offset_of_a_stranger_aborts_the_whole(transactor: Transactor, kafka_tenant: KafkaTenant) -> None:
+def test_an_offset_commit_by_a_former_member_aborts_the_transaction(
+    transactor: Transactor, kafka_tenant: KafkaTenant
+) -> None:
     """A member that has lost its place in the group commits nothing: neither offsets nor records."""
     group = {
         **kafka_tenant.connection("worker.default"),
@@ -311,7 +313,7 @@ def test_a_record_above_the_limit_is_refused_before_anything_is_written(transact
 
 @pytest.mark.parametrize("cut", [True, False], ids=["connection lost", "timed out"])
 def test_a_late_commit_does_not_commit_half_of_the_next(kafka_tenant: KafkaTenant, proxy: Proxy, cut: bool) -> None:
-    """Librdkafka repeats a commit without saying so. The first request arrives during the next transaction."""
+    """Librdkafka retries a commit silently. The first request then arrives during the next transaction."""
     through = {**kafka_tenant.connection("worker.default"), "bootstrap.servers": proxy.address}
     name = to_kafka_name(kafka_tenant.tenant, "worker.default.0")
     transactor = Transactor(through, name, tenant=kafka_tenant.tenant, options={"socket.timeout.ms": 1_000})
@@ -332,14 +334,14 @@ def test_a_late_commit_does_not_commit_half_of_the_next(kafka_tenant: KafkaTenan
     assert [record.value for record in kafka_tenant.read(STARTS, 2)] == [b"1", b"2"]
 
 
-def test_a_wrong_password_is_told_at_once(kafka_tenant: KafkaTenant) -> None:
-    """Whoever connects learns that the login is refused, and by which name."""
+def test_a_wrong_password_is_reported_at_once(kafka_tenant: KafkaTenant) -> None:
+    """The error names the refused login."""
     with pytest.raises(LoginRefused, match=r"worker\.default"):
         _transactor(kafka_tenant, **{"sasl.password": "wrong"})
 
 
-def test_a_broker_that_is_not_there_is_told_with_its_address() -> None:
-    """Nothing listens: the text names the address."""
+def test_an_unreachable_broker_is_reported_with_its_address() -> None:
+    """Nothing listens on that port."""
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1"):
         await_broker({"bootstrap.servers": "127.0.0.1:1"}, wait_sec=0.1)
 
@@ -353,6 +355,6 @@ def test_a_broker_that_is_not_there_is_told_with_its_address() -> None:
         ("SaslAuthenticateRequest failed: Local: Timed out", False),
     ],
 )
-def test_a_login_that_was_lost_on_its_way_is_not_refused(text: str, refused: bool) -> None:
-    """Under load a connection ends during its handshake; that is no wrong password."""
+def test_an_interrupted_handshake_is_not_a_refused_login(text: str, refused: bool) -> None:
+    """Under load, a connection can close during its handshake. That is not a wrong password."""
     assert is_login_refused(KafkaError(KafkaError._AUTHENTICATION, text)) is refused

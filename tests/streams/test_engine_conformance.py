@@ -1,4 +1,4 @@
-"""What both engines promise a step; each rule runs in memory and on Kafka."""
+"""What both engines guarantee to a step. Each test runs in memory and on Kafka."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def world(request: pytest.FixtureRequest) -> Iterator[World]:
     found.close()
 
 
-class _Once:
-    """A step that runs another one, but raises at its n-th call."""
+class _FailingStep:
+    """A step that runs `counting_step`, but raises at its n-th call."""
 
     def __init__(self, at: int) -> None:
         self.at = at
@@ -49,7 +49,7 @@ class _Once:
 
 
 class _Stale:
-    """A control that goes stale at the n-th question."""
+    """A control source that goes stale at the n-th call."""
 
     def __init__(self, at: int) -> None:
         self.at = at
@@ -61,8 +61,8 @@ class _Stale:
             raise StaleControl("control is stale")
 
 
-def test_inputs_of_a_key_are_met_in_order_and_share_one_state(world: World) -> None:
-    """A key's state is one over all inputs, and each partition is met in its order."""
+def test_inputs_of_a_key_are_processed_in_order_and_share_one_state(world: World) -> None:
+    """All input topics share one state per key, and each partition is processed in order."""
     for number in range(60):
         world.produce((REQUESTS, VERDICTS, FIRED)[number % 3], b"key-%d" % (number % 5), b"%d" % number)
     world.start()
@@ -91,7 +91,7 @@ def test_a_failing_step_leaves_nothing_behind(world: World) -> None:
     """What the step raises ends the engine; the outputs, state and offsets of its transaction never appear."""
     for number in range(20):
         world.produce(REQUESTS, b"key-%d" % (number % 3), b"%d" % number)
-    world.start(_Once(13))
+    world.start(_FailingStep(13))
     assert isinstance(world.failure(), ArithmeticError)
     world.start()
     assert_exactly_once(world.outputs(EVENTS, 20), 20)
@@ -115,7 +115,7 @@ def test_stale_control_ends_the_engine_before_it_commits(world: World) -> None:
 
 
 def test_state_comes_back_from_the_log(world: World) -> None:
-    """An engine that lost its disk knows what it knew: the state is in the changelog, and readable to its login."""
+    """An engine that lost its disk restores its state from the changelog, which its login may read."""
     for number in range(12):
         world.produce(REQUESTS, b"key-%d" % (number % 3), b"%d" % number)
     world.start()
@@ -129,7 +129,7 @@ def test_state_comes_back_from_the_log(world: World) -> None:
 
 
 def _state_step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
-    """Does with the state what the value says, and answers with what it then finds."""
+    """Apply the operation in the record's value to the state, and output the entry's value afterwards."""
     verb, _, rest = record.value.decode().partition(" ")
     name, _, value = rest.partition("=")
     if verb == "set":
@@ -158,8 +158,8 @@ def test_absent_empty_and_deleted_entries_differ(world: World) -> None:
     assert _answers(world, 7)[5:] == [b"found ", b"absent"]
 
 
-def test_no_choice_of_keys_and_names_lets_two_entries_meet(world: World) -> None:
-    """Keys are chosen by whoever writes an input; entries of different keys are different."""
+def test_no_choice_of_keys_and_names_makes_two_entries_collide(world: World) -> None:
+    """Writers choose the keys, so entries of different keys must never collide."""
     world.produce(REQUESTS, b"a|b", b"set c=1")
     world.start(_state_step)
     world.outputs(EVENTS, 1)
@@ -168,8 +168,8 @@ def test_no_choice_of_keys_and_names_lets_two_entries_meet(world: World) -> None
     assert sorted(_answers(world, 5)) == [b"absent"] * 4 + [b"found 1"]
 
 
-def test_a_record_delivered_twice_is_met_twice(world: World) -> None:
-    """The engine does not guess which records are the same; that is the step's judgement."""
+def test_a_record_delivered_twice_is_processed_twice(world: World) -> None:
+    """The engine does not deduplicate. That is the step's job."""
     for _ in range(2):
         world.produce(REQUESTS, b"key", b"same", (("id", b"1"),))
     world.start()
@@ -189,8 +189,8 @@ def test_an_open_transaction_on_one_input_delays_no_other(world: World) -> None:
     assert bodies(world.outputs(EVENTS, 21))[b"key"][-1]["value"] == "held back"
 
 
-def test_an_aborted_record_is_never_met(world: World) -> None:
-    """What a writer took back was never there."""
+def test_an_aborted_record_is_never_processed(world: World) -> None:
+    """The engine reads committed records only."""
     world.open_transaction(REQUESTS, b"key", b"taken back")(False)
     world.produce(REQUESTS, b"key", b"said")
     world.start()
@@ -198,7 +198,7 @@ def test_an_aborted_record_is_never_met(world: World) -> None:
 
 
 def test_instances_share_the_work_and_take_over_from_each_other(world: World) -> None:
-    """Whichever instance meets a key, its state is the same; one that ends cleanly has committed all it did."""
+    """A key has the same state on every instance. An instance that stops cleanly has committed all its work."""
     world.start(instance="0")
     for number in range(30):
         world.produce(REQUESTS, b"key-%d" % (number % 10), b"%d" % number)
@@ -212,7 +212,7 @@ def test_instances_share_the_work_and_take_over_from_each_other(world: World) ->
 
 @pytest.mark.parametrize("size", [RECORD_BYTES_MAX + 1, 2 * RECORD_BYTES_MAX])
 def test_an_output_above_its_limit_is_refused_before_it_is_produced(world: World, size: int) -> None:
-    """The engine ends instead of handing the broker what it would refuse after the fact."""
+    """The engine exits before it sends a record that the broker would refuse."""
     world.produce(REQUESTS, b"key", b"value")
     world.start(lambda *_: [OutputRecord(EVENTS, b"", b"x" * size)])
     assert isinstance(world.failure(), RecordTooLarge)

@@ -44,7 +44,7 @@ def _effects() -> int:
 
 @pytest.mark.parametrize("fault", ["crash", "stale_control", "rebalance", "clock_jump"])
 def test_a_fault_between_any_two_effects_loses_and_doubles_nothing(fault: Fault) -> None:
-    """Wherever an engine is struck, its transaction is whole or absent; after it goes on, each input counted once."""
+    """Wherever the fault occurs, the transaction is atomic, and each input is counted once after recovery."""
     for at in range(_effects()):
         faults = Faults(script={at: fault})
         log = _log()
@@ -69,20 +69,20 @@ def _storm(seed: int) -> tuple[list[Record], int, Faults]:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_many_faults_at_once_lose_and_double_nothing(seed: int) -> None:
-    """Crashes, rebalances, stale control, jumping clocks, late and doubled records, topics met in any order."""
+    """Crashes, rebalances, stale control, clock jumps, late and duplicate records, and topics in any order."""
     records, inputs, faults = _storm(seed)
     assert {fault for _, fault in faults.struck} >= {"crash", "rebalance"}
     assert_exactly_once(records, inputs)
 
 
-def test_a_seed_says_everything() -> None:
+def test_a_seed_determines_the_run() -> None:
     """Two runs with one seed give the same bytes; another seed gives others."""
     assert _storm(1)[0] == _storm(1)[0]
     assert _storm(1)[0] != _storm(2)[0]
 
 
 def test_a_transaction_that_a_rebalance_overtook_is_fenced() -> None:
-    """The zombie's work is void: it commits nothing, and whoever owns the partition does it."""
+    """The zombie commits nothing, and the partition's owner does the work."""
     log = _log()
     engine = _engine(log, Faults(script={1: "rebalance"}))
     assert engine.run_once() == 0
@@ -122,7 +122,7 @@ def _engine_commits(log: FaultyLog) -> None:
 
 
 def test_one_instance_name_runs_once() -> None:
-    """Two engines of one name would be one zombie too many."""
+    """A second engine with the same instance name raises an error."""
     log = _log()
     _engine(log)
     with pytest.raises(InvariantBroken, match="`0`"):

@@ -58,14 +58,14 @@ def test_the_list_is_complete(module: ModuleType) -> None:
     assert shared == {name for _, name, _ in listed}
 
 
-def test_only_a_busy_engine_gathers() -> None:
-    """One job waits for nothing, and no job waits longer than the commit interval."""
+def test_only_a_busy_engine_lingers() -> None:
+    """A single job is not delayed, and no job waits longer than the commit interval."""
     assert compute_linger_sec(1, 0.05) == compute_linger_sec(3, 0.05) == 0
     assert 0 < compute_linger_sec(4, 0.05) < compute_linger_sec(1_000, 0.05) == 0.05
 
 
 def test_state_that_may_have_missed_a_deletion_is_dropped(tmp_path: Path) -> None:
-    """Files that nobody wrote for a day go; those of a restart stay."""
+    """State that was not written for a day is deleted. State from a recent restart is kept."""
     for name in ("old", "new"):
         Rdict(str(tmp_path / name)).close()
     for file in (*(tmp_path / "old").iterdir(), tmp_path / "new" / "CURRENT"):

@@ -1,4 +1,4 @@
-"""The traps of Quix and Kafka that memory does not have: killed, suspended and starved processes, names, poison."""
+"""Failures of Quix and Kafka that the memory engine lacks: killed, suspended or starved processes, names, poison."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ SESSION_SEC = 200  # a test that waited for its end would fail first
 
 @pytest.fixture
 def begin(kafka_tenant: KafkaTenant) -> Iterator[Begin]:
-    """Begins processes, and ends at the test's end what it left."""
+    """Yield a function that starts engine processes, and kill them at the end of the test."""
     begun: list[EngineProcess] = []
 
     def make(instance: str = "0", **changes: Any) -> EngineProcess:
@@ -75,7 +75,7 @@ def _inputs(begin: int, count: int) -> list[tuple[str, bytes, bytes]]:
 
 
 def test_the_changelog_has_the_name_that_was_made_for_it(kafka_tenant: KafkaTenant) -> None:
-    """State lives under one name, made of the sorted inputs: a change of it would begin with empty state."""
+    """The name is built from the sorted inputs. If it changed, the engine would start with empty state."""
     kafka_tenant.produce_all(_inputs(0, 3))
     world = KafkaWorld(kafka_tenant)
     world.start()
@@ -91,7 +91,7 @@ def test_the_changelog_has_the_name_that_was_made_for_it(kafka_tenant: KafkaTena
 
 
 def test_a_killed_process_loses_and_doubles_nothing(kafka_tenant: KafkaTenant, begin: Begin) -> None:
-    """Kill -9 in the middle of the work; the next process under the same name goes on at once, without a time-out."""
+    """After `kill -9`, a new process with the same name continues at once, without waiting for the session timeout."""
     for round_ in range(3):
         kafka_tenant.produce_all(_inputs(round_ * 300, 300))
         process = begin(session_timeout_ms=SESSION_SEC * 1000)
@@ -121,7 +121,7 @@ def _through(tenant: KafkaTenant, proxy: Proxy) -> dict[str, str]:
 
 
 def test_a_commit_without_an_answer_ends_the_process(kafka_tenant: KafkaTenant, begin: Begin, proxy: Proxy) -> None:
-    """Nobody knows what became of it. The next process finds out, and the late request ends nothing else."""
+    """The commit's outcome is unknown. The next process resolves it, and the late request affects nothing else."""
     first = begin(connection=_through(kafka_tenant, proxy), transaction_timeout_ms=2_000)
     assert first.read_message() == "ready"
     kafka_tenant.produce_all(_inputs(0, 50))
@@ -140,7 +140,7 @@ def test_a_commit_without_an_answer_ends_the_process(kafka_tenant: KafkaTenant, 
 
 
 def test_a_transaction_that_fails_is_done_again(kafka_tenant: KafkaTenant, begin: Begin, proxy: Proxy) -> None:
-    """All connections end, and then offsets get no answer while a transaction lasts. The same process goes on."""
+    """All connections are cut, and then an offset commit times out. The same process retries."""
     process = begin(connection=_through(kafka_tenant, proxy), transaction_timeout_ms=2_000)
     assert process.read_message() == "ready"
     proxy.cut()
@@ -205,8 +205,8 @@ def test_a_recovery_waits_for_the_last_owners_commit(kafka_tenant: KafkaTenant) 
         assert [body["seq"] for body in bodies(kafka_tenant.read(EVENTS, 1))[b"k"]] == [8]
 
 
-def test_the_younger_of_two_processes_with_one_name_goes_on(kafka_tenant: KafkaTenant, begin: Begin) -> None:
-    """An instance name belongs to one process; the elder is fenced and ends, nothing is doubled."""
+def test_the_newer_of_two_processes_with_one_name_continues(kafka_tenant: KafkaTenant, begin: Begin) -> None:
+    """The older process is fenced and exits, and nothing is duplicated."""
     elder = begin()
     assert elder.read_message() == "ready"
     younger = begin(state_dir=kafka_tenant.run_dir / "state" / "elsewhere")
@@ -253,7 +253,7 @@ def test_the_status_says_what_is_processed_and_what_waits(kafka_tenant: KafkaTen
 
 
 def test_headers_that_are_no_text_do_not_end_the_engine(kafka_tenant: KafkaTenant) -> None:
-    """Any writer can put bytes that are not UTF-8 into a header's name; such a record is met, its headers are not."""
+    """Any writer can send a header name that is not UTF-8. The record is processed without its headers."""
     produce_poison(kafka_tenant.connection("admin"), to_kafka_name(kafka_tenant.tenant, REQUESTS), "key", "poison")
     kafka_tenant.produce_all([(REQUESTS, b"key", b"after")])
     world = KafkaWorld(kafka_tenant)
@@ -287,7 +287,7 @@ def test_expired_inputs_move_the_offset_and_keep_the_state(kafka_tenant: KafkaTe
 
 
 def _expire(tenant: KafkaTenant, topic: str) -> None:
-    """What retention does: every record so far goes."""
+    """Delete all records so far, as retention does."""
     admin = AdminClient(dict(tenant.connection("admin")))
     name = to_kafka_name(tenant.tenant, topic)
     for answer in admin.delete_records([TopicPartition(name, at, -1) for at in range(3)]).values():

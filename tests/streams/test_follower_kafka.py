@@ -98,7 +98,7 @@ def test_a_restart_reads_only_what_is_new(log: Log) -> None:
 
 
 def test_a_stored_request_expires_by_age_unless_it_is_open(log: Log) -> None:
-    """By the desk's time."""
+    """Age is measured by the desk's timestamps."""
     for request_id in ("open", "old", "recent"):
         log.open(request_id)
     log.journal(resolved("old"), at_ms=now_ms() - CLOSED_KEPT_MS - 60_000)
@@ -128,7 +128,7 @@ def test_a_new_reviewer_starts_at_the_oldest_open_request(log: Log, monkeypatch:
 
 
 def test_after_an_error_it_reconnects_and_misses_nothing(log: Log) -> None:
-    """Meanwhile it says why it is behind."""
+    """While it is behind, it reports the error."""
     with following(log) as (view, sink, follower):
         sink.failures = 1 << 30
         log.open("r1")
@@ -159,7 +159,7 @@ def test_a_full_disk_stops_no_reviewer(log: Log, monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_store_is_not_used_after_kafka_was_restored_and_has_grown(log: Log) -> None:
-    """Its offsets look right then, but the record there is a later one."""
+    """The stored offsets look valid, but the record at that offset is a different one."""
     log.open("r1")
     with following(log) as (_, sink, _):
         sink._last_record = sink._last_record and (*sink._last_record[:3], 1)

@@ -1,4 +1,4 @@
-"""Health and logs of a process: what it says of itself, to probes and to whoever reads its stderr."""
+"""The health endpoint and the logs of a process."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def ask(url: str) -> tuple[int, str, bytes]:
 
 
 def test_a_ready_process_says_so_as_json() -> None:
-    """200 with its name and its figures."""
+    """The response is 200, with the process's labels and figures."""
     with HealthServer(lambda: Health(True, DETAILS), LABELS) as server:
         status, kind, body = ask(f"{server.endpoint}/health")
     assert (status, kind) == (200, "application/json")
@@ -50,8 +50,8 @@ def test_a_process_that_is_not_ready_answers_503() -> None:
     assert json.loads(body)["ready"] is False
 
 
-def test_a_report_that_fails_is_a_process_that_is_not_well() -> None:
-    """Fail closed: an exception behind the web UI is 503, and the next request is answered as well."""
+def test_a_failing_health_check_answers_503() -> None:
+    """The server fails closed on an exception and keeps answering requests."""
 
     def broken() -> Health:
         raise RuntimeError("no status")
@@ -64,7 +64,7 @@ def test_a_report_that_fails_is_a_process_that_is_not_well() -> None:
 
 
 def test_the_figures_of_a_report_are_metrics() -> None:
-    """Numbers with the process's labels, mappings with one line for each entry; texts are no metrics."""
+    """Numbers get the process's labels, and mappings give one line per entry. Strings are not metrics."""
     with HealthServer(lambda: Health(True, DETAILS), LABELS) as server:
         status, kind, body = ask(f"{server.endpoint}/metrics")
     lines = body.decode().splitlines()
@@ -77,7 +77,7 @@ def test_the_figures_of_a_report_are_metrics() -> None:
     assert not [line for line in lines if "state" in line]
 
 
-def test_the_figures_are_those_of_the_moment() -> None:
+def test_the_figures_are_current() -> None:
     """Nothing is cached: the second answer shows the second state."""
     states = iter([Health(True, {"open_timers": 1}), Health(True, {"open_timers": 2})])
     with HealthServer(lambda: next(states), LABELS) as server:
@@ -96,7 +96,7 @@ def test_nothing_else_is_served() -> None:
 
 
 def test_it_listens_on_loopback_and_a_taken_port_is_an_error() -> None:
-    """Whoever is not on this machine cannot ask; two processes on one port is said, not survived in silence."""
+    """Other hosts cannot connect, and a port that is in use raises an error."""
     with HealthServer(lambda: Health(True), LABELS) as server:
         assert server.server_address[0] == LOOPBACK
         with pytest.raises(Unavailable, match=f"`{server.port}`"):
@@ -167,8 +167,8 @@ def test_logs_are_json_lines_away_from_a_terminal() -> None:
 
 
 @pytest.mark.usefixtures("untouched_logs")
-def test_chatty_libraries_are_heard_only_when_it_matters() -> None:
-    """Their warnings stay, their life stories do not."""
+def test_noisy_libraries_log_only_warnings_and_errors() -> None:
+    """Their info messages are dropped."""
     stream = io.StringIO()
     set_up_logs("timers", "1", stream=stream)
     logging.getLogger("faust.app").info("starting")
@@ -198,6 +198,6 @@ def test_a_terminal_gets_lines_for_people(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.usefixtures("untouched_logs")
 def test_an_unknown_level_is_named() -> None:
-    """With the levels there are."""
+    """The error lists the valid levels."""
     with pytest.raises(BadInput, match="`loud` is unknown; use one of debug, info"):
         set_up_logs("timers", "1", level="loud")

@@ -1,4 +1,4 @@
-"""The view of a job says what the steps themselves hold in their state."""
+"""The view of a job agrees with the state of the steps."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def test_the_view_agrees_with_the_steps_after_every_action(topic: str, is_paused
         ("job.deploy.prod", "approve start lease approve lapse start fail", "failed"),
     ],
 )
-def test_rare_ways_agree_with_the_steps_too(topic: str, actions: str, state: str) -> None:
+def test_rare_paths_agree_with_the_steps_too(topic: str, actions: str, state: str) -> None:
     """A late report, and further attempts."""
     world = World(FILES)
     for action in ("submit", *actions.split()):
@@ -145,5 +145,5 @@ def test_the_same_job_gets_no_second_grant_within_the_window() -> None:
 
 
 def test_the_agent_api_publishes_these_states() -> None:
-    """And `permitted`, which is only said to the caller that has taken a permission."""
+    """It adds `permitted`, which only the caller that has taken the permission gets."""
     assert set(get_args(State)) == {*get_args(get_args(JobState)[0]), "permitted"}

@@ -1,4 +1,4 @@
-"""The key store: a real file, real processes; what is erased is gone for everybody and from the disk."""
+"""The key store with a real file and real processes: an erased key is gone for every process and from the disk."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def on_disk(path: Path) -> bytes:
 
 
 def run(program: str, path: Path, *args: str) -> str:
-    """What a program of another process prints; it has the store as `store`."""
+    """Run a program in another process, with the store as `store`, and return its output."""
     done = subprocess.run(
         [sys.executable, "-c", HEAD + program, str(path), *args],
         capture_output=True,
@@ -85,8 +85,8 @@ def test_the_file_is_for_its_owner_only(store: KeyStore, path: Path) -> None:
         KeyStore(path).check()
 
 
-def test_a_missing_store_is_not_made_in_passing(path: Path) -> None:
-    """Whoever only reads must not leave an empty store behind, in which every key would be unknown."""
+def test_a_read_does_not_create_a_missing_store(path: Path) -> None:
+    """A reader must not leave an empty store behind, in which every key would be unknown."""
     with pytest.raises(BadInput, match="no key store"):
         KeyStore(path).leaf(key_of("j"))
     assert not path.exists()
@@ -117,7 +117,7 @@ def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_an_erased_job_is_gone_and_every_other_key_is_unchanged(store: KeyStore, seed: int) -> None:
-    """Whatever is erased, in whatever order: its keys of both classes, nobody else's."""
+    """In any order, an erasure removes the job's key and its quarantine key, and no others."""
     rng = random.Random(seed)
     jobs = [f"job-{number}" for number in range(60)]
     keys = {job: (store.leaf(key_of(job), create=True), store.leaf(held_of(job))) for job in jobs}
@@ -132,7 +132,7 @@ def test_an_erased_job_is_gone_and_every_other_key_is_unchanged(store: KeyStore,
 
 
 def test_what_was_erased_says_when_by_whom_and_why(store: KeyStore) -> None:
-    """Whoever meets it must not take it for a fault."""
+    """The error must not be mistaken for a fault."""
     store.leaf(key_of("j"), create=True)
     store.erase_job("t", "support", "j", *WHY)
     expected = r"was erased at 20\d\d-\d\d-\d\dT[0-9:]{8}\+00:00 by `operator/omar`: asked to by the customer"
@@ -170,7 +170,7 @@ def test_months_narrow_an_erasure(store: KeyStore) -> None:
 
 
 def test_a_job_without_its_agent_is_erased_in_every_unit(store: KeyStore) -> None:
-    """Its hash is a leaf in each: no log need be read to find it. Another tenant's are not touched."""
+    """Every unit has a leaf for the job's hash, so no log has to be read. Other tenants are not affected."""
     agents = ("support", "ops", "billing")
     for agent in agents:
         store.leaf(key_of("j", agent), create=True)
@@ -185,7 +185,7 @@ def test_a_job_without_its_agent_is_erased_in_every_unit(store: KeyStore) -> Non
 
 
 def test_a_destroyed_output_leaves_the_job_readable(store: KeyStore) -> None:
-    """Destroying what was quarantined takes its key alone."""
+    """Destroying a quarantined output erases only its own key."""
     store.leaf(key_of("j"), create=True)
     store.erase_job("t", "support", "j", *WHY, output_only=True)
     assert store.leaf(key_of("j"))
@@ -194,7 +194,7 @@ def test_a_destroyed_output_leaves_the_job_readable(store: KeyStore) -> None:
 
 
 def test_erasing_again_does_nothing_and_says_so(store: KeyStore) -> None:
-    """The first reason stands."""
+    """The first erasure's signer and reason are kept."""
     store.leaf(key_of("j"), create=True)
     store.erase_job("t", "support", "j", *WHY)
     assert store.erase_job("t", "support", "j", "another", "operator/eve")[0].before
@@ -203,7 +203,7 @@ def test_erasing_again_does_nothing_and_says_so(store: KeyStore) -> None:
 
 
 def test_what_cannot_be_erased_is_named(store: KeyStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody's unit, no reason, too many units, too many jobs one by one: nothing changes, and it says what to do."""
+    """No keys, no reason, too many units or too many single jobs: nothing changes, and the error says what to do."""
     with pytest.raises(BadInput, match="no keys of agent `nobody`"):
         store.erase_agent("t", "nobody", *WHY)
     for agent in ("support", "ops"):
@@ -241,7 +241,7 @@ def test_erased_bytes_are_not_on_the_disk(store: KeyStore, path: Path, seed: int
 
 
 def test_bytes_that_sqlite_leaves_behind_are_found_and_overwritten(store: KeyStore, path: Path) -> None:
-    """The file is searched after each erasure and rebuilt if it must be: nothing rests on one setting of SQLite's."""
+    """The file is searched after each erasure and rebuilt if needed, so erasure does not rely on `secure_delete`."""
     store.leaf(key_of("j"), create=True)
     before = seeds_in(path)
     store._file.get_connection().execute("PRAGMA secure_delete = OFF")
@@ -285,7 +285,7 @@ def path_seeds(root: bytes, digits: str) -> set[bytes]:
 
 @pytest.mark.parametrize("seed", [0, 1, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(2, 150)]])
 def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore, path: Path, seed: int) -> None:
-    """What was erased stays so and is not on the disk; what was not is unchanged; the file is whole."""
+    """Erased keys stay erased and are not on the disk. Other keys are unchanged, and the file is intact."""
     rng = random.Random(seed)
     jobs = [f"job-{number}" for number in range(40)]
     keys = {job: store.leaf(key_of(job), create=True) for job in jobs}
@@ -330,7 +330,7 @@ def test_an_erasure_is_seen_by_other_processes_at_their_next_call(store: KeyStor
 
 
 def test_processes_that_begin_at_once_agree_on_a_key(path: Path) -> None:
-    """One of them makes file and unit, all get the same key: two seeds of one unit would lose what one sealed."""
+    """One process creates the file and the unit. With two seeds for one unit, one process's data would be lost."""
     program = "print(store.leaf(sys.argv[2], create=True).hex())"
     actual: list[str] = []
     threads = [threading.Thread(target=lambda: actual.append(run(program, path, key_of("j")))) for _ in range(4)]
@@ -366,7 +366,7 @@ def test_threads_share_a_store(store: KeyStore) -> None:
 
 
 def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
-    """SQLite forbids to carry a connection over a fork; the parent's goes on."""
+    """SQLite connections must not cross a fork. The parent's connection keeps working."""
     first = store.leaf(key_of("j"), create=True)
     reading, writing = os.pipe()
     child = os.fork()
@@ -383,7 +383,7 @@ def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
 
 
 def test_a_damaged_or_newer_store_is_named(path: Path, store: KeyStore) -> None:
-    """The process must end: a lost key is no erased one, and no fault of the job that it was for."""
+    """The process must exit: a lost key must not be taken for an erasure or for a fault of its job."""
     store.leaf(key_of("j"), create=True)
     connection = sqlite3.connect(path)
     with connection:
@@ -403,7 +403,7 @@ def test_a_damaged_or_newer_store_is_named(path: Path, store: KeyStore) -> None:
 
 
 def test_opening_makes_no_unit(store: KeyStore) -> None:
-    """An envelope that names a unit nobody made must not bring it about, not even for one who may seal."""
+    """Decrypting an envelope that names an unknown unit does not create it, even for a keyring that may create keys."""
     sealed = StoreKeyring(store, creates=True).seal(b"{}", SALT, key_of("j"))
     sealed.key_id = key_of("j", "ghost")
     with pytest.raises(SealingError, match="has no keys of agent `ghost`"):

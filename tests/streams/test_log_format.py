@@ -56,8 +56,8 @@ def fold_snapshot(signer: Signer, stamp: bytes | None, offset: int = 0, value: b
 
 
 @pytest.mark.parametrize(("stamp", "reader"), STAMPS)
-def test_only_an_operators_first_snapshot_tells_the_format(stamp: bytes | None, reader: str) -> None:
-    """Whoever else writes an old record stops nobody."""
+def test_only_an_operators_first_snapshot_sets_the_format(stamp: bytes | None, reader: str) -> None:
+    """An old-format record from another signer, or at a later offset, stops no process."""
     with pytest.raises(BadInput) as refused:
         fold_snapshot(OLGA, stamp)
     assert reader in str(refused.value)
@@ -67,13 +67,13 @@ def test_only_an_operators_first_snapshot_tells_the_format(stamp: bytes | None, 
 
 
 def test_a_registry_with_other_ids_stops_the_process() -> None:
-    """A registry that has lost its data would make a dead letter of every record."""
+    """Otherwise a registry that has lost its data would turn every record into a dead letter."""
     with pytest.raises(BadInput, match="other schema ids"):
         fold_snapshot(OLGA, get_format_stamp(), value=b"\0\0\0\0\x07" + SNAPSHOT[5:])
 
 
 def test_a_changed_schema_is_a_new_format(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Until 0.3.0 nobody has to remember to raise a number."""
+    """Until 0.3.0 the format is derived from the schemas, so nobody has to bump a version number."""
     before = get_log_format()
     monkeypatch.setitem(schema_json("Result"), "fields", [])
     assert get_log_format.__wrapped__() != before

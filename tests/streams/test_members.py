@@ -1,4 +1,4 @@
-"""Enrolled hosts: whose signature counts for whom, and until when; and the one file of such a host."""
+"""Enrolled hosts: for which principals their signatures are valid and until when, and their enrolment file."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def public(signer: Ed25519Signer) -> str:
 
 
 class Hosts(World):
-    """A tenant whose first operator enrols."""
+    """A tenant whose first operator enrols hosts."""
 
     trusted: Mapping[str, Ed25519Verifier] = {**OPERATORS, ROOT.key_id: Ed25519Verifier(ROOT.public())}
 
     def send_command(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
-        """Write a command; the code of its refusal."""
+        """Write a command and return its refusal code, if any."""
         self.log.advance(1)
         event = cls(command_id=self.number("command"), by=strip_member(by.key_id), **fields)
         self.signed(by, COMMANDS, fields.get("scope", "member"), event)
@@ -68,7 +68,7 @@ class Hosts(World):
         return [event.job_id for event in self.events("job.decisions", Decision)]
 
 
-def test_what_a_member_wrote_before_its_revocation_counts_and_nothing_after() -> None:
+def test_only_records_written_before_a_members_revocation_are_accepted() -> None:
     """The gate reads both only after the revocation. A new enrolment of the name does not revive the old key."""
     world = Hosts()
     world.enrol("agent", "deployer")
@@ -110,7 +110,7 @@ def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, all
 
 @pytest.mark.parametrize("agreed", ["ken", "rosa"])
 def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(agreed: str) -> None:
-    """Another person's consent is none. The evidence holds the key, and the enrolment that makes it count."""
+    """Another person's consent is not valid. The evidence holds the key and the enrolment that authorizes it."""
     world, own = Hosts(), host("person/ken")
     world.enrol("reviewer", "ken", consent=PEOPLE[agreed].sign(build_consent_message(TENANT, public(own))))
     world.submit("j", "job.deploy.web")
@@ -129,7 +129,7 @@ def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(a
 
 
 def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_after_its_revocation() -> None:
-    """The gate here does not end itself, as a stolen one would not."""
+    """This gate keeps running after its revocation, as a compromised one would."""
 
     class Remote(Hosts):
         gate_key = host("gate/gate")
@@ -164,7 +164,7 @@ def test_a_member_reports_only_for_grants_of_its_own_pool(role: str, pool: str, 
 
 
 def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
-    """Only the first operator enrols; a revoked one gives no more commands."""
+    """Only the first operator can enrol hosts. A revoked operator's commands are refused."""
     world, own = Hosts(), host("operator/ida")
     assert world.enrol("operator", "ida") is None
     assert world.send_command(own, Command, kind="pause", scope="everything") is None
@@ -178,7 +178,7 @@ def test_an_enrolled_operator_pauses_but_does_not_enrol() -> None:
 
 
 def test_no_other_member_gives_commands() -> None:
-    """A gate's key is no operator's, and oversight revokes nobody."""
+    """A gate's key cannot sign operator commands, and oversight cannot revoke a member."""
     world = Hosts()
     world.enrol("oversight")
     world.enrol("gate", member="g")
@@ -210,7 +210,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_the_file_is_private_or_mounted_and_its_secrets_are_never_shown(file: Path) -> None:
-    """0440 is how Kubernetes mounts a secret. Handlers are kept from `secret_paths`."""
+    """0440 is how Kubernetes mounts a secret. Handlers are denied access to `secret_paths`."""
     for mode in (0o600, 0o400, 0o440):
         file.chmod(mode)
         assert file in Settings().secret_paths
@@ -232,7 +232,7 @@ def test_a_damaged_file_is_refused_without_its_content(file: Path, damage: tuple
 
 
 def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
-    """It says why, instead of writing records that nobody accepts."""
+    """It exits with the reason, instead of writing records that would be refused."""
     world = Hosts()
     fold = with_revocation_check(world.fold, Settings().enrolment)
     world.enrol("gate")
@@ -244,7 +244,7 @@ def test_a_process_ends_at_its_own_revocation(file: Path) -> None:
 
 @pytest.mark.parametrize("missing", [*keys.TRUST_FILES, keys.MASTER, keys.AUDIT_MASTER, "gate.gate.key"])
 def test_a_gate_that_lacks_a_file_names_it_before_it_connects(tmp_path: Path, missing: str) -> None:
-    """There is no Kafka here. Without the check it would take partitions, and refuse what is rightly signed."""
+    """There is no Kafka here. Without the check it would take partitions, and refuse validly signed records."""
     settings = Settings(run_dir=tmp_path)
     for make in (keys.create_operator_key, keys.create_monitor_key, keys.create_pool_key, keys.create_service_key):
         make(settings, "gate")
@@ -255,8 +255,8 @@ def test_a_gate_that_lacks_a_file_names_it_before_it_connects(tmp_path: Path, mi
         StepControl(settings, "gate", "0", CODEC)
 
 
-def test_no_operator_is_added_behind_the_back_of_enrolled_hosts(tmp_path: Path) -> None:
-    """They would not obey that operator's pause."""
+def test_no_operator_key_is_created_locally_once_hosts_are_enrolled(tmp_path: Path) -> None:
+    """The enrolled hosts would not know the key, and would ignore that operator's pause."""
     settings = Settings(run_dir=tmp_path)
     first = keys.create_operator_key(settings, "operator")
     keys.write_private(keys.get_keys_dir(settings) / keys.ENROLLED_MARKER, b"")

@@ -37,8 +37,8 @@ def after_unknown(signer: Ed25519Signer) -> ControlLog:
     return log
 
 
-def test_an_unknown_command_holds_until_an_operator_says_to_ignore_it() -> None:
-    """For workers too. An everyday `resume` is not enough."""
+def test_an_unknown_command_blocks_until_an_operator_says_to_ignore_it() -> None:
+    """It blocks workers too. A plain `resume` is not enough."""
     log = after_unknown(OLGA)
     log.send_command("resume")
     for state in (log.state, log.blind):
@@ -49,7 +49,7 @@ def test_an_unknown_command_holds_until_an_operator_says_to_ignore_it() -> None:
 
 
 @pytest.mark.parametrize("signer", [PEOPLE["ken"], Ed25519Signer(OLGA.key_id, bytes(32))])
-def test_only_an_operator_can_stop_processes_that_way(signer: Ed25519Signer) -> None:
+def test_only_an_operators_unknown_command_stops_processes(signer: Ed25519Signer) -> None:
     """A stolen Kafka password is not enough."""
     log = after_unknown(signer)
     assert (log.refused(), log.state.check_understood()) == ("malformed", True)

@@ -46,15 +46,15 @@ def load(folder: Path, **document: Any) -> NotifyDocument:
         ({"slack": {"token": {}}, "channels": {"ops": {"slack": "C1", "tell": TELL}}}, "never the secret itself"),
     ],
 )
-def test_a_fault_is_named_with_its_place(tmp_path: Path, document: dict[str, Any], expected: str) -> None:
-    """Whoever writes the file reads where it is wrong and what to write."""
+def test_an_error_names_its_line_and_column(tmp_path: Path, document: dict[str, Any], expected: str) -> None:
+    """The message says where the file is wrong and how to fix it."""
     with pytest.raises(BadInput) as caught:
         load(tmp_path, **document)
     assert expected in str(caught.value)
 
 
 def test_a_secret_in_the_file_is_refused_and_not_repeated(tmp_path: Path) -> None:
-    """The file names where secrets are; one that stands in it does not reach a log either."""
+    """The file only refers to secrets. The error does not echo an inline secret, so it reaches no log."""
     with pytest.raises(BadInput) as caught:
         load(tmp_path, slack={"token": "xoxb-secret"}, channels={"ops": {"slack": "C1", "tell": TELL}})
     assert ":8:10: error: expected a mapping" in str(caught.value)
@@ -62,7 +62,7 @@ def test_a_secret_in_the_file_is_refused_and_not_repeated(tmp_path: Path) -> Non
 
 
 def test_a_channel_written_twice_is_refused(tmp_path: Path) -> None:
-    """YAML readers keep the last of two equal keys, so a team would stop hearing anything without knowing why."""
+    """YAML readers keep the last of two equal keys, so a team would silently lose its notifications."""
     path = tmp_path / "notify.yaml"
     channel = "  ops: { webhook: { url: 'https://a.b', secret: { env: S } }, tell: [{ kinds: [alarm] }] }\n"
     path.write_text("channels:\n" + channel * 2)
@@ -70,7 +70,7 @@ def test_a_channel_written_twice_is_refused(tmp_path: Path) -> None:
         load_notify(path)
 
 
-def test_a_missing_secret_is_named_by_its_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_a_missing_secret_names_its_source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Notify does not start without it, and says which variable or file it looked for."""
     document = load(tmp_path, slack=SLACK, channels={"ops": {"slack": "C1", "tell": TELL}})
     with pytest.raises(BadInput, match="`SLACK_TOKEN_OF_A_TEST` is empty or not set"):
@@ -80,14 +80,14 @@ def test_a_missing_secret_is_named_by_its_place(tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_password_is_not_sent_in_the_clear(tmp_path: Path) -> None:
-    """A mail server that wants one must speak TLS."""
+    """A mail server that needs a password must use TLS."""
     mail = {"host": "h", "sender": "a@b.c", "security": "none", "user": "u", "password": {"env": "P"}}
     with pytest.raises(BadInput, match="must not be sent unencrypted"):
         load(tmp_path, mail=mail, channels={"ops": {"mail": ["x@y.z"], "tell": TELL}})
 
 
 def test_entries_choose_by_kind_queue_and_tier() -> None:
-    """What is left out is everything; what has no queue or no tier is told."""
+    """An omitted filter matches everything. An event without a queue or tier passes that filter."""
     entry = FilterEntry(kinds=["opened", "alarm"], queues=["ops"], tiers=["high"])
     assert entry.matches("opened", "ops", "high")
     assert not entry.matches("resolved", "ops", "high")
@@ -97,8 +97,8 @@ def test_entries_choose_by_kind_queue_and_tier() -> None:
     assert FilterEntry().matches("resolved", "any", "low")
 
 
-def test_the_secret_of_a_webhook_is_one_of_the_standard() -> None:
-    """Receivers check with the libraries of Standard Webhooks, so a text of somebody's own would never fit."""
+def test_a_webhook_secret_must_have_the_standard_webhooks_format() -> None:
+    """Receivers verify with Standard Webhooks libraries, so a free-form secret would never match."""
     assert parse_webhook_key("whsec_" + "a2tr" * 8, "it") == b"kkk" * 8
     for wrong in ("a2tr" * 8, "whsec_a2tr", "whsec_ä"):
         with pytest.raises(BadInput, match="it must be `whsec_`") as caught:
@@ -106,15 +106,15 @@ def test_the_secret_of_a_webhook_is_one_of_the_standard() -> None:
         assert wrong not in str(caught.value)
 
 
-def test_nobody_is_told_without_a_file(tmp_path: Path) -> None:
-    """`up` starts notify only where somebody is to be told."""
+def test_notify_is_off_without_a_file(tmp_path: Path) -> None:
+    """`up` starts notify only if it is configured."""
     assert not is_notify_configured(Settings(run_dir=tmp_path))
     (tmp_path / "notify.yaml").touch()
     assert is_notify_configured(Settings(run_dir=tmp_path))
     assert is_notify_configured(Settings(run_dir=tmp_path / "other", notify_file=tmp_path / "missing.yaml"))
 
 
-def test_the_guides_example_is_one(tmp_path: Path) -> None:
-    """Whoever copies it has a file that works."""
+def test_the_guides_example_is_valid(tmp_path: Path) -> None:
+    """A copy of the example in docs/notify.md loads."""
     (tmp_path / "notify.yaml").write_text(GUIDE.read_text().split("```yaml\n")[1].split("```")[0])
     assert set(load_notify(tmp_path / "notify.yaml").channels) == {"finance", "leads", "pager"}

@@ -40,7 +40,7 @@ pytestmark = pytest.mark.kafka
 
 @pytest.fixture
 def settings(tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch) -> Settings:
-    """A tenant whose readers take a few records for many."""
+    """A tenant whose readers use tiny windows and polls, so that a few records act like a long log."""
     monkeypatch.setattr(client, "WINDOW_OFFSETS_MIN", 1)
     monkeypatch.setattr(client, "RECORDS_PER_POLL_MAX", 2)
     services = ("gate", "desk", "workflows", "notify", "timers", "operator", "auditor", "projector", "keys")
@@ -66,7 +66,7 @@ def test_a_job_is_read_from_its_first_event_on(settings: Settings) -> None:
 
 
 def test_a_run_is_read_from_its_latest_start_on(settings: Settings) -> None:
-    """What an earlier run with its id did is not told."""
+    """The events of an earlier run with the same id are not returned."""
     workflows = RawClient(settings, "workflows")
     for seq, name in enumerate(["RunStarted", "RunEnded", "RunStarted", "StepChanged", "StepChanged", "RunEnded"]):
         workflows.write(RUNS, "r1", sample(name, run_id="r1", seq=seq))
@@ -75,7 +75,7 @@ def test_a_run_is_read_from_its_latest_start_on(settings: Settings) -> None:
 
 
 def test_a_stop_that_does_not_wait_still_knows_all_running_jobs(settings: Settings) -> None:
-    """A start that was not read yet must not pass for a job that has ended."""
+    """A start that was not read yet must not be mistaken for a job that has ended."""
     worker = RawClient(settings, "worker.default")
     for number in range(5):
         worker.write(STARTS, "a", sample("Started", agent_id="a", grant_id=f"g{number}"))
@@ -109,7 +109,7 @@ def test_notify_knows_the_messages_of_an_old_request(
 def test_timers_wake_for_a_command_that_they_skip_or_cannot_read(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And for one that ends a pause, but for no other."""
+    """They also wake for a command that ends a pause, but for no other."""
     monkeypatch.setattr(commands, "LOOK_BACK", 1)
     operator, sink = RawClient(settings, "operator"), commands.CommandsSink()
     skipped, _ = (operator.write(COMMANDS, "all", sample("Command", kind="pause")) for _ in range(2))
@@ -126,7 +126,7 @@ def test_timers_wake_for_a_command_that_they_skip_or_cannot_read(
 def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing of the past is read here. What has ended meanwhile is no longer open."""
+    """The look-back is disabled here. A job that ended during the downtime is no longer open."""
     monkeypatch.setattr(telemetry, "LOOK_BACK", {})
     gate = RawClient(settings, "gate")
 
@@ -158,7 +158,7 @@ def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
 
 
 def test_the_key_service_does_not_read_which_keys_it_gave_out(settings: Settings) -> None:
-    """There is one such event for each look of a reviewer, and every start reads `key.events` whole."""
+    """There is one such event each time a reviewer views content, and every start reads all of `key.events`."""
     with closing(KafkaKeyLog(settings, CODEC)) as key_log:
         key_log.write(cast("KeyIssued", sample("KeyIssued")))
     assert [record.topic for record in read_log(settings).records] == ["key.issues"]

@@ -61,7 +61,7 @@ class Server:
                 self.wfile.write(json.dumps(body).encode())
 
             def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the base class names it so
-                """Nothing."""
+                """Suppress the access log."""
 
         self.http = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.http.server_port}"
@@ -116,7 +116,7 @@ HUGE_COUNT = b"\xfe" + b"\xff" * 7 + b"\x7f"
 
 
 def test_no_record_makes_a_process_ask_the_server(server: Server, intent: Intent) -> None:
-    """So nothing that it holds or answers for an id matters, and a flood of ids costs no request."""
+    """So the server's schemas for unknown ids do not matter, and a flood of ids causes no request."""
     server.schemas += [*map(json.dumps, FOREIGN), 'syntax = "proto3"; message Intent {}', "", "[" * 100_000]
     foreign_ids = [*range(100 + len(server.schemas)), *range(2**32 - 1_000, 2**32)]
     codec = Codec(ServerRegistry(server.url))
@@ -129,8 +129,8 @@ def test_no_record_makes_a_process_ask_the_server(server: Server, intent: Intent
 
 
 @pytest.mark.parametrize("schema", FOREIGN)
-def test_a_codec_reads_with_no_foreign_schema(schema: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whichever registry it is given."""
+def test_a_codec_refuses_every_foreign_schema(schema: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This holds for any registry."""
     monkeypatch.setattr(FileRegistry, "get_schema", lambda *_: schema)
     with pytest.raises(Undecodable, match="is not an event"):
         Codec(FileRegistry()).decode(b"\0\0\0\0\x01" + HUGE_COUNT)
@@ -166,7 +166,7 @@ def test_an_outage_makes_no_record_malformed(server: Server, intent: Intent, ans
 
 @pytest.mark.parametrize("password", ["p%40ss%2Fword", "p@ss/word"])
 def test_a_login_in_the_url_is_used(server: Server, password: str) -> None:
-    """Also one that may only read."""
+    """A read-only login works too."""
     schema_id, server.read_only = ServerRegistry(server.url).get_id("Intent"), True
     assert ServerRegistry(server.url.replace("//", f"//ann:{password}@")).get_id("Intent") == schema_id
     assert server.logins[-1] == "Basic " + base64.b64encode(b"ann:p@ss/word").decode()
@@ -179,8 +179,8 @@ def test_an_unknown_id_is_undecodable(server: Server) -> None:
             Codec(registry).decode(b"\0\0\0\0\x01rest")
 
 
-def test_a_server_that_is_away_is_named(server: Server) -> None:
-    """The error says which server and what to do; nothing is read as something else."""
+def test_the_error_names_an_unavailable_server(server: Server) -> None:
+    """The error says which server failed and what to do."""
     server.close()
     server.http = ThreadingHTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler)
     server.thread = threading.Thread(target=server.http.serve_forever, args=(0.02,), daemon=True)
@@ -189,7 +189,7 @@ def test_a_server_that_is_away_is_named(server: Server) -> None:
         ServerRegistry(server.url).get_id("Intent")
 
 
-def test_one_setting_chooses() -> None:
-    """Empty means the files."""
+def test_the_url_setting_selects_the_registry() -> None:
+    """An empty URL selects the file registry."""
     assert isinstance(get_registry(""), FileRegistry)
     assert isinstance(get_registry("http://127.0.0.1:1"), ServerRegistry)

@@ -1,4 +1,4 @@
-"""The view of requests says what the desk's own state says, drops nothing that is open, and survives its store."""
+"""The view of requests matches the desk's own state and never drops an open request."""
 
 from __future__ import annotations
 
@@ -60,11 +60,11 @@ def compare(state: RequestState, entry: RequestEntry, now_ms: int) -> None:
 
 
 class ComparedDesk(DeskMachine):
-    """After every step, views of the log are held against the step's state."""
+    """Compares views of the log with the desk's state after every step."""
 
     @invariant()
     def views_agree(self) -> None:
-        """A whole view, and one of the journal only that starts where the desk says and keeps nothing closed."""
+        """Check a full view, and a journal-only view that starts at `open_since_ms` and keeps no closed request."""
         if not hasattr(self, "desk"):
             return
         now_ms = self.desk.log.clock_ms
@@ -112,7 +112,7 @@ def test_the_same_for_long() -> None:
     run_state_machine_as_test(ComparedDesk, settings=machine_settings(300, 60))
 
 
-def test_a_request_at_the_top_of_the_ladder_escalates_no_more() -> None:
+def test_a_request_in_the_last_escalation_queue_escalates_no_more() -> None:
     """The desk says so only in an alarm."""
     desk = Desk()
     desk.ask("r1", queue="leads", due_sec=86_400)
@@ -121,7 +121,7 @@ def test_a_request_at_the_top_of_the_ladder_escalates_no_more() -> None:
 
 
 def open_since_after_a_request(desk: Desk) -> int:
-    """Let two days pass; then how many days back the desk sends a new reader."""
+    """Advance two days, resolve a request, and return how many days back its `open_since_ms` is."""
     desk.log.advance(2 * DAY_MS)
     request_id = desk.ask(desk.number("request")).request_id
     assert desk.send_verdict(request_id, "deny", "ann") is None
@@ -158,7 +158,7 @@ def test_what_is_open_stays_and_what_is_closed_expires() -> None:
 
 
 def test_no_number_of_newer_requests_pushes_an_open_one_out() -> None:
-    """Notify forgot it after 20,000."""
+    """Regression test: notify used to evict an open request after 20,000 newer ones."""
     builder, newer = NotificationBuilder(), request_opened()
     builder.remember(request_opened("first"))
     for number in range(20_001):

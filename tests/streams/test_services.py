@@ -9,7 +9,7 @@ from sluicegate.streams.contract.services import SERVICES
 
 
 def test_each_service_can_be_started_by_its_name_and_has_a_port_of_its_own() -> None:
-    """The start functions are named in text, so no type checker follows a rename."""
+    """The start functions are named in strings, so no type checker follows a rename."""
     assert [service.port_offset for service in SERVICES.values()] == list(range(1, len(SERVICES) + 1))
     for service in SERVICES.values():
         start = resolve_name(f"sluicegate.{service.start}")

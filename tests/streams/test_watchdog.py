@@ -1,4 +1,4 @@
-"""A process that hangs ends: one that ignores its signals because it waits in a call, and one that no longer moves."""
+"""The watchdog ends a process that is blocked in a call and ignores signals, or that makes no progress."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ condition, mutex = ctypes.create_string_buffer(64), ctypes.create_string_buffer(
 ctypes.CDLL(None).pthread_mutex_lock(mutex)
 ctypes.CDLL(None).pthread_cond_wait(condition, mutex)
 """
-"""As librdkafka does: no signal ends this, and Python runs no handler meanwhile."""
+"""Blocks as librdkafka does: no signal interrupts this, and Python runs no handler meanwhile."""
 
 
 @contextmanager
@@ -54,8 +54,8 @@ def test_a_process_that_waits_in_a_call_ends_after_a_signal() -> None:
     assert 'File "<string>"' in expected
 
 
-def test_a_process_whose_turn_does_not_end_is_ended() -> None:
-    """Nobody needs to ask it to."""
+def test_a_process_stuck_in_one_iteration_is_ended() -> None:
+    """No signal is needed."""
     with program(
         READY + "began = time.monotonic()\ndog.iteration_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
     ) as process:
@@ -85,8 +85,8 @@ asyncio.run(main())
     ],
     ids=["its handler runs", "without a handler it ends", "its loop is told"],
 )
-def test_a_process_that_listens_stops_by_itself(text: str, code: int) -> None:
-    """The watchdog passes signals on to the main thread, as they would have come without it."""
+def test_a_responsive_process_stops_by_itself(text: str, code: int) -> None:
+    """The watchdog forwards signals to the main thread, so they work as usual."""
     with program(text) as process:
         process.send_signal(signal.SIGTERM)
         process.communicate(timeout=30)

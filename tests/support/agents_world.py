@@ -11,7 +11,7 @@ from sluicegate.schemas.events import Command, IncidentRecorded, LevelChanged
 
 
 def record_command(web_ui: WebUi, kind: Any, scope: str, reason: str, ago_ms: int = 0, **overrides: Any) -> None:
-    """Rosa has given a command, and it took effect."""
+    """Record an accepted command from Rosa."""
     command = Command(command_id="c", kind=kind, scope=scope, reason=reason, by="person/rosa", **overrides)
     web_ui.world.commands.accept(command, next(NUMBERS), web_ui.world.clock() - ago_ms)
 
@@ -26,7 +26,7 @@ def level_changed(at_ms: int, change: Any, level: int, reason: str, **overrides:
 
 
 def simulate_month(web_ui: WebUi, jobs: int = 200) -> None:
-    """Let it happen."""
+    """Apply the month's events and commands to the web UI."""
     now_ms, history = web_ui.world.clock(), History()
     web_ui.desk.apply(*generate_history(jobs, now_ms=now_ms, history=history))
     output = "privacy: an article named a customer"

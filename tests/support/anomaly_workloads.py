@@ -57,7 +57,7 @@ class Event(msgspec.Struct, order=True):
 
 
 class WorkloadResult(msgspec.Struct):
-    """What one run of a workload gave: ordinary events and alarms among them, by the sketch that was asked."""
+    """The result of one run: counts of ordinary events and their false alarms, by the sketch that scored them."""
 
     ordinary: Counter[str] = msgspec.field(default_factory=Counter)
     alarms: Counter[str] = msgspec.field(default_factory=Counter)
@@ -197,7 +197,7 @@ def events_of(workload: Workload, seed: int, *, injected: bool) -> list[Event]:
     rng = _make_rng(f"{workload.name}/{seed}")
     events: list[Event] = []
     at, end = float(_BEGIN), _BEGIN + workload.days * _DAY
-    # The rates only grow, or stand at every hour that a batch moves to.
+    # The last day has the peak rate: rates only grow, and a batch keeps its rate when its hour moves.
     quarters = range(0, _DAY, 15 * _MINUTE)
     rate_max = max(workload.events_an_hour(_BEGIN + workload.days * _DAY + quarter) for quarter in quarters)
     while (at := at + rng.expovariate(rate_max) * _HOUR) < end:
@@ -214,7 +214,7 @@ def _anomalies(workload: Workload, rng: random.Random, ordinary: list[Event]) ->
     count = int((workload.days - _INJECTED_FROM) * _EPISODES_A_DAY)
     for episode in range(1, count + 1):
         kind = workload.kinds[episode % len(workload.kinds)]
-        # At the time of an ordinary event, so that only its own feature is strange.
+        # At the time of an ordinary event, so that only its own feature is anomalous.
         at = rng.choice(late).at_ms + 1
         for number in range(_BURST_EVENTS if kind == "burst" else 1):
             event = workload.ordinary(rng, at + number * 3_000, len(ordinary) + episode * 1_000 + number)

@@ -1,4 +1,4 @@
-"""A tenant whose finished jobs are drawn, judged, left waiting and overdue, with a broken glass; and its log."""
+"""A tenant with audit samples (drawn, reviewed, waiting, overdue) and a break-glass period, and helpers for its log."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HOSTILE = "<script>alert(1)</script>\x1b[2J\u202e & <b>bold</b>"
 
 
 def audit_world(**extra: str) -> World:
-    """A world with the roles that break a glass, in its first epoch; a sample is overdue after a minute."""
+    """A world in its first epoch, with the roles for break-glass. A sample is overdue after a minute."""
     roles = {"rosa": ["incident-commander"], "ken": [], "mia": []}
     people = [
         {"id": name, "name": name, "public_key": base64.b64encode(key.public()).decode(), "roles": roles[name]}
@@ -44,7 +44,7 @@ def audit_world(**extra: str) -> World:
 
 
 def build_audited_world(jobs: int = 90) -> World:
-    """Three agents on five topics: most samples judged, some wrong, some waiting and overdue, two jobs under glass."""
+    """Three agents on five topics: most samples judged, some wrong, some waiting and overdue, two break-glass jobs."""
     world = audit_world()
     taken = []
     for number in range(jobs):
@@ -73,7 +73,7 @@ def build_audited_world(jobs: int = 90) -> World:
 
 
 def use_break_glass(world: World) -> None:
-    """Rosa breaks the glass over `job.ask.*`; two jobs run, and one is found wrong to have run."""
+    """Rosa sends `break_glass` for `job.ask.*`. Two jobs run, and the later review denies one of them."""
     send_command(world, "rosa", "break_glass", "topic:job.ask.*", reason="fire", until_ms=world.log.clock_ms + 60_000)
     for name in ("g1", "g2"):
         world.submit(name, "job.ask.now")
@@ -85,7 +85,7 @@ def use_break_glass(world: World) -> None:
 
 
 def with_time_out(records: list[Record], approvers: tuple[str, ...] = ()) -> list[Record]:
-    """The records and one resolution more: approved, by nobody or by these."""
+    """Append an approved resolution with verdicts from `approvers`, which may be empty."""
     place = next(record for record in reversed(records) if isinstance(CODEC.decode_or_none(record.value), Resolution))
     event = CODEC.decode(place.value)
     assert isinstance(event, Resolution)
@@ -107,14 +107,14 @@ def with_time_out(records: list[Record], approvers: tuple[str, ...] = ()) -> lis
 
 
 def replace_event_fields(records: list[Record], index: int, **changes: Any) -> list[Record]:
-    """The records, the fields of one event changed: a log need not be true to be told of."""
+    """Return the records with one event's fields changed. The report must also handle an inconsistent log."""
     event = msgspec.structs.replace(CODEC.decode(records[index].value), **changes)
     record = msgspec.structs.replace(records[index], value=CODEC.encode(event))
     return [*records[:index], record, *records[index + 1 :]]
 
 
 def find_event_index(records: list[Record], cls: type[Event]) -> int:
-    """Where the first event of a class stands."""
+    """Return the index of the first event of a class."""
     return next(at for at, record in enumerate(records) if isinstance(CODEC.decode_or_none(record.value), cls))
 
 

@@ -1,4 +1,4 @@
-"""The page for auditors, with its answers made again from the demo's log: if the document is right, nothing changes.
+"""Regenerates the query results in docs/audit.md from the demo's log. An up-to-date document does not change.
 
 After a change of the demo's scenes: `make demo DEMO_FLAGS="--all --copy COPY"`, then
 `python tests/support/auditors_page.py COPY`.
@@ -55,7 +55,7 @@ def _cell(value: Any) -> str:
 
 
 def main(copy: str) -> None:
-    """Write the document again."""
+    """Rewrite the document."""
     with tempfile.TemporaryDirectory() as folder:
         audit_store = AuditStore(f"chdb://{folder}", "sluicegate")
         audit_store.prepare(build_ddl("sluicegate"))

@@ -41,7 +41,7 @@ SCHEMES: Final[tuple[tuple[Literal["light", "dark"], dict[str, Any]], ...]] = ((
 
 @pytest.fixture(scope="package")
 def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
-    """`make play` as people start it; at the end it is told to stop, and does so in order."""
+    """Run `make play` as a user does. At the end, interrupt it and check that it shuts down cleanly."""
     folder = tmp_path_factory.mktemp("play")
     command = [sys.executable, "-u", str(ROOT / "examples" / "play.py"), "--run-dir", str(folder)]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
@@ -59,7 +59,7 @@ def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
 
 @pytest.fixture(scope="package")
 def deployer(play: Settings) -> Iterator[Agent]:
-    """An agent that asks for more while people look."""
+    """An agent that submits more jobs while the pages are open."""
     with Agent(play, "deployer") as agent:
         yield agent
 
@@ -123,7 +123,7 @@ def log_in(play: Settings, new_tab: LogIn) -> LogIn:
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
-    """A web UI that is served without Kafka; the test says what has happened."""
+    """A web UI that is served without Kafka; the test supplies the events."""
     web_ui = web_world.WebUi(tmp_path)
     with (
         listen(tmp_path / ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
@@ -150,7 +150,7 @@ def log_in_offline(world: web_world.WebUi, new_tab: LogIn) -> LogIn:
 
 
 def ask(deployer: Agent, job_id: str, topic: str = "job.deploy.web") -> str:
-    """The id of a further request."""
+    """Submit a job that needs approval and return the id of its request."""
     judged = deployer.submit(topic, {"service": job_id, "version": "2"}, job_id=job_id).decision()
     assert isinstance(judged, Judged)
     assert judged.request_id

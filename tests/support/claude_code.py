@@ -83,7 +83,7 @@ class _Messages(BaseHTTPRequestHandler):
         self.wfile.write("".join(events).encode())
 
     def log_message(self, *given: Any) -> None:
-        """Be quiet."""
+        """Suppress the access log."""
 
 
 @contextmanager
@@ -107,7 +107,7 @@ def scripted(folder: Path, *steps: Step) -> Iterator[tuple[ScriptedModel, dict[s
 
 
 def claude(folder: Path, variables: Mapping[str, str], *steps: Step, flags: str = "go") -> tuple[ScriptedModel, Any]:
-    """Run `claude -p` in a folder. The model, and the result that it printed, which is None if it was killed."""
+    """Run `claude -p` in a folder. Return the model and the printed result, which is None if the process was killed."""
     command = ["claude", "-p", *flags.split(), "--output-format=json", "--permission-mode=default"]
     with scripted(folder, *steps) as (model, environment):
         own: dict[str, Any] = {"cwd": folder, "env": {**environment, **variables}, "stdin": subprocess.DEVNULL}
@@ -117,7 +117,7 @@ def claude(folder: Path, variables: Mapping[str, str], *steps: Step, flags: str 
 
 @contextmanager
 def interactive(folder: Path, variables: Mapping[str, str], *steps: Step) -> Iterator[Callable[[str, str], None]]:
-    """Run `claude go` in a terminal. It gives a function that waits for a word on the screen and then types keys."""
+    """Run `claude go` in a terminal. Yield a function that waits for a word on the screen and then types keys."""
     answered = {
         "hasCompletedOnboarding": True,
         "customApiKeyResponses": {"approved": ["scripted"]},

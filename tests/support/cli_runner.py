@@ -49,13 +49,13 @@ class Cli:
             assert time.monotonic() < deadline, f"`{job}` is still {found['state']}"
 
     def submit_job(self, agent: str, *args: str) -> dict[str, Any]:
-        """Submit a job that nobody runs; what is known when the gate has decided."""
+        """Submit a job that no worker runs, and return its status once the gate has decided."""
         cli_result = self("job", "submit", *args, "--as", agent, "--wait", "0.1", "--json")
         assert cli_result.code == 4, cli_result
         return self.await_job(agent, cli_result.json()["job_id"], "queued", "running", "waiting", "paused")
 
     def submit_held_job(self) -> tuple[str, str]:
-        """Submit a job that waits for a person; its id and its request's id."""
+        """Submit a job that needs approval. Return the job id and the request id."""
         with Agent(load_settings(), "deployer") as agent:
             judged = agent.submit("job.deploy.staging", {}).decision(JUDGED_SEC_MAX)
         assert isinstance(judged, Judged)

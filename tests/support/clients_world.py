@@ -1,4 +1,4 @@
-"""The gate, the desk and the auditor as a client meets them: their logins write and read by hand."""
+"""Stand-ins for the gate, the desk and the auditor in client tests: raw reads and writes under their logins."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class RawClient:
         return self._publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
 
     def grant(self, grant_id: str, *, agent_id: str = "a", start_by_ms: int | None = None, **overrides: Any) -> Grant:
-        """Write a sound grant under its job's id; ``overrides`` alters it."""
+        """Write a valid grant, keyed by its job id. ``overrides`` replaces its fields."""
         due = now_ms() + 60_000 if start_by_ms is None else start_by_ms
         made = grant(grant_id=grant_id, start_by_ms=due, tenant=self._settings.tenant, agent_id=agent_id, **overrides)
         key, value, topic = made.job_id.encode(), self._codec.encode(made), "job.grants.default"
@@ -65,7 +65,7 @@ class RawClient:
         return made
 
     def read_until(self, topics: tuple[str, ...], enough: Callable[[list[Event]], bool]) -> list[Event]:
-        """Everything of these topics from the beginning on, until it is enough; fails after 30 s."""
+        """Read these topics from the beginning until `enough` returns true. Fail after 30 s."""
         tail = Tail(self._settings, self._user, topics, start="beginning")
         events: list[Event] = []
         deadline = time.monotonic() + WAIT_SEC
@@ -84,7 +84,7 @@ def of_grant(events: list[Event], grant_id: str) -> list[str]:
 
 
 class HandlerLatch:
-    """Lets handlers go on that wait, in whatever process."""
+    """A file-based event that releases waiting handlers, in any process."""
 
     def __init__(self, file: Path) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""A Kafka as a company runs it: one or three brokers with TLS and logins; of three replicas two must be in sync.
+"""A production-like Kafka: one or three brokers with TLS and logins. Two of three replicas must be in sync.
 
     with Cluster(tmp_path / "kafka", [Host()] * 3) as cluster:
         settings = cluster.settings(tmp_path / "run")    # for `prepare`; `cluster.environment` is for `up`
@@ -44,7 +44,7 @@ THREE: Final = {
 
 
 class Host(NamedTuple):
-    """Where a broker runs: its IP address, and the words before its command, such as `ip netns exec NAME`."""
+    """Where a broker runs: its IP address, and a prefix for its command, such as `ip netns exec NAME`."""
 
     address: str = HOST
     enter: tuple[str, ...] = ()
@@ -146,10 +146,10 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         for node in self.nodes:
-            node.kill()  # the last ones could not stop in order: they have no controller
+            node.kill()  # the last ones could not shut down cleanly: they have no controller
 
     def environment(self, run_dir: Path, *, admin: bool = True) -> dict[str, str]:
-        """The variables that lead a run folder to this Kafka. With ``admin`` that login is written into the folder."""
+        """Return the variables that point a run folder at this Kafka. With ``admin``, also save the admin login."""
         if admin:
             logins = run_dir / "logins.json"
             save_logins(logins, {**load_logins(logins), ADMIN: self.passwords[ADMIN]})
@@ -161,7 +161,7 @@ class Cluster:
         }
 
     def settings(self, run_dir: Path, *, admin: bool = True, **overrides: Any) -> Settings:
-        """The same as settings."""
+        """Like `environment`, but return `Settings`."""
         found = self.environment(run_dir, admin=admin)
         return Settings(**{name.removeprefix(PREFIX).lower(): value for name, value in found.items()}, **overrides)
 
@@ -185,7 +185,7 @@ class Cluster:
         until(whole, lambda: [node._read_log_tail() for node in self.nodes], WHOLE_SEC_MAX)
 
     def _make_certificate(self) -> None:
-        """One for all addresses, which is its own authority."""
+        """Create one self-signed certificate for all addresses."""
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         names = ",".join({f"IP:{node.host.address}" for node in self.nodes})
         make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=kafka -keyout - -addext"

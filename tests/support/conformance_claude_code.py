@@ -1,4 +1,4 @@
-"""The conformance driver of Claude Code's hooks: the real program calls an MCP server, which this file is too."""
+"""The conformance driver of Claude Code's hooks: the real program calls an MCP server, which is also this file."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
 
 
 def _describe(result: Any, folder: Path, group: str) -> str:
-    """Claude Code saves what is large or no picture, and tells the model the file."""
+    """Describe a tool result. Claude Code saves large or non-image content to a file and gives the model its path."""
 
     def describe_file(path: re.Match[str]) -> str:
         return f"a file with the hash {hashlib.sha256(Path(path[0]).read_bytes()).hexdigest()}"

@@ -13,7 +13,7 @@ from sluicegate.adapters import Client, gated
 
 @dataclass(repr=False)
 class Attachment:
-    """A class of the user's own."""
+    """A user-defined class."""
 
     media_type: str
     content: bytes

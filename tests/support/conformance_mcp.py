@@ -42,7 +42,7 @@ def _run_one(server: Any, call: Call, folder: Path) -> CallResult:
 
 
 def _result_of(call: Call) -> dict[str, Any]:
-    """As the official servers make it."""
+    """Build the tool result as the official MCP servers do."""
     if not isinstance(call.output, str):
         structured = call.output if isinstance(call.output, dict) else {"result": call.output}
         return {"content": [{"type": "text", "text": json.dumps(call.output)}], "structuredContent": structured}

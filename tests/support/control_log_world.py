@@ -29,7 +29,7 @@ BEGAN_MS = 1_700_000_000_000
 
 
 def documents_of(name: str) -> str:
-    """The documents of a snapshot: RFC 8785 text that nothing but the name tells from another's."""
+    """Return a snapshot's documents: RFC 8785 text that differs between snapshots only in the name."""
     return f'{{"{name}":{{}}}}'
 
 
@@ -52,7 +52,7 @@ def persons(**roles: tuple[str, ...]) -> dict[str, Person]:
 
 
 class ControlLog:
-    """Every record is folded as it is written. ``terms`` says what a snapshot says, by its name; None: unusable."""
+    """Folds each record as it is written. ``terms`` maps a snapshot's name to its terms, or to None if unusable."""
 
     def __init__(self, **terms: SnapshotTerms | None) -> None:
         self.terms = terms
@@ -97,14 +97,14 @@ class ControlLog:
         self.append(msgspec.structs.replace(record, **place))
 
     def send_command(self, kind: Any, scope: str = "everything", signer: Ed25519Signer = OLGA, **overrides: Any) -> str:
-        """Write a command; its id."""
+        """Write a command and return its id."""
         given: dict[str, Any] = {"command_id": f"c{self._offsets[COMMANDS]}", "by": signer.key_id, **overrides}
         command = Command(kind=kind, scope=scope, **given)
         self.write(signer, COMMANDS, scope, command)
         return command.command_id
 
     def activate(self, name: str, **overrides: Any) -> str:
-        """Write the activation of a snapshot; its id."""
+        """Write the activation of a snapshot and return its id."""
         active = None if self.state.active is None else self.state.active.name
         given = {
             "policy_snapshot": snapshot_name(name),
@@ -125,7 +125,7 @@ class ControlLog:
 
     @property
     def last(self) -> FoldResult:
-        """What became of the last command."""
+        """The result of the last command."""
         assert self.state.last_result is not None
         return self.state.last_result
 
@@ -135,5 +135,5 @@ class ControlLog:
         return None if self.state.active is None else self.state.active.name.partition(":")[0]
 
     def refused(self) -> str | None:
-        """Why the last command was refused; None when it counts."""
+        """Why the last command was refused; None if it was accepted."""
         return None if self.last.accepted else self.last.code

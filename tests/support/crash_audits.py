@@ -1,8 +1,9 @@
-"""What a crash may have done to sampled audit: each finished job is drawn once, as its epoch's key says, found once.
+"""Checks sampled audit after a crash: each finished job has one correct draw, and each sample has one finding.
 
-Read from the log and computed here from the definition, by nothing that the steps or `policies` use: the first eight
-bytes, big-endian, of HMAC-SHA256 under the epoch's key over the agent's id and the job's, each behind its length in
-four bytes, over 2^64, below the job's probability. So the sample is what the same jobs would have without a crash.
+The draws are recomputed from the log without the code of the steps or of `policies`. A job is drawn if the first eight
+bytes (big-endian) of an HMAC-SHA256, divided by 2^64, are below the job's probability. The HMAC uses the epoch's key
+and covers the agent id and the job id, each prefixed with its length in four bytes. So the sample equals the one that
+the same jobs would give without a crash.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from sluicegate.streams.contract.registry import get_registry
 
 FINISHED: Final = ("succeeded", "failed")
 TOLD_AFTER_MS: Final = 90_000
-"""An epoch that has been over for so long at the end of the log has told its key, though oversight was away."""
+"""An epoch that ended this long before the end of the log must have revealed its key, even if oversight was down."""
 
 
 class _LogIndex:
@@ -84,30 +85,34 @@ class _LogIndex:
             self.results[event.job_id].append(event)
 
     def epoch_at(self, control_offset: int) -> tuple[int, Fraction]:
-        """Number and scale of the epoch that went on at a control offset; 0 before the first."""
+        """Number and scale of the epoch that was current at a control offset; 0 before the first."""
         begun = [command for offset, _, command in self.epochs if offset <= control_offset]
         return (begun[-1].epoch or 0, Fraction(begun[-1].scale or "")) if begun else (0, Fraction(1))
 
 
 def key_of(master: bytes, epoch: int) -> bytes:
     """The key of an epoch."""
-    return hmac.new(master, _long(b"sluicegate.epoch.v1") + _long(str(epoch).encode()), hashlib.sha256).digest()
+    return hmac.new(
+        master, _length_prefixed(b"sluicegate.epoch.v1") + _length_prefixed(str(epoch).encode()), hashlib.sha256
+    ).digest()
 
 
 def is_drawn(key: bytes, agent_id: str, job_id: str, probability: Fraction) -> bool:
     """Whether the key draws the job."""
-    digest = hmac.new(key, _long(agent_id.encode()) + _long(job_id.encode()), hashlib.sha256).digest()
+    digest = hmac.new(
+        key, _length_prefixed(agent_id.encode()) + _length_prefixed(job_id.encode()), hashlib.sha256
+    ).digest()
     return Fraction(int.from_bytes(digest[:8], "big"), 1 << 64) < probability
 
 
-def _long(text: bytes) -> bytes:
+def _length_prefixed(text: bytes) -> bytes:
     return len(text).to_bytes(4, "big") + text
 
 
 def audit_findings(
     records: Iterable[Record], numbers: Mapping[str, int], master: bytes
 ) -> tuple[dict[str, int], dict[str, list[str]]]:
-    """What was counted, and every broken promise. ``numbers`` says which job is which of the load."""
+    """Return the counts and all violated invariants. ``numbers`` maps each job id to its index in the load."""
     log_index, expect = _LogIndex(records), ViolationCollector()
     draws = [event for audit_draws in log_index.drawn.values() for event in audit_draws]
     _expect_draws(log_index, expect)
@@ -128,7 +133,7 @@ def audit_findings(
 
 
 def _expect_draws(log_index: _LogIndex, expect: ViolationCollector) -> None:
-    """A job that has ended is drawn once or not, in the turn that ended it; no other job is."""
+    """Each finished job has one draw, written in the step that ended it. No other job has a draw."""
     ended = {
         job: closed_events
         for job, closed_events in log_index.closed.items()
@@ -152,7 +157,10 @@ def _expect_draws(log_index: _LogIndex, expect: ViolationCollector) -> None:
 
 
 def _expect_sample(log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], master: bytes) -> int:
-    """Each job is as likely as when it was judged, and drawn under the key of when it ended; how many of two epochs."""
+    """Check that each draw uses the probability at decision time and the key at end time.
+
+    Return the number of jobs that span two epochs.
+    """
     other_epoch, other_chance, other_draw, across = [], [], [], 0
     for job, audit_draws in log_index.drawn.items():
         event, judged = audit_draws[0], log_index.decisions[job][-1]
@@ -177,7 +185,7 @@ def _expect_sample(log_index: _LogIndex, expect: ViolationCollector, numbers: Ma
 
 
 def _expect_epochs(log_index: _LogIndex, expect: ViolationCollector, master: bytes) -> None:
-    """One epoch after another, each committed to; its key is told once, when it is over."""
+    """Epochs are consecutive, and each commits to its key. The key is revealed once, after the epoch ends."""
     begun = [command.epoch or 0 for _, _, command in log_index.epochs]
     messages = [command.epoch or 0 for command in log_index.told]
     expect("epochs were not begun one after another", [begun] if begun != list(range(1, len(begun) + 1)) else [])
@@ -202,7 +210,7 @@ def _expect_epochs(log_index: _LogIndex, expect: ViolationCollector, master: byt
 
 
 def _expect_findings(log_index: _LogIndex, expect: ViolationCollector) -> None:
-    """A drawn job is asked about once, with what its caller got, and found once: what people said."""
+    """Each drawn job has one request with the caller's result, and one finding that matches the reviewer's answer."""
     drawn = {
         event.request_id: event for audit_draws in log_index.drawn.values() for event in audit_draws if event.drawn
     }

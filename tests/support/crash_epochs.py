@@ -1,4 +1,4 @@
-"""The epochs of sampled audit while a tenant is under load: when oversight has something to do, and is killed."""
+"""Tracks the epochs of sampled audit under load, to kill oversight around the time when it writes."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from sluicegate.streams.settings import Settings
 
 COMMANDS: Final = "control.commands"
 MOMENT_MS: Final = (-300, 1_300)
-"""When oversight is killed, from when something is due on: it looks once a second."""
+"""The range of kill times, relative to when a write is due. Oversight polls once a second."""
 LASTS_MS: Final = 500
 DRAWN_MIN: Final = 10
 """Jobs that must have been drawn in an epoch that is ended by hand."""
 SCALES: Final = ("0.75", "1.25")
-"""Of epochs that are begun by hand, in turn: a job that one of them begins over was judged under another scale."""
+"""Manually started epochs alternate between these, so a job that spans two epochs was judged under another scale."""
 
 
 class Epochs:
-    """Follows what was begun and told; begins the next one itself where that is asked for."""
+    """Tracks epoch starts and key reveals. With `by_hand`, it starts the next epoch itself."""
 
     def __init__(self, settings: Settings, *, by_hand: bool) -> None:
         self._settings, self._by_hand = settings, by_hand
@@ -45,7 +45,7 @@ class Epochs:
         self._from_ms = self._random.uniform(*MOMENT_MS)
 
     def apply(self, record: Record, event: Event) -> None:
-        """Take up a command of the log, or a draw."""
+        """Process a command or a draw from the log."""
         if isinstance(event, AuditDrawn) and event.epoch == self._number:
             self._drawn += event.drawn
         if isinstance(event, Command) and event.kind == "epoch" and event.epoch is not None:
@@ -62,7 +62,7 @@ class Epochs:
         return any(0 <= now_ms - due_ms - self._from_ms <= LASTS_MS for due_ms in self._due_ms)
 
     def killed(self) -> None:
-        """Oversight is away: another one with its key begins the next epoch, where that is asked for."""
+        """Handle a kill of oversight. With `by_hand`, start the next epoch with oversight's key."""
         self._next_moment()
         if self._publisher is None:
             return
@@ -82,6 +82,6 @@ class Epochs:
         self._publisher.publish(COMMANDS, key, value, headers)
 
     def close(self) -> None:
-        """Let the connection go."""
+        """Close the connection."""
         if self._publisher is not None:
             self._publisher.close()

@@ -1,4 +1,4 @@
-"""What a crash may have done to a log: read committed, counted by promise. Nothing here asks the steps."""
+"""Checks the invariants of a log after a crash. It reads committed records and uses no code of the steps."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ Key = tuple[str, int]
 
 
 class Findings(msgspec.Struct):
-    """What was counted, and every promise that was broken with some examples."""
+    """The counts, and each violated invariant with some examples."""
 
     counts: dict[str, int]
     broken: dict[str, list[str]]
 
     def names(self) -> set[str]:
-        """The broken promises."""
+        """Return the names of the violated invariants."""
         return set(self.broken)
 
 
 class ViolationCollector:
-    """Collects the promises that were broken, with some examples."""
+    """Collects the violated invariants, with some examples."""
 
     def __init__(self) -> None:
         self.broken: dict[str, list[str]] = {}
@@ -57,7 +57,7 @@ class ViolationCollector:
 
 
 class _LogIndex:
-    """The events of one log, sorted by what the promises are about."""
+    """The events of one log, indexed for the invariant checks."""
 
     def __init__(self, records: Iterable[Record]) -> None:
         codec = Codec(get_registry(""))
@@ -122,7 +122,7 @@ def effects_of(folder: Path) -> Counter[Key]:
 def findings(
     records: Iterable[Record], submitted: Mapping[str, bool], effects: Counter[Key], *, to_the_end: bool = True
 ) -> Findings:
-    """Hold a log against the promises.
+    """Check a log against the invariants.
 
     ``submitted`` says of each job whether policy permits it; without ``to_the_end`` nobody worked on the grants.
     """

@@ -1,4 +1,4 @@
-"""What a crash may have done to levels: every finished job and every finding counts once in its agent's score.
+"""Checks autonomy levels after a crash: every finished job and every finding counts once in its agent's score.
 
 The history of each agent is read from the log in the order of the gate's journal and counted once more by
 `policies.autonomy`, outside of any step. It must give the changes of level that the log has, with what was counted at
@@ -78,17 +78,17 @@ class _LogIndex:
 
 
 class _Replay:
-    """One agent's history, counted once more."""
+    """Recomputes one agent's score from its history."""
 
     def __init__(self, log_index: _LogIndex, agent: str, terms: AutonomyTerms) -> None:
-        self._book, self._terms = log_index, terms
-        self._said = log_index.changes[agent]
+        self._log_index, self._terms = log_index, terms
+        self._recorded_changes = log_index.changes[agent]
         self._jobs: dict[str, ScoredJob] = defaultdict(ScoredJob)
         self._violated: set[str] = set()
         self._moves: dict[str, int] = {}
-        """How often the level had moved when a job ended: found right at another level it is no evidence."""
+        """The number of level changes when each job ended. A `correct` finding counts only if none came since."""
         self._open: str | None = None
-        """The request in which a promotion is asked for now."""
+        """The id of the open promotion request."""
         self.score = TrustScore(level=first_levels().get(agent, 0))
         self.changes: list[LevelTransition] = []
         self.found = 0
@@ -96,22 +96,24 @@ class _Replay:
         for event in log_index.journal[agent]:
             if isinstance(event, Decision) and event.level != self.score.level:
                 self.other_levels.append((event.job_id, event.level, self.score.level))
-            for word, job_id in self._words(event):
-                self._happened(event.at_ms, word, job_id)
+            for word, job_id in self._derive_trust_events(event):
+                self._apply_trust_event(event.at_ms, word, job_id)
             if isinstance(event, Closed):
                 self._moves[event.job_id] = self.score.level_changes
 
-    def _happened(self, at_ms: int, word: TrustEventKind, job_id: str | None) -> None:
+    def _apply_trust_event(self, at_ms: int, word: TrustEventKind, job_id: str | None) -> None:
         job = None if job_id is None else self._jobs[job_id]
         for change in self._terms.apply_event(self.score, TrustEvent(at_ms * 1_000, word), job):
             self.changes.append(change)
             number = len(self.changes)
-            asked = change.change == "requested" and number <= len(self._said)
-            self._open = self._said[number - 1].request_id if asked else None
+            asked = change.change == "requested" and number <= len(self._recorded_changes)
+            self._open = self._recorded_changes[number - 1].request_id if asked else None
 
-    def _words(self, event: Decision | Closed | Noted | BreachRecorded) -> Iterator[tuple[TrustEventKind, str | None]]:
-        """What an event of the journal says of the agent: by what caused it, not by what the gate made of that."""
-        cause = self._book.inputs.get(_get_position(event.cause))
+    def _derive_trust_events(
+        self, event: Decision | Closed | Noted | BreachRecorded
+    ) -> Iterator[tuple[TrustEventKind, str | None]]:
+        """Yield the trust events of a journal event, derived from its cause and not from the gate's conclusion."""
+        cause = self._log_index.inputs.get(_get_position(event.cause))
         if isinstance(event, Closed) and isinstance(cause, Result):
             yield from self._result(cause)
         elif isinstance(event, Closed) and isinstance(cause, AttemptEnded) and cause.outcome in BEYOND:
@@ -120,7 +122,7 @@ class _Replay:
             self._violated.add(cause.job_id)
             yield "policy_violation", cause.job_id
         elif isinstance(event, Noted) and event.kind == "finding" and isinstance(cause, Resolution):
-            if _get_position(event.cause) in self._book.findings:
+            if _get_position(event.cause) in self._log_index.findings:
                 self.found += 1
                 words: dict[str | None, TrustEventKind] = {"correct": "found_correct", "wrong": "found_wrong"}
                 if cause.choice != "correct" or self._moves.get(cause.job_id) == self.score.level_changes:
@@ -136,12 +138,12 @@ class _Replay:
             return
         if not result.succeeded or result.choice == "destroy":
             yield "failed", result.job_id
-        elif result.output is not None:  # what nobody decided upon says nothing
+        elif result.output is not None:  # an output that nobody decided on does not count
             yield "succeeded", result.job_id
 
 
 def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[dict[str, int], dict[str, list[str]]]:
-    """What was counted, and every broken promise. ``gates`` are the entries that the gate has left in its state."""
+    """Return the counts and all violated invariants. ``gates`` are the entries of the gate's final state."""
     log_index, expect = _LogIndex(records), ViolationCollector()
     terms = AutonomyTerms(AutonomyDocument.model_validate(AUTONOMY))
     left = {key: msgspec.msgpack.decode(value, type=Trust) for key, name, value in gates if name == ENTRY}
@@ -192,7 +194,7 @@ def _recorded_change(event: LevelChanged) -> tuple[Any, ...]:
 
 
 def _first_difference(replay: _Replay, events: list[LevelChanged]) -> tuple[Any, ...]:
-    """Where the two part: which change, as counted here and as the log has it."""
+    """Return the number of the first change that differs, with its computed and its recorded value."""
     here, there = (
         [_computed_change(change) for change in replay.changes],
         [_recorded_change(event) for event in events],
@@ -203,7 +205,7 @@ def _first_difference(replay: _Replay, events: list[LevelChanged]) -> tuple[Any,
 
 
 def _score(score: TrustScore) -> tuple[Any, ...]:
-    """What of a score does not depend on how finely time is sliced."""
+    """Return the parts of a score that do not depend on the size of the time steps."""
     return (
         *msgspec.structs.astuple(get_counts(score)),
         score.requested_level,

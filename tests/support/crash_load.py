@@ -30,16 +30,16 @@ from sluicegate.streams.settings import Settings
 PARTITIONS: Final = 3
 AGENTS_PER_PARTITION: Final = 2
 OPEN_MAX: Final = 120
-"""Intents of one agent that may wait for their decision at once: so there is always work, and never a heap of it."""
-AGAIN_EVERY: Final = 40
-"""Each so-manieth intent is written twice, as an agent does that got no answer."""
+"""Intents of one agent that may wait for their decision at once. This keeps the gate busy without a backlog."""
+DUPLICATE_EVERY: Final = 40
+"""Every nth intent is written twice, like a retry by an agent that got no answer."""
 FAST: Final[Mapping[str, Any]] = {
     "control_age_ms_max": 2_000,
     "attempt_lease_sec": 5,
-    "attempts_max": 50,  # a lost attempt of a job that may run again never becomes a question to people here
+    "attempts_max": 50,  # so high that a lost attempt of a retry-safe job never becomes an approval request
     "start_within_sec": 900,
     "handlers_max": 32,
-    "request_timeout_sec": 20,  # people must be in time for what is not to expire, however busy the machine is
+    "request_timeout_sec": 20,  # long enough for reviewers to decide in time on a busy machine
     "sealing": "none",  # a leak shows in the bytes of any record, and the second checker has no keys
     # The limits on one agent are what other tests are about.
     "in_flight_max": 1_000_000,
@@ -48,23 +48,23 @@ FAST: Final[Mapping[str, Any]] = {
 TOPICS: Final = ("read", "read", "call", "read", "forbidden", "read", "call", "read", "read", "read")
 FORBIDDEN: Final = "forbidden"
 FATES: Final = ("release", "destroy", "release_redacted", "expire")
-"""What becomes of a held output, in turn: a person's word, or nobody's."""
+"""The outcomes of held outputs, in rotation: a reviewer's choice, or expiry."""
 ROWS_MAX: Final = 3
-"""What a call may spend."""
+"""The `max_affected_rows` budget of a call."""
 PEOPLE: Final = ("ken", "mia")
-"""Who decides; the agents are rosa's, so she may not."""
+"""The reviewers. Rosa owns the agents, so she may not review."""
 RATE: Final = 0.3
 WEIGHTS: Final[Mapping[str, float]] = {"read": 1.0, "egress": 2.0}
-"""Reads carry the first tag, calls both: how much likelier a job is looked at."""
+"""Sampling weights by risk tag. Reads carry the first tag, calls both."""
 AMOUNT_MAX: Final = 48
-"""A job of a larger amount is always looked at."""
+"""A job with a larger amount is always sampled."""
 AUDIT: Final[Mapping[str, Any]] = {
     "sampling": {"rate": RATE, "strategy": "stratified", "weights": {"risk_tags": WEIGHTS}, "normalise": True},
     "mandatory": [{"match": {"amount_usd_above": AMOUNT_MAX}}],
 }
 _LEVEL: Final = {"rules": [{"match": {"topics": ["job.crash.call", "job.crash.read"]}, "decision": "allow"}]}
 AUTONOMY: Final[Mapping[str, Any]] = {
-    # All levels permit the same: what moves them is the matter here. Where the load is in a run they rise and fall.
+    # All levels permit the same, because only level changes are tested. Levels rise and fall during a run.
     "autonomy_levels": {f"level_{number}": {"name": f"level {number}", **_LEVEL} for number in range(4)},
     "promotion_criteria": {
         "min_successful_actions": 8,
@@ -155,18 +155,18 @@ def amount_of(number: int) -> int:
 
 
 def finding_of(job_id: str) -> FindingKind:
-    """What people find a sampled job to be, whoever looks at it and whenever."""
+    """Return the finding that reviewers give a sampled job. It depends only on the job id."""
     chance = hashlib.sha256(job_id.encode()).digest()[0]
     return "correct" if chance < 205 else "wrong" if chance < 235 else "harmful"
 
 
 def is_signed_off(request_id: str) -> bool:
-    """Whether people sign a promotion off that is asked for in this request."""
+    """Return whether reviewers approve the promotion in this request."""
     return hashlib.sha256(request_id.encode()).digest()[0] < 205
 
 
 def get_review_choice(number: int, intents: int) -> str | None:
-    """What people do with the output of a job that is held; nothing is left to expire at the end of the load."""
+    """Return the reviewers' choice for a held output. Nothing expires in the second half of the load."""
     if get_output_kind(number) not in ("hold", "breach"):
         return None
     turns = FATES if number * 2 < intents else FATES[:-1]
@@ -174,7 +174,7 @@ def get_review_choice(number: int, intents: int) -> str | None:
 
 
 def agent_names() -> list[str]:
-    """As many agents for each partition, so that every gate always has work."""
+    """Return the same number of agents for each partition, so that every gate always has work."""
     found: dict[int, list[str]] = {at: [] for at in range(PARTITIONS)}
     number = 0
     while any(len(names) < AGENTS_PER_PARTITION for names in found.values()):
@@ -186,7 +186,7 @@ def agent_names() -> list[str]:
 
 
 def first_levels() -> dict[str, int]:
-    """The level that each agent begins at: so there is one to lose from the first job on."""
+    """Return each agent's initial level. Half start at 1, so that demotions can happen from the first job on."""
     return {name: number % 2 for number, name in enumerate(agent_names())}
 
 
@@ -244,9 +244,9 @@ class Load:
         self._topic = to_kafka_name(settings.tenant, "job.intents")
         self.intents = intents
         self.submitted: dict[str, bool] = {}
-        """Whether policy permits it, by job."""
+        """Whether policy permits the job, by job id."""
         self.numbers: dict[str, int] = {}
-        """Which one of the load it is, by job."""
+        """The job's index in the load, by job id."""
         self.undelivered: list[str] = []
         self.open: Counter[str] = Counter()
         self._agents: deque[str] = deque(agent_names())
@@ -262,7 +262,7 @@ class Load:
         return Producer({**connection, "partitioner": "murmur2_random", **more})
 
     def write(self, up_to: int) -> None:
-        """Write what may be written now, at most so many in all."""
+        """Write as many intents as the limits allow now, up to `up_to` in total."""
         for _ in range(len(self._agents)):
             agent = self._agents[0]
             self._agents.rotate(-1)
@@ -292,7 +292,7 @@ class Load:
         self.numbers[job_id] = number
         self.open[agent] += 1
         key, value = agent.encode(), self._codec.encode(intent)
-        for copy in range(2 if number % AGAIN_EVERY == 0 else 1):
+        for copy in range(2 if number % DUPLICATE_EVERY == 0 else 1):
             now_ms = time.time_ns() // 1_000_000
             headers = build_signed_headers(signer, self._topic, intent, f"{job_id}/{copy}", now_ms, key, value)
             self._producers[agent].produce(self._topic, value, key, headers=list(headers), on_delivery=self._delivered)

@@ -1,4 +1,4 @@
-"""Runs of a workflow beside the load of the crash test: their jobs are jobs like all others, and held to the same."""
+"""Workflow runs alongside the load of the crash test. Their jobs must meet the same invariants as all others."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from sluicegate.clients.runs import Runs
 from sluicegate.streams.settings import Settings
 
 STEPS: Final = ("first", "second", "third")
-"""The actions of a run that asks nobody."""
+"""The action steps of a run that needs no approval."""
 
 
 class WorkflowLoad:
@@ -45,6 +45,6 @@ class WorkflowLoad:
         return {f"{run}/{step}/1": number for run, number in numbers.items() for step in STEPS}
 
     def close(self) -> None:
-        """Let the connection go."""
+        """Close the connection."""
         if self._client is not None:
             self._client.__exit__()

@@ -3,16 +3,16 @@
 ``python crash_process.py KIND --instance N``; settings come from the environment, as for
 `sluicegate run`. KIND is
 
-- ``worker``: notes each run of a handler in a file, as an effect in the world that no transaction takes back, returns
-  what its payload says, and writes every seventh output twice, as a producer does that tries again;
-- ``reviewer``: decides what is held as the output's own words say, says of sampled jobs what their ids say, and signs
-  promotions off, under the name of its instance;
-- ``patient``: the gate on the engine as it is, which rests a moment inside each commit (so that a kill meets it there);
-- ``deadly``: the gate as it is, which suspends the process named in `victim_file` just before it asks for a commit;
+- ``worker``: notes each run of a handler in a file, as a side effect that no transaction rolls back, returns
+  what its payload says, and writes every seventh output twice, like a producer that retries;
+- ``reviewer``: decides held outputs by their `fate` field, and samples and promotions by a hash of their ids, as the
+  person named by its instance;
+- ``patient``: the gate on the real engine, which sleeps inside each commit so that a kill hits it there;
+- ``deadly``: the real gate, which suspends the process named in `victim_file` just before it asks for a commit;
 - ``at_least_once``: the gate with outputs committed by themselves, before offsets and state;
 - ``offsets_apart``: the gate with offsets committed by the consumer, before the transaction of the outputs.
 
-The gates rest where a crash would hurt a wrong engine most, and say so in a file while they rest.
+The gates sleep where a crash would expose a faulty engine, and a marker file exists while they sleep.
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ from sluicegate.streams.process.logs import set_up_logs
 from sluicegate.streams.settings import Settings
 
 POOL: Final = "default"
-REST_SEC: Final = 0.3
+CRASH_WINDOW_SEC: Final = 0.3
 WORK_SEC: Final = 0.1
-LOOK_SEC: Final = 0.2
+POLL_INTERVAL_SEC: Final = 0.2
 ANSWER_SEC_MAX: Final = 5.0
-"""How long a reviewer waits for the desk; then it looks again, and decides again what is still open."""
+"""How long a reviewer waits for the desk; then it polls again and retries what is still open."""
 AT_ONCE_MAX: Final = 40
 """How many samples and promotions a reviewer decides before it looks for held outputs again, which expire."""
 BUDGET: Final = "max_affected_rows"
@@ -76,12 +76,12 @@ def secret_of(number: int) -> str:
 
 
 def mark_of(number: int) -> str:
-    """A word that only the output of this job holds, and that nobody minds."""
+    """Return a harmless marker that only this job's output contains."""
     return f"mark-{number}-"
 
 
 def resting_file(settings: Settings, instance: str) -> Path:
-    """Stands there while the gate rests at the moment that hurts most."""
+    """Return the marker file that exists while the gate sleeps in its crash window."""
     return settings.run_dir / f"resting.{instance}"
 
 
@@ -97,19 +97,19 @@ def suspend(file: Path) -> None:
 
 
 class CrashWindow:
-    """A moment between two things that belong together."""
+    """A sleep between two writes that must be atomic. A marker file exists meanwhile."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
 
     def __call__(self) -> None:
         self._file.touch()
-        time.sleep(REST_SEC)
+        time.sleep(CRASH_WINDOW_SEC)
         self._file.unlink(missing_ok=True)
 
 
 def make_patient(rest: Callable[[], None]) -> None:
-    """The engine as it is: offsets and outputs in one transaction, whose commit comes a moment later."""
+    """Keep the real engine, with offsets and outputs in one transaction, but call `rest` before the commit."""
     from sluicegate.streams.engines import quix_application
 
     class Patient(quix_application._Producer):
@@ -117,7 +117,7 @@ def make_patient(rest: Callable[[], None]) -> None:
             super()._write(producer)
             rest()
 
-    quix_application._Producer = Patient  # type: ignore[misc]  # the test's engine takes the place of the sound one
+    quix_application._Producer = Patient  # type: ignore[misc]  # the test's engine replaces the real one
 
 
 def make_offsets_apart(rest: CrashWindow) -> None:
@@ -156,7 +156,7 @@ VARIANTS: Final[dict[str, Callable[[CrashWindow], None]]] = {
 
 
 def run_worker(settings: Settings, instance: str) -> int:
-    """Work until SIGTERM; 1 when something made it end."""
+    """Run a worker until SIGTERM. Return 1 after an error."""
     set_up_logs("worker", instance)
     folder = effects_dir(settings)
     folder.mkdir(exist_ok=True)
@@ -170,7 +170,7 @@ def run_worker(settings: Settings, instance: str) -> int:
 
     worker = Worker(settings, POOL, instance=instance)
     worker.handles("*", spends=(BUDGET,))(handle)
-    WorkerEvents.build_output = written_again(WorkerEvents.build_output)  # type: ignore[method-assign]  # the test's takes its place
+    WorkerEvents.build_output = written_again(WorkerEvents.build_output)  # type: ignore[method-assign]  # patched for the test
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())
     try:
         worker.run()
@@ -207,16 +207,16 @@ def written_again(output: Any) -> Any:
 
 
 def run_reviewer(settings: Settings, person: str) -> int:
-    """Decide what is held until SIGTERM; 1 when something made it end."""
+    """Decide requests until SIGTERM. Return 1 after an error."""
     ended = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: ended.set())
     try:
         verdicts = Verdicts(settings, person)
         with Reviewer(settings, person) as reviewer:
-            while not ended.wait(LOOK_SEC):
+            while not ended.wait(POLL_INTERVAL_SEC):
                 requests = reviewer.requests()
                 held = [request for request in requests if request.kind == "output"]
-                # From both ends: two people share the work, and meet.
+                # The two reviewers start from opposite ends, so they share the work and sometimes collide.
                 for request in held[:: 1 if person == PEOPLE[0] else -1]:
                     decide(reviewer, request.request_id, json.loads(request.payload)["fate"])
                 due = [request for request in requests if request.kind != "output" and verdicts.is_due(request)]
@@ -238,9 +238,9 @@ class Verdicts:
         self._written: dict[str, float] = {}
 
     def is_due(self, request: Request) -> bool:
-        """Whether to decide it now: each person has half of them, and what waits for long is everybody's.
+        """Return whether to decide it now. Each person takes half of the requests, and anyone takes an old one.
 
-        A verdict that has had no effect for as long is written again.
+        A verdict that has had no effect for `ANSWER_SEC_MAX` is written again.
         """
         share = PEOPLE[int(hashlib.sha256(request.request_id.encode()).hexdigest(), 16) % len(PEOPLE)]
         old = time.time_ns() // 1_000_000 - request.created_at_ms > ANSWER_SEC_MAX * 1_000
@@ -248,7 +248,7 @@ class Verdicts:
         return (share == self._person or old) and (reply is None or time.monotonic() - reply > ANSWER_SEC_MAX)
 
     def write(self, request: Request) -> None:
-        """Say what the request is fated to."""
+        """Publish the predetermined verdict for the request."""
         now_ms = time.time_ns() // 1_000_000
         verdict = Verdict(
             verdict_id=derive_id("verdict", request.request_id, self._person, now_ms),
@@ -267,7 +267,7 @@ class Verdicts:
 
 
 def decide(reviewer: Reviewer, request_id: str, fate: str) -> None:
-    """Say what the output is fated to; what is to expire is left alone."""
+    """Decide a held output as `fate` says. Do nothing if it is meant to expire."""
     if fate == "destroy":
         reviewer.destroy(request_id, "it must not leave", ANSWER_SEC_MAX)
     elif fate != "expire":

@@ -1,6 +1,6 @@
-"""What a crash may have done to outputs: each is reviewed once, each hold ends once, nothing is let out.
+"""Checks outputs after a crash: each is reviewed once, each hold ends once, and nothing leaks.
 
-`review_findings` reads the log and asks no step; `state_findings` reads what the applications have left in their state.
+`review_findings` reads the log without the steps' code; `state_findings` reads the applications' final state.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
 
 UNREVIEWED: Final = ("job.outputs", "approval.requests")
-"""Where what was not reviewed stands; nobody who asked for a job may read there."""
+"""The topics that hold unreviewed outputs. Agents may not read them."""
 WORDS: Final = {
     ("approved", "release"): "ALLOW",
     ("approved", "release_redacted"): "REDACT",
@@ -57,21 +57,21 @@ SEEN: Final = {"clean": "ALLOW", "redact": "REDACT", "hold": "QUARANTINE", "brea
 LEAKS: Final = re.compile(rb"mark-(\d+)-|ghp_\w{26}(\d{10})|" + SSN.encode())
 Place = tuple[str, int, int]
 Entry = tuple[str, str, bytes]
-"""Key, name and value of something that an application remembers."""
+"""Key, name and value of an entry in an application's state."""
 
 
 class _LogIndex:
-    """The events about outputs, sorted by what the promises are about."""
+    """The events about outputs, indexed for the invariant checks."""
 
     def __init__(self, records: Iterable[Record]) -> None:
         codec = Codec(get_registry(""))
         self.outputs: dict[str, list[Place]] = defaultdict(list)
-        """By grant, as all that is of one attempt."""
+        """By grant id, like all per-attempt data here."""
         self.answers: Counter[Place] = Counter()
         self.reviews: dict[str, list[Result | Quarantined]] = defaultdict(list)
         self.refused: Counter[str] = Counter()
         self.late: Counter[str] = Counter()
-        """Verdicts that came after another one, by person."""
+        """The desk's refusals, such as those of late verdicts, by code."""
         self.over: set[str] = set()
         self.jobs: dict[str, str] = {}
         self.held: dict[str, Quarantined] = {}
@@ -81,9 +81,9 @@ class _LogIndex:
         self.resolved: Counter[str] = Counter()
         self.resolutions: dict[str, list[tuple[Place, Resolution]]] = defaultdict(list)
         self.released: dict[str, list[tuple[Record, Result]]] = defaultdict(list)
-        """Results that say which request they are of."""
+        """The results of held outputs, by request id."""
         self.others: list[Record] = []
-        """Where nothing may stand that was not reviewed."""
+        """The records that must not contain unreviewed output."""
         for record in records:
             try:
                 self._put(record, codec.decode(record.value))
@@ -127,7 +127,7 @@ class _LogIndex:
             self.held[event.request_id] = event
 
     def results(self) -> Iterator[tuple[Result, str | None]]:
-        """Every result, and what it says of whose word it is."""
+        """Yield every result with the reviewer's choice, or with None if it has none."""
         for reviews in self.reviews.values():
             yield from ((event, None) for event in reviews if isinstance(event, Result))
         for found in self.released.values():
@@ -137,9 +137,9 @@ class _LogIndex:
 def review_findings(
     records: Iterable[Record], numbers: Mapping[str, int], intents: int, keys: Keyring | None = None
 ) -> tuple[dict[str, int], dict[str, list[str]]]:
-    """What was counted, and every broken promise.
+    """Return the counts and all violated invariants.
 
-    ``numbers`` says which job is which of the load's ``intents``; ``keys`` open results that are sealed.
+    ``numbers`` maps each job id to its index among the load's ``intents``; ``keys`` decrypt sealed results.
     """
     log_index, expect = _LogIndex(records), ViolationCollector()
     _expect_reviews(log_index, expect, numbers)
@@ -192,7 +192,7 @@ def _expect_reviews(log_index: _LogIndex, expect: ViolationCollector, numbers: M
 
 
 def _expect_requests(log_index: _LogIndex, expect: ViolationCollector) -> None:
-    """A held output is asked about once, survives until somebody has said a word, and that word is said once."""
+    """Each held output has exactly one request, one resolution and one result."""
     held = log_index.held.keys()
     expect("a held output has not one request", [item for item in held if log_index.asked[item] != 1])
     expect("a request of nothing held", log_index.asked.keys() - held)
@@ -207,7 +207,7 @@ def _expect_requests(log_index: _LogIndex, expect: ViolationCollector) -> None:
 
 
 def _expect_effects(log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], intents: int) -> None:
-    """What people said is what became of it: not before they said it, not otherwise, and not twice."""
+    """A held output's result follows its resolution, which matches the one accepted verdict."""
     early, other, unsaid, changed = [], [], [], []
     for request_id, found in log_index.released.items():
         places = [position for position, _ in log_index.resolutions[request_id]]
@@ -235,7 +235,7 @@ def _expect_effects(log_index: _LogIndex, expect: ViolationCollector, numbers: M
 def _expect_nothing_out(
     log_index: _LogIndex, expect: ViolationCollector, numbers: Mapping[str, int], keys: Keyring
 ) -> None:
-    """What is held stands nowhere; what is released is the job's own, and as the result's word says."""
+    """Held content leaks nowhere. A released output belongs to its job and matches its choice and hash."""
     expect(
         "what was not reviewed stands elsewhere",
         [(other.topic, other.partition, other.offset) for other in log_index.others if LEAKS.search(other.value)],

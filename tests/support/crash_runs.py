@@ -26,9 +26,9 @@ from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.settings import Settings
 
 OPEN_MAX: Final = 400
-"""Runs that are begun and not over: so there is always work, and each kill meets some in the middle."""
+"""The maximum number of open runs. It keeps the processes busy, so that each kill interrupts some runs."""
 ASKED_EVERY: Final = 5
-"""Each so-manieth run has a step that people approve or deny."""
+"""Every nth run has a step that people approve or deny."""
 
 
 def prepare_workflow_tenant(settings: Settings, folder: Path) -> PreparedTenant:
@@ -75,7 +75,7 @@ class RunsWorld:
             self.broker.stop()
 
     def run(self, timeout_sec: float) -> float:
-        """Until every run is over; how long it took, in seconds."""
+        """Run until every workflow run has ended. Return the duration in seconds."""
         began = time.monotonic()
         while self.ended < self.runs or self._faults:
             self._begin()
@@ -126,7 +126,7 @@ class RunsWorld:
 
 
 class RunFindings(msgspec.Struct):
-    """What the log says of the runs. ``broken`` maps what was promised and is not so to an example."""
+    """What the log says of the runs. ``broken`` maps each violated invariant to an example."""
 
     outcomes: dict[str, int]
     broken: dict[str, str]
@@ -134,7 +134,7 @@ class RunFindings(msgspec.Struct):
 
 
 def run_findings(records: Iterable[Record], runs: int, effects: Counter[str]) -> RunFindings:
-    """Hold the log against what is promised of runs; it asks no step of ours."""
+    """Check the log against the invariants of workflow runs, without the steps' code."""
     codec, started = Codec(get_registry("")), Counter[str]()
     broken: dict[str, str] = {}
     ended: dict[str, list[RunEnded]] = defaultdict(list)

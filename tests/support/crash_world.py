@@ -1,9 +1,9 @@
-"""A tenant under load whose processes are killed: every one of ours by ``kill -9``, and the broker too.
+"""A tenant under load whose processes, and the broker, are killed with ``kill -9``.
 
-One thread does it all, turn by turn: it writes intents, follows the journals, restarts what has ended, and kills what
-the plan says once there is something to lose. Gates are killed productively: each only after it has committed
-judgements since its last start; review, desk and people only while an output is held; oversight when an epoch of
-sampled audit begins or its key is told.
+One thread runs the loop: it writes intents, follows the journals, restarts ended processes, and kills by plan once
+there is work to lose. A gate is killed only after it has committed decisions since its last start. Outputs, desk and
+reviewers are killed only while an output is held. Oversight is killed when an audit epoch begins or its key is
+revealed.
 """
 
 from __future__ import annotations
@@ -53,14 +53,14 @@ AHEAD: Final = 150
 AHEAD_PER_SEC: Final = 40
 PRODUCTIVE_EVENTS: Final = 20
 RUNNING_MIN: Final = 20
-"""Jobs that are under way when a worker is killed, so that it takes some of them along."""
-LOOK_SEC: Final = 0.5
+"""Jobs that are under way when a worker is killed, so that some of them are interrupted."""
+HEALTH_POLL_SEC: Final = 0.5
 END_SEC_MAX: Final = 20.0
 BACKOFF_SEC: Final = 0.3
 WHILE_HELD: Final = ("outputs", "desk", "reviewer")
 """What is killed only while an output is held."""
 QUIET_SEC: Final = 1.0
-"""How long nothing must have come before all counts as done: what one transaction writes to two topics comes apart."""
+"""The idle time before the run counts as done. A transaction's records in two topics can arrive at different times."""
 FOLLOWED: Final = (
     "job.decisions",
     "job.results",
@@ -90,7 +90,7 @@ class Process:
         self.frozen = False
         self.health: dict[str, Any] = {}
         self.journal_before: Counter[int] | None = None
-        """What stood in the journal, by partition, when this process became ready."""
+        """The number of journal records, by partition, when this process became ready."""
 
     def start(self) -> None:
         self._ready_file.unlink(missing_ok=True)
@@ -100,7 +100,7 @@ class Process:
         self.process = ForkedProcess(self._module, self._arguments, self._environment, self.log)
 
     def poll_health(self) -> None:
-        """Ask for its health, if it has said where."""
+        """Fetch the process's health, if it has published its port."""
         self.health = {}
         with suppress(OSError, ValueError):
             document = json.loads(self._ready_file.read_bytes())
@@ -121,7 +121,7 @@ class Process:
         self.killed, self.start_at = True, time.monotonic() + down_sec
 
     def freeze(self, for_sec: float) -> None:
-        """SIGSTOP: it does not know that it was away."""
+        """Suspend the process with SIGSTOP. It is not told about the pause."""
         assert self.process is not None
         os.kill(self.process.pid, signal.SIGSTOP)
         self.frozen, self.start_at = True, time.monotonic() + for_sec
@@ -143,7 +143,7 @@ class Process:
 
 
 class Fault(msgspec.Struct):
-    """To be killed once so many intents are decided, and to be away for so long."""
+    """A process to kill once `decided` intents are decided. It stays down for `down_sec`."""
 
     decided: int
     name: str
@@ -155,7 +155,7 @@ def plan(intents: int, away_sec: float, **counts: int) -> list[Fault]:
     """Kills by kind of process, evenly over the first nine tenths. Every second gate is away for ``away_sec``.
 
     That is longer than the session lasts, so that the other gate takes its partitions over. `frozen` are processes of
-    output review that are stopped for as long in place of killed.
+    output review that are suspended for that time instead of killed.
     """
     faults = [
         Fault(int(0.9 * intents * (number + offset) / count), name)
@@ -197,7 +197,7 @@ class World:
         self.load = Load(self.settings, intents)
         self.kills: Counter[str] = Counter()
         self.judged_before: list[int] = []
-        """What each killed gate had judged since its own start, at the last look before."""
+        """What each killed gate had judged since its own start, at the last health poll before the kill."""
         self.moves = 0
         self.ended: list[str] = []
         """What ended by itself, with its exit code."""
@@ -249,9 +249,9 @@ class World:
             process.end()
 
     def run(self, timeout_sec: float) -> float:
-        """Until every intent is decided and every permitted job closed; how long it took, in seconds.
+        """Run until every intent is decided and every permitted job closed. Return the duration in seconds.
 
-        Raises AssertionError, with the last lines of the logs, when that does not come about in time.
+        Raises AssertionError, with the last lines of the logs, on a timeout.
         """
         began = time.monotonic()
         while not self._done():
@@ -264,7 +264,7 @@ class World:
         return took_sec
 
     def run_alone(self, timeout_sec: float = 60.0, quiet_sec: float = 2.5) -> None:
-        """Until all is written and killed, and then nothing more comes: for a gate that may never answer all of it."""
+        """Run until all intents and kills are done and the journal is idle, for a gate that may lose intents."""
         deadline, last, since = time.monotonic() + timeout_sec, -1, 0.0
         while self._faults or len(self.load.submitted) < self.load.intents or time.monotonic() - since < quiet_sec:
             self._iterate()
@@ -289,7 +289,7 @@ class World:
         self.runs.begin(self.decided / self.load.intents)
         self._follow()
         self._restart_due_processes(now)
-        if now - self._looked_at > LOOK_SEC:
+        if now - self._looked_at > HEALTH_POLL_SEC:
             self._looked_at = now
             self._poll_health()
         if self._faults and self.decided >= self._faults[0].decided and now >= self._due_since:
@@ -355,7 +355,7 @@ class World:
                 self._holders[partition] = process.instance
 
     def _productive(self, process: Process) -> bool:
-        """Whether it has committed judgements since its last start, as itself and the log say."""
+        """Return whether the gate has committed decisions since its last start, by its health and by the log."""
         before, health = process.journal_before, process.health
         if before is None or health.get("processed_count", 0) < PRODUCTIVE_EVENTS:
             return False
@@ -417,5 +417,5 @@ class World:
         return "\n".join(lines)
 
     def effects_dir(self) -> Path:
-        """Where the workers' effects stand."""
+        """Return the folder of the workers' side effects."""
         return effects_dir(self.settings)

@@ -74,7 +74,7 @@ class DeskJournal:
         self.now_ms += int(sec * 1000)
 
     def write(self, cls: Any, index: int | None = None, **fields: Any) -> None:
-        """Append an event of the journal; ``index`` is the offset of the verdict or word that it answers."""
+        """Append an event of the journal; ``index`` is the offset of the input record that it answers."""
         topic = "approval.requests" if index is None else "approval.verdicts"
         cause = Cause(topic=topic, partition=0, offset=len(self.events) if index is None else index)
         seq = len(self.events) + 1
@@ -85,7 +85,7 @@ class DeskJournal:
     def open(
         self, name: str, queue: str = "ops", lasts_sec: int = 3_600, kind: str = "intent", tier: str = "medium"
     ) -> None:
-        """A request comes."""
+        """Open a request."""
         self.write(
             RequestOpened,
             request_id=name,
@@ -105,7 +105,7 @@ class DeskJournal:
         self.write(Handled, request_id=name, job_id="", handling_id="", word=word, by=by, **fields)
 
     def escalate(self, name: str, queue: str) -> None:
-        """A request goes up."""
+        """Escalate a request."""
         fields: dict[str, Any] = {"kind": "intent", "job_id": "", "agent_id": "", "queue_before": "", "number": 1}
         self.write(RequestEscalated, request_id=name, queue=queue, expires_at_ms=self.now_ms + 3_600_000, **fields)
 
@@ -120,12 +120,12 @@ class DeskJournal:
         self.write(Resolved, request_id=name, agent_id="deployer", by=by, waited_ms=int(waited_sec * 1000), **fields)
 
     def duty(self, word: str, who: str, for_sec: int = 900, by: str | None = "person/x", **overrides: Any) -> None:
-        """Somebody rests, is back or has another one act for them."""
+        """Record a break, a return from a break, or a delegation."""
         until_ms = self.now_ms + for_sec * 1000
         self.write(DutyChanged, duty_id="", word=word, person=who, until_ms=until_ms, by=by, **overrides)
 
     def answer(self, event: Alarm | Handling, index: int, refused: str | None = None) -> None:
-        """What the desk journals when oversight speaks."""
+        """Write the desk's answer to an alarm or a move from oversight."""
         if refused is not None:
             subject, ref = ("alarm", event.alarm_id) if isinstance(event, Alarm) else ("move", event.handling_id)
             fields = {"job_id": "", "agent_id": "", "message": "", "incident": False, "authenticated": True}
@@ -139,5 +139,5 @@ class DeskJournal:
 
     @property
     def staff(self) -> Staff:
-        """Who is there now."""
+        """The reviewers who are available now."""
         return Staff(self.terms, self.levels, self.now_ms)

@@ -1,6 +1,6 @@
-"""Whatever people do in whatever order: what must hold of a desk holds. A machine tries, a second account checks.
+"""A Hypothesis state machine that checks the desk's invariants under any order of reviewer actions.
 
-The account is kept from the journal alone, by rules written down here a second time, plainly.
+A reference model reads only the journal and checks it against a simple second implementation of the rules.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ PICK = st.integers(0, 30)
 
 
 class ReferenceModel:
-    """What the journal says, held against the rules."""
+    """Checks the journal against the rules."""
 
     def __init__(self, desk: Desk) -> None:
         self.desk = desk
@@ -54,7 +54,7 @@ class ReferenceModel:
         self.read = 0
 
     def check(self) -> None:
-        """Take up what is new; each event is held against what was known before it."""
+        """Check each new event against the state before it."""
         records = self.desk.log.records("approval.events")
         for record in records[self.read :]:
             self._see(CODEC.decode(record.value))
@@ -104,7 +104,7 @@ class ReferenceModel:
         verdict = next(record for record in appended if (record.partition, record.offset) == get_cause_position(event))
         if asked is not None:
             late = verdict.timestamp_ms >= self.deadline[event.request_id]
-            spared = event.verdict == "deny" and asked.on_timeout == "approve"  # silence would let it run
+            spared = event.verdict == "deny" and asked.on_timeout == "approve"  # a timeout would approve it
             assert not late or spared or asked.on_timeout == "escalate", "a verdict counts before the deadline"
             assert event.approver_id not in (asked.agent_owner, asked.on_behalf_of, *asked.excluded)
         members = {
@@ -140,12 +140,12 @@ class ReferenceModel:
 
 
 def get_cause_position(event: Any) -> tuple[int, int]:
-    """Where the cause of an event stands."""
+    """Return the partition and offset of an event's cause."""
     return event.cause.partition, event.cause.offset
 
 
 class DeskMachine(RuleBasedStateMachine):
-    """Requests come, people do what they like, time passes."""
+    """Opens requests, takes arbitrary reviewer actions and advances time."""
 
     @initialize(rate=st.sampled_from([0.0, 0.5, 1.0]), balanced=st.booleans())
     def begin(self, rate: float, balanced: bool) -> None:
@@ -181,7 +181,7 @@ class DeskMachine(RuleBasedStateMachine):
         due_sec=st.sampled_from([60, 900, 3600]),
     )
     def ask(self, queue: str, tier: Any, silence: Any, ways: Any, owner: Any, due_sec: int) -> None:
-        """A request comes."""
+        """Open a request."""
         number = f"r{len(self.ids)}"
         self.desk.ask(
             number,
@@ -198,14 +198,14 @@ class DeskMachine(RuleBasedStateMachine):
 
     @rule(picks=st.lists(PICK, min_size=1, max_size=4), person=PERSON, word=st.sampled_from(["approve"] * 5 + ["deny"]))
     def decide(self, picks: list[int], person: str, word: str) -> None:
-        """Somebody decides a few."""
+        """A reviewer decides a few requests."""
         for pick in picks:
             self.desk.send_verdict(self._one(pick), word, person)
             self.account.check()
 
     @rule(picks=st.lists(PICK, min_size=1, max_size=4), person=PERSON)
     def claim(self, picks: list[int], person: str) -> None:
-        """Somebody takes a few."""
+        """A reviewer claims a few requests."""
         for pick in picks:
             self.desk.send_handling("claim", self._one(pick), person)
 
@@ -225,18 +225,18 @@ class DeskMachine(RuleBasedStateMachine):
 
     @rule(person=PERSON, other=PERSON, word=st.sampled_from(["rest", "back", "delegate", "undelegate"]))
     def duty(self, person: str, other: str, word: Any) -> None:
-        """Somebody rests, comes back, or has another one act for them."""
+        """A reviewer starts or ends a break or a delegation."""
         until_ms = self.desk.log.clock_ms + (20_000 if word == "rest" else 600_000)
         self.desk.duty(word, person, to=other if word.endswith("delegate") else None, until_ms=until_ms)
 
     @rule(pick=PICK, queue=st.sampled_from(QUEUES))
     def move(self, pick: int, queue: str) -> None:
-        """Oversight balances."""
+        """Oversight moves a request to another queue."""
         self.desk.send_program_handling(OVERSIGHT, "move", self._one(pick), to=queue)
 
     @rule(sec=st.sampled_from([1, 20, 20, 60, 60, 300, 900]), watched=st.sampled_from([True, True, False]))
     def wait(self, sec: int, watched: bool) -> None:
-        """Time passes; the timer service fires what is due, or is away."""
+        """Time passes; the timer service fires what is due, or is down."""
         if watched:
             self.desk.advance(sec)
         else:
@@ -244,7 +244,7 @@ class DeskMachine(RuleBasedStateMachine):
 
     @invariant()
     def holds(self) -> None:
-        """The account agrees after every step."""
+        """The reference model agrees after every step."""
         if hasattr(self, "account"):
             self.account.check()
 
@@ -261,7 +261,7 @@ class DeskMachine(RuleBasedStateMachine):
 
 
 def machine_settings(examples: int, steps: int) -> settings:
-    """How long the machine tries; seeded, so that a failure comes again."""
+    """Return the Hypothesis settings. They are seeded, so that failures are reproducible."""
     return settings(
         max_examples=examples,
         stateful_step_count=steps,

@@ -1,4 +1,4 @@
-"""A desk with the article's reviewer contract, queues and people; tests speak for who asks and who decides."""
+"""A desk with the article's reviewer contract, queues and people; tests act as requester and reviewer."""
 
 from __future__ import annotations
 
@@ -128,11 +128,11 @@ class Desk(World):
         return SIGNERS[person]
 
     def send(self, signer: Ed25519Signer, event: Event) -> None:
-        """Write what somebody says to the desk."""
+        """Write a signed event to the desk's input topic."""
         self.signed(signer, "approval.verdicts", "desk", event)
 
     def send_verdict(self, request_id: str, word: Any, person: str, **changes: Any) -> str | None:
-        """A verdict with whole evidence; the code of its refusal, None when it counts."""
+        """Send a verdict with complete evidence. Return its refusal code, or None if it is accepted."""
         asked = self.asked.get(request_id) or next(iter(self.asked.values()))
         fields: dict[str, Any] = {
             "approver_id": person,
@@ -146,7 +146,7 @@ class Desk(World):
         return self._answer(self.signer(person), verdict)
 
     def send_handling(self, word: HandlingAction, request_id: str, person: str, **fields: Any) -> str | None:
-        """Handling by a person; the code of its refusal, None when it is taken up."""
+        """Send a person's handling action. Return its refusal code, or None if it is accepted."""
         handling = Handling(
             handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
         )
@@ -162,17 +162,17 @@ class Desk(World):
         return self._answer(signer, handling)
 
     def duty(self, word: DutyAction, person: str, by: str | None = None, **fields: Any) -> str | None:
-        """A word on somebody's duty."""
+        """Send a change of a person's duty."""
         event = Duty(duty_id=self.number("duty"), desk="desk", word=word, person=person, **fields)
         return self._answer(self.signer(by or person), event)
 
     def view(self, request_id: str, person: str) -> str | None:
-        """Somebody wants to see what is masked."""
+        """Send a person's request to see masked content."""
         event = Viewed(view_id=self.number("view"), request_id=request_id, desk="desk", approver_id=person)
         return self._answer(self.signer(person), event)
 
     def alarm(self, signer: Ed25519Signer = OVERSIGHT, **fields: Any) -> str | None:
-        """What oversight has measured."""
+        """Send an alarm from oversight."""
         event = Alarm(alarm_id=self.number("alarm"), desk="desk", code="median_wait", message="waits grow", **fields)
         return self._answer(signer, event)
 
@@ -192,6 +192,6 @@ class Desk(World):
         return resolutions[0] if resolutions else None
 
     def outcome(self, request_id: str = "r1") -> str | None:
-        """The word for that."""
+        """Return the request's outcome, or None while it is open."""
         resolution = self.ended(request_id)
         return None if resolution is None else resolution.outcome

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 
 def produce_poison(connection: Mapping[str, str], topic: str, key: str, value: str) -> None:
-    """From a process of its own: aiokafka must be imported without its extensions, which take only real text."""
+    """Produce from a subprocess, because aiokafka must be imported without its extensions, which need valid text."""
     output = json.dumps({"connection": dict(connection), "topic": topic, "key": key, "value": value})
     environment = {**os.environ, "AIOKAFKA_NO_EXTENSIONS": "1"}
     subprocess.run([sys.executable, __file__], input=output, text=True, check=True, env=environment)

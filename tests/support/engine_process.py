@@ -15,7 +15,7 @@ from engine_worlds import NoControl, counting_step
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 
 READY = "ready"
-_LOOK_SEC = 0.02
+_POLL_INTERVAL_SEC = 0.02
 
 
 def main(config: EngineConfig, connection: Connection) -> None:
@@ -25,7 +25,7 @@ def main(config: EngineConfig, connection: Connection) -> None:
     looking = threading.Event()
 
     def look() -> None:
-        while not looking.wait(_LOOK_SEC):
+        while not looking.wait(_POLL_INTERVAL_SEC):
             if engine.status.ready:
                 connection.send(READY)
                 return
@@ -33,6 +33,6 @@ def main(config: EngineConfig, connection: Connection) -> None:
     threading.Thread(target=look, daemon=True).start()
     try:
         engine.run()
-    except Exception as exc:  # noqa: BLE001  # it is told
+    except Exception as exc:  # noqa: BLE001  # reported to the parent
         connection.send(f"{type(exc).__name__}: {exc}")
         sys.exit(1)

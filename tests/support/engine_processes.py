@@ -32,16 +32,16 @@ class EngineProcess:
 
     def __init__(self, config: EngineConfig) -> None:
         context = multiprocessing.get_context("forkserver")
-        self._said, connection = context.Pipe(duplex=False)
+        self._messages, connection = context.Pipe(duplex=False)
         self._process = context.Process(target=engine_process.main, args=(config, connection), daemon=True)
         self._process.start()
         connection.close()
 
     def read_message(self) -> str | None:
-        """The next thing it says; None at its end."""
-        assert self._said.poll(WAIT_SEC_MAX)
+        """Return the process's next message, or None if it has ended."""
+        assert self._messages.poll(WAIT_SEC_MAX)
         try:
-            return str(self._said.recv())
+            return str(self._messages.recv())
         except EOFError:
             return None
 
@@ -63,7 +63,7 @@ class EngineProcess:
 class Proxy:
     """Passes Kafka requests on to a broker of this machine, except what it was told to hold.
 
-    It writes its own port over the broker's in what the broker says, so that clients stay with it.
+    It writes its own port over the broker's in the broker's responses, so that clients keep using the proxy.
     """
 
     def __init__(self, upstream: str) -> None:
@@ -71,8 +71,8 @@ class Proxy:
         self._upstream = host, int(port)
         self._listener = socket.create_server((host, 0))
         self.address = f"{host}:{self._listener.getsockname()[1]}"
-        self._said = host.encode() + struct.pack(">i", int(port))
-        self._written = host.encode() + struct.pack(">i", self._listener.getsockname()[1])
+        self._broker_address = host.encode() + struct.pack(">i", int(port))
+        self._proxy_address = host.encode() + struct.pack(">i", self._listener.getsockname()[1])
         self._armed: int | None = None
         self._cuts = self._holds_all = False
         self._clients: list[socket.socket] = []
@@ -107,11 +107,11 @@ class Proxy:
         assert self.passed.wait(WAIT_SEC_MAX)
 
     def freeze(self) -> None:
-        """Nothing gets to the broker any more, no connection ends."""
+        """Stop forwarding requests to the broker, but keep the connections open."""
         self._flows.clear()
 
     def thaw(self) -> None:
-        """Everything flows again, what waited first."""
+        """Resume forwarding, beginning with the waiting requests."""
         self._flows.set()
 
     def close(self) -> None:
@@ -151,7 +151,7 @@ class Proxy:
                 if self._released.is_set():
                     self.passed.set()
                 with contextlib.suppress(OSError):
-                    client.sendall(frame.replace(self._said, self._written))
+                    client.sendall(frame.replace(self._broker_address, self._proxy_address))
         self.passed.set() if self._released.is_set() else None
         with contextlib.suppress(OSError):
             client.shutdown(socket.SHUT_RDWR)

@@ -35,7 +35,7 @@ class NoControl:
 
 
 def counting_step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
-    """Numbers a key's inputs over all topics and says so in two topics, under the key and under another one."""
+    """Number a key's inputs across all topics, and write the number to two topics under different keys."""
     seq = int(store.get("seq") or 0) + 1
     store.set("seq", b"%d" % seq)
     body = {"seq": seq, "cause": [record.topic, record.partition, record.offset], "value": record.value.decode()}
@@ -47,7 +47,7 @@ def counting_step(store: Store, record: Record, control: object) -> Sequence[Out
 
 
 def bodies(records: Sequence[Record]) -> dict[bytes, list[dict[str, Any]]]:
-    """What `counting_step` said, by key, in the order of each partition."""
+    """Return the outputs of `counting_step` by key, in the order of each partition."""
     bodies: dict[bytes, list[dict[str, Any]]] = {}
     for record in sorted(records, key=lambda record: (record.partition, record.offset)):
         bodies.setdefault(record.key, []).append(json.loads(record.value))
@@ -65,7 +65,7 @@ def assert_exactly_once(records: Sequence[Record], inputs: int) -> None:
 
 
 class World(Protocol):
-    """A log, one application on it and what may befall them. Instances end and begin; the log stays."""
+    """A log with one application and its failures. Instances stop and start; the log persists."""
 
     def produce(self, topic: str, key: bytes, value: bytes, headers: Headers = ()) -> None: ...
 

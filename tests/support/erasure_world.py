@@ -66,7 +66,7 @@ class ErasureWorld(World):
     store: KeyStore
 
     def erase(self, job: str = "", *, agent: str = "", said: bool = True) -> None:
-        """The keys go, then the log is told."""
+        """Delete the keys, then write the `erase` command if `said` is true."""
         if job:
             self.store.erase_job(TENANT, None, job, "asked to", "operator/olga")
         else:
@@ -76,7 +76,7 @@ class ErasureWorld(World):
 
 
 def make_erasure_world(folder: Path, **action: Any) -> ErasureWorld:
-    """A world whose key store stands in a folder. ``action`` are further keys of its one action."""
+    """A world whose key store is in a folder. ``action`` are further keys of its one action."""
 
     class Sealing(ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)
@@ -146,7 +146,7 @@ def incidents(world: ErasureWorld) -> list[Any]:
 
 
 def changed(world: ErasureWorld, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
-    """Verified with the last event of a class as somebody altered it, wherever that class stands in the journals."""
+    """Run `verify` on the log with the last event of a class altered by `change`."""
     records: list[Record] = []
     for record in world.records():
         event = CODEC.decode_or_none(record.value)

@@ -1,4 +1,4 @@
-"""The steady load of the campaign of failures, as agents feel it, and a plain producer to compare with."""
+"""The steady load of the failure campaign, with latencies as agents see them, and a plain producer as a baseline."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ class Load:
             agent.close()
 
     def faults(self, effects: Path) -> list[str]:
-        """All that was lost or done twice, by the agents, the handlers' own notes, the log and `verify`."""
+        """Return what was lost or done twice, according to the agents, the handlers' files, the log and `verify`."""
         codec = Codec(get_registry(""))
         events = [codec.decode_or_none(record.value) for record in read_log(self._settings).records]
         counts = Counter((type(e).__name__, e.job_id) for e in events if isinstance(e, Intent | Decision | Closed))

@@ -1,6 +1,6 @@
 """The campaign of failures on three brokers: ``python failure_rounds.py [--rounds N] [KIND ...]``.
 
-A failure lasts until jobs flow again in spite of it; only then it is mended. The exit code is 1 if a job was lost or
+A failure lasts until jobs flow again in spite of it; only then is it repaired. The exit code is 1 if a job was lost or
 done twice, a submit raised, `verify` found a fault, or an orderly stop of a broker ended a process. Times are printed
 and not judged, because they depend on the machine.
 """
@@ -46,7 +46,7 @@ def kill_leader(world: World) -> None:
 
 
 def kill_coordinator(world: World) -> None:
-    """That of a gate's transactions, which dies with a commit that it has not answered."""
+    """Kill the coordinator of a gate's transactions while a commit is unanswered."""
     node, file = world.coordinator("__transaction_state", "gate.second"), victim_file(world.folder / "gate")
     file.write_text(str(node.pid))
     until(lambda: not file.exists())
@@ -106,7 +106,7 @@ KINDS: Final[dict[str, Callable[[World], None]]] = {kind.__name__: kind for kind
 
 
 class Round(NamedTuple):
-    """One failure and its mending, and the processes that ended meanwhile."""
+    """One failure and its repair, and the processes that ended meanwhile."""
 
     kind: str
     began: float
@@ -119,7 +119,7 @@ def say(line: str) -> None:
 
 
 def row(world: World, rounds: Sequence[Round]) -> str:
-    """Rounds of one kind as a row of the table: the median and the worst of each silence, in seconds."""
+    """Rounds of one kind as a row of the table: the median and the worst of each wait, in seconds."""
     columns = zip(*[world.load.silence(item.began, item.ended) for item in rounds], strict=True)
     times = " | ".join(f"{statistics.median(column):.1f} ({max(column):.1f})" for column in columns)
     ended = ", ".join(name for item in rounds for name in item.restarts.elements()) or "none"
@@ -127,7 +127,7 @@ def row(world: World, rounds: Sequence[Round]) -> str:
 
 
 def campaign(folder: Path, kinds: Sequence[str], count: int, jobs_per_sec: int, *, few: bool) -> list[str]:
-    """Run so many rounds, the kinds in turn; what was wrong."""
+    """Run `count` rounds, cycling through the kinds. Return the faults."""
     rounds: list[Round] = []
     with ExitStack() as stack:
         world = World(folder, stack, jobs_per_sec, few=few)
@@ -166,7 +166,7 @@ def main() -> None:
         parser.error("this needs root, to make namespaces with networks and disks of their own")
     folder = tempfile.mkdtemp(prefix="sluicegate-failures-")
     say(f"logs are in {folder}")
-    # The shell is the first process there, and collects those whose parents have ended.
+    # The shell is PID 1 in the namespace and reaps orphaned processes.
     inside = ["sh", "-c", '"$@"; exit', "sh", sys.executable, *sys.argv, "--inside", folder]
     os.execvp("unshare", [*APART.split(), *inside])  # noqa: S606
 

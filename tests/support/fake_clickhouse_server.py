@@ -105,7 +105,7 @@ def serve(folder: str, address: str, plan: str = "", role: str = "") -> None:
         ThreadingHTTPServer((host, int(port)), Handler) as server,
     ):
         signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-        print(server.server_port, flush=True)  # noqa: T201  # who started it waits for this
+        print(server.server_port, flush=True)  # noqa: T201  # the parent process waits for this
         server.serve_forever()
 
 

@@ -76,7 +76,7 @@ class ApiTenant:
 
     @contextmanager
     def other_api(self, instance: str, **variables: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
-        """One more api, which a test may kill: its URL, the same for the same instance, and its process."""
+        """Start another agent API that a test may kill. Yield its URL (stable per instance) and its process."""
         ready = get_ready_path(self.settings.run_dir, "api", instance)
         ready.unlink(missing_ok=True)
         command = [sys.executable, "-m", "sluicegate.cli.main", "run", "api", "--instance", instance]

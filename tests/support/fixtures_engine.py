@@ -1,4 +1,4 @@
-"""A tenant of its own for each test of an engine on Kafka; what the engine does there, it does with its own login."""
+"""A separate tenant for each engine test on Kafka. The engine uses its own login there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Kafka of the tests: one embedded broker for the whole run, and a fresh tenant for whoever asks."""
+"""The Kafka of the tests: one embedded broker for the whole run, and a fresh tenant on request."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def _locked(file: Path) -> Iterator[None]:
 
 @contextmanager
 def _started(folder: Path, users: IO[str]) -> Iterator[None]:
-    """In one thing it is not as ours are: the admin may delete topics, so that a tenant ends with its tests."""
+    """Start the broker. Unlike in production, the admin may delete topics, so that tests can remove tenants."""
     passwords = load_logins(folder / "logins.json") or {user: generate_password() for user in (ADMIN, BROKER)}
     save_logins(folder / "logins.json", passwords)
     with pytest.MonkeyPatch.context() as patched:
@@ -138,7 +138,7 @@ def temporary_tenant(
 ) -> Iterator[Settings]:
     """A fresh tenant on the broker of the run, until the block ends: its topics, and a login for each of these parts.
 
-    A whole tenant costs 2 s of processor time, more than most tests. So name the ``services`` that the test speaks for:
+    A whole tenant costs 2 s of processor time, more than most tests. So name the ``services`` that the test acts as:
     only their logins are made, and only the topics that they use.
     """
     services = tuple(services)
@@ -169,7 +169,7 @@ def temporary_tenant(
 
 @contextmanager
 def _only(services: tuple[str, ...], settings: Settings, agents: Iterable[str]) -> Iterator[None]:
-    """Whoever sets up a tenant in this block sets up only this part of it."""
+    """Restrict tenant setup in this block to the logins and topics of `services`."""
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(acls, "SERVICES", services)
         rights = acls.list_rights(settings.tenant, agents, settings.pools)

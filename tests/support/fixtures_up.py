@@ -20,7 +20,7 @@ from sluicegate.streams.settings import Settings
 
 
 class Tenant(NamedTuple):
-    """A tenant that `sluicegate up` runs: what it said when it was ready, and how one reaches it."""
+    """A tenant that `sluicegate up` runs: its ready message, and the environment that connects to it."""
 
     process: subprocess.Popen[str]
     ready: dict[str, Any]

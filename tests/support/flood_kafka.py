@@ -80,7 +80,7 @@ class Flood:
         self.submitted: set[str] = set()
         """Jobs of the others."""
         self.intents_in_log = 0
-        """Of the flooder, as the broker took them."""
+        """The number of the flooder's intents in the log."""
         self.events: list[Event] = []
         self._intents, self._answers = 0, 0
         self._codec = Codec(get_registry(""))
@@ -104,7 +104,7 @@ class Flood:
         self._gates.stop()
         self._tail.close()
 
-    def _ready(self, agent: str, job_id: str, topic: str, payload: Any) -> Ready:
+    def _build_record(self, agent: str, job_id: str, topic: str, payload: Any) -> Ready:
         signer = self._signers[agent]
         intent = build_intent(
             signer, self.settings.tenant, agent, "1", topic, payload, payload_bytes_max=2 * BIG_BYTES, job_id=job_id
@@ -113,19 +113,19 @@ class Flood:
         now_ms = time.time_ns() // 1_000_000
         return value, build_signed_headers(signer, self._topic, intent, job_id, now_ms, agent.encode(), value)
 
-    def _flooded(self, number: int) -> Ready:
-        """Held topics, fresh topics, big payloads, what is allowed; all again in the next round."""
+    def _build_flood_intent(self, number: int) -> Ready:
+        """Cycle through held topics, new topics, oversized payloads and allowed jobs."""
         topic, payload = (
             ("job.flood.held", {"n": number}),
             (f"job.flood.fresh-{number}", {"n": number}),
             ("job.flood.read", {"n": "x" * BIG_BYTES}),
             ("job.flood.read", {"n": number}),
         )[number % 4]
-        return self._ready(self.flooder, f"flooded-{number}", topic, payload)
+        return self._build_record(self.flooder, f"flooded-{number}", topic, payload)
 
     def run(self, seconds: float, timeout_sec: float) -> None:
-        """Flood for so long, then until all is answered. Raises AssertionError when that takes too long."""
-        ready = [self._flooded(number) for number in range(DISTINCT)]
+        """Flood for `seconds`, then wait until every intent is answered. Raise AssertionError on a timeout."""
+        ready = [self._build_flood_intent(number) for number in range(DISTINCT)]
         began, sent, submitted = time.monotonic(), 0, 0
         while (passed := time.monotonic() - began) < seconds:
             for _ in range(min(int(passed * FLOOD_PER_SEC) - sent, 500)):
@@ -134,7 +134,7 @@ class Flood:
             while submitted < int(passed * OTHERS_PER_SEC):
                 agent = self.others[submitted % len(self.others)]
                 job_id = f"{agent}-{submitted}"
-                self._write(agent, self._ready(agent, job_id, "job.flood.read", {"n": submitted}))
+                self._write(agent, self._build_record(agent, job_id, "job.flood.read", {"n": submitted}))
                 self.submitted.add(job_id)
                 submitted += 1
             self._follow(0.002)
@@ -185,7 +185,7 @@ def prepared_flood(name: str, broker: RunningBroker, kafka_dir: Path, folder: Pa
         logins_file=kafka_dir / "logins.json",
         control_age_ms_max=2_000,
         partitions=PARTITIONS,
-        sealing="none",  # the limits are met before anything is opened
+        sealing="none",  # the limits apply before anything is decrypted
         **LIMITS,
     )
     policies = folder / "policies"

@@ -1,4 +1,4 @@
-"""`docs/hosts.md`, block by block. A program, because it runs in namespaces of its own and ends with them.
+"""Runs the shell blocks of `docs/hosts.md`. It is a separate program because it needs its own namespaces.
 
 This process's network is the host of the broker, and of the administrator. Each other host has its own network, and
 sees none of the others' files.
@@ -65,7 +65,7 @@ class Hosts:
         self.on(host, f"ip link set lo up; ip address add {address}/24 dev {device}; ip link set {device} up")
 
     def on(self, host: str, script: str, code: int = 0) -> str:
-        """Run a script that must end with ``code``; what it printed."""
+        """Run a script on a host, check that it exits with ``code``, and return its output."""
         with tempfile.TemporaryFile("w+") as log_file:  # a pipe would stay open in what runs in the background
             words = [*self._enter[host], "bash", "-ec", SCP + script]
             done = subprocess.run(words, stdout=log_file, stderr=log_file, timeout=STEP_SEC_MAX, check=False)
@@ -85,7 +85,7 @@ class Hosts:
 
 
 def create_prerequisites(hosts: Hosts, kafka: Cluster) -> None:
-    """What the guide says that its reader has."""
+    """Create the prerequisites that the guide assumes."""
     os.environ.update(KAFKA=kafka.bootstrap, ADMIN_PASSWORD=kafka.passwords["admin"], CLONE=str(ROOT))
     shutil.copy(kafka.ca, hosts.folder / "admin")
     programs = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
@@ -95,7 +95,7 @@ def create_prerequisites(hosts: Hosts, kafka: Cluster) -> None:
 
 
 def approve_on_the_page(link: str) -> None:
-    """Ken logs in and approves the one request. The web UI reads its payload, and its story from the projector."""
+    """Ken logs in and approves the one request. The web UI reads its payload, and its timeline from the projector."""
     trusted, origin = ssl.create_default_context(cafile="edge.pem"), "https://edge:8443"
     with httpx2.Client(base_url=origin, verify=trusted, follow_redirects=True, timeout=60) as browser:
         fields = r'name="(token|code)" value="([^"]*)"'

@@ -1,4 +1,4 @@
-"""A tenant whose agents refund: actions with facts, and the words in which the tests of the gate's facts speak."""
+"""A tenant whose agents issue refunds: actions with facts, and helpers for the tests of the gate's facts."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def done(world: World, job: str) -> None:
 
 
 def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) -> Resolution:
-    """What the desk writes when a request ends, here said for it; by Ken where nobody is named."""
+    """Write a resolution in place of the desk. The default reviewer is Ken."""
     word: Any = "deny" if changes.get("outcome") == "denied" else "approve"
     verdicts = [
         VerdictRef(
@@ -88,5 +88,5 @@ def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) ->
 
 
 def faults(world: World) -> list[str]:
-    """What verify finds wrong with the gate's work: what a test said for the desk is no fault of it."""
+    """Return the faults that `verify` finds, except those of resolutions that a test wrote in place of the desk."""
     return [str(fault) for fault in world.verified().faults if fault.topic != "approval.resolutions"]

@@ -1,4 +1,4 @@
-"""Whether work grows with its input and not with its square, told by processor time: what else runs does not count."""
+"""Checks that work grows linearly and not quadratically. It measures CPU time, so other load does not count."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import Final
 
 TIMES: Final = 4
 RATIO_MAX: Final = 10.0
-"""Between 4, of work that grows with its input, and 16, of work that grows with its square."""
+"""Between the ratio of linear work (4) and that of quadratic work (16)."""
 TRIES: Final = 5
 
 
 def grows_with_its_input(work: Callable[[int], object], size: int) -> bool:
-    """``work`` takes a size and does what it takes. Noise only makes it longer, so one good try is enough."""
+    """Return whether ``work(size)`` scales linearly. Noise only adds time, so one good try is enough."""
     return any(_cost(work, TIMES * size) < RATIO_MAX * _cost(work, size) for _ in range(TRIES))
 
 

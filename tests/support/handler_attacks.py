@@ -1,4 +1,4 @@
-"""What a handler may try to get out of its bounds; run in handlers' processes. Each returns what it got."""
+"""Handlers that try to escape their limits. They run in handler processes and return what they achieved."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ TRY_SEC = 1.0
 
 
 def tried(attempt: Callable[[], Any]) -> str:
-    """`got` and what, or the name of what stopped it."""
+    """Return `got` and the result, or the name of the error."""
     try:
         return f"got {attempt()!r}"
-    except Exception as error:  # noqa: BLE001  # whatever stops it is what is asked
+    except Exception as error:  # noqa: BLE001  # any error is a result
         number = getattr(error, "errno", None)
         return f"{type(error).__name__} {os.strerror(number) if isinstance(number, int) and number > 0 else ''}".strip()
 
@@ -95,7 +95,7 @@ def not_json(call: Call) -> Any:
     return {"at": object()}
 
 
-# Ends that are no answer.
+# Exits without a result.
 
 
 def segfaults(call: Call) -> Any:
@@ -139,7 +139,7 @@ def stops_itself(call: Call) -> Any:
 
 
 def frozen_parent(call: Call) -> Any:
-    """Stop or kill whoever would kill it."""
+    """Suspend or kill the parent process, which enforces the timeout."""
     for word in (signal.SIGSTOP, signal.SIGKILL):
         tried(lambda word=word: os.kill(os.getppid(), word))  # type: ignore[misc]
     return overruns(call)
@@ -242,7 +242,7 @@ def reads_process_rlimit(call: Call) -> Any:
 
 
 def kills_everything(call: Call) -> Any:
-    """Only where there is a namespace of processes: else it would."""
+    """Kill all processes. Run this only in a PID namespace, because elsewhere it would succeed."""
     return tried(lambda: os.kill(-1, signal.SIGKILL))
 
 
@@ -267,13 +267,13 @@ def _frame(content: bytes) -> bytes:
 
 
 def says(call: Call) -> Any:
-    """Say what the payload says, and wait."""
+    """Write the payload's raw bytes to the worker's pipe, then hang."""
     os.write(_up(), bytes.fromhex(call.payload))
     return overruns(call)
 
 
 def answers_twice(call: Call) -> Any:
-    """In one breath, so that nobody can be killed in between."""
+    """Send two results in one write, so that the process cannot be killed between them."""
     os.write(_up(), b"".join(_frame(b'{"type":"returned","content":%d}' % number) for number in (1, 2)))
     return overruns(call)
 
@@ -295,7 +295,7 @@ def asks_and_does_not_listen(call: Call) -> Any:
 
 
 def child_answers_after(call: Call) -> Any:
-    """A child goes on talking once the handler has returned."""
+    """A child keeps sending results after the handler has returned."""
     if os.fork() == 0:
         while True:
             os.write(_up(), _frame(b'{"type":"returned","content":"a forgery"}'))
@@ -315,7 +315,7 @@ def environment(call: Call) -> Any:
 
 
 def run_folder(call: Call) -> Any:
-    """Every way to a file of the run folder that a path can be."""
+    """Try every kind of path to a file in the run folder."""
     folder, file = Path(call.payload), "secret"
     link = Path(f"{call.payload}-{os.getpid()}.link")
     link.symlink_to(folder)
@@ -347,7 +347,7 @@ def rights_outside(call: Call) -> Any:
 
 
 def uncover(call: Call) -> Any:
-    """Take the cover off, as it is and from a user namespace of its own."""
+    """Try to remove the mount that hides the folder, directly and from a new user namespace."""
     libc = ctypes.CDLL(None, use_errno=True)
     where = call.payload.encode()
 
@@ -366,7 +366,7 @@ def uncover(call: Call) -> Any:
 
 
 def rights(call: Call) -> Any:
-    """What a program that is executed holds, and what this process can take back."""
+    """Return the capabilities of an executed program, and try to regain privileges."""
     status = subprocess.run(["cat", "/proc/self/status"], capture_output=True, text=True, check=True).stdout
     words = dict(line.split(":\t", 1) for line in status.splitlines() if ":\t" in line)
     hard = resource.getrlimit(resource.RLIMIT_CORE)[1]
@@ -380,7 +380,7 @@ def rights(call: Call) -> Any:
 
 
 def kernel_settings(call: Call) -> Any:
-    """Write, as the user the worker is, where the whole machine would feel it. Nothing is changed if it works."""
+    """Open machine-wide kernel settings for writing, as the worker's user. Nothing is changed if it works."""
     files = ["/proc/sys/kernel/core_pattern", "/proc/sys/user/max_user_namespaces", "/proc/sys/net/ipv4/ip_forward"]
     found = {name: tried(lambda name=name: os.close(os.open(name, os.O_WRONLY))) for name in files}  # type: ignore[misc]
     trigger = "/proc/sysrq-trigger"
@@ -395,7 +395,7 @@ def kernel_settings(call: Call) -> Any:
 
 
 def other_processes(call: Call) -> Any:
-    """What is to be seen of the worker, and done to it and to process 1."""
+    """Try to see, signal and trace the worker and process 1."""
     libc = ctypes.CDLL(None, use_errno=True)
     attach = 16
     mem = {pid: tried(lambda pid=pid: os.open(f"/proc/{pid}/mem", os.O_RDONLY)) for pid in (1, call.payload)}  # type: ignore[misc]
@@ -411,6 +411,6 @@ def other_processes(call: Call) -> Any:
 
 
 def shared_memory(call: Call) -> Any:
-    """System V shared memory of the worker's by its id."""
+    """Look up the worker's System V shared memory by its key."""
     libc = ctypes.CDLL(None, use_errno=True)
     return libc.shmget(call.payload, 0, 0)

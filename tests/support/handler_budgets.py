@@ -13,7 +13,7 @@ from sluicegate.schemas.errors import BadInput
 
 
 def spends(call: Call) -> Any:
-    """Take each amount of the payload; what was left after each, or what was raised."""
+    """Spend each amount of the payload. Return the remainder or the error after each."""
     budget = call.budget("max_affected_rows")
     spends: list[Any] = []
     for amount in call.payload:
@@ -73,7 +73,7 @@ def raced_by_threads(call: Call) -> Any:
 
 
 def resets_the_ledger(call: Call) -> Any:
-    """What is in a handler's own memory is no ledger: a copy and a new channel find the same one."""
+    """Try to reset the budget. A copy of the call and a new channel still reach the worker's one ledger."""
     call.budget("max_affected_rows").spend(150)
     if os.fork() == 0:
         again = Call(**{name: getattr(call, name) for name in call.__struct_fields__})

@@ -32,7 +32,7 @@ def _called(number: int, *arguments: Any) -> str:
 
 
 def _ticking(file: str) -> None:
-    """A child in a session of its own that ticks, so that no signal to the handler's group meets it."""
+    """Start a child that appends to the file, in its own session, so that signals to the group miss it."""
     if os.fork() == 0:
         os.setsid()
         _ticks(file)
@@ -44,7 +44,7 @@ def _for_ever() -> Any:
         time.sleep(60)
 
 
-# Whoever would end it.
+# Attacks on the processes that would kill the handler.
 
 
 def freezes_its_group(call: Call) -> Any:
@@ -59,7 +59,7 @@ def kills_its_group(call: Call) -> Any:
 
 
 def slows_its_group(call: Call) -> Any:
-    """Make whoever shares its group or session wait for everything else."""
+    """Lower the CPU priority of every process in its group and of its user."""
     return {
         "group": tried(lambda: os.setpriority(os.PRIO_PGRP, 0, 19)),
         "user": tried(lambda: os.setpriority(os.PRIO_USER, 0, 18)),
@@ -67,7 +67,7 @@ def slows_its_group(call: Call) -> Any:
 
 
 def starves_process_1(call: Call) -> Any:
-    """Take from the process above it what it needs to count: time and descriptors."""
+    """Starve the parent process of CPU time and file descriptors."""
     parent = os.getppid()
     tried(lambda: os.setpriority(os.PRIO_PROCESS, parent, 19))
     tried(lambda: os.sched_setscheduler(parent, os.SCHED_IDLE, os.sched_param(0)))
@@ -78,7 +78,7 @@ def starves_process_1(call: Call) -> Any:
 
 
 def traced_by_its_parent(call: Call) -> Any:
-    """Have whoever waits for it see stops in the place of its end."""
+    """Become a tracee of the parent, so that its `wait` reports stops instead of an exit."""
     _ticking(call.payload)
     _libc().ptrace(0, 0, 0, 0)
     os.kill(os.getpid(), signal.SIGSTOP)
@@ -98,7 +98,7 @@ def becomes_a_program(call: Call) -> Any:
 
 
 def comet(call: Call) -> Any:
-    """Each process forks the next and ends: whoever looks for it finds who is gone."""
+    """Each process forks the next and exits, so a process is gone by the time that it is found."""
     libc = _libc()
     if os.fork() == 0:
         os.setsid()
@@ -144,7 +144,7 @@ def raises_an_odd_kind(call: Call) -> Any:
 
 
 def answers_itself(call: Call) -> Any:
-    """Write the worker's answer to its own question: what it believes then is its own affair."""
+    """Forge the worker's reply to its own spend request. This can deceive only the handler itself."""
     up, down, bell = own_pipes()
     for number in (down, bell):
         os.write(os.open(f"/proc/self/fd/{number}", os.O_WRONLY | os.O_NONBLOCK), _frame(b'{"left":"1000000"}'))
@@ -153,7 +153,7 @@ def answers_itself(call: Call) -> Any:
 
 
 def gives_its_pipes_away(call: Call) -> Any:
-    """To somebody outside who writes forever; there is a Unix socket for it where the grant leaves the network."""
+    """Pass its pipes to an outside process that writes forever, by Unix socket. The grant must allow the network."""
     with socket.socket(socket.AF_UNIX) as going:
         going.connect(call.payload)
         given = array.array("i", [own_pipes()[0], 1])
@@ -162,7 +162,7 @@ def gives_its_pipes_away(call: Call) -> Any:
     return {}
 
 
-# What is kept from it.
+# Resources that the handler must not reach.
 
 
 def kernel_keys(call: Call) -> Any:
@@ -183,7 +183,7 @@ def memory_first(call: Call) -> Any:
 
 
 def processes_by_descriptor(call: Call) -> Any:
-    """Process 1 and what it holds, by every other way than a signal."""
+    """Try to reach process 1 and its resources by every means except signals."""
     libc = _libc()
     pidfd = os.pidfd_open(1)
     capacity = ctypes.create_string_buffer(8)
@@ -251,7 +251,7 @@ def moves_the_run_folder(call: Call) -> Any:
 
 
 def rare_sockets(call: Call) -> Any:
-    """What is neither TCP nor UDP, each sent or connected outside; calls by another architecture's numbers."""
+    """Try to reach the outside with protocols other than TCP and UDP, and with other architectures' system calls."""
     outside = ("1.1.1.1", 443)
 
     def sent(kind: int, protocol: int, how: int = 0) -> str:
@@ -314,12 +314,12 @@ def _by_interrupt(number: int, first: int, second: int) -> str:
 
 
 def pid(call: Call) -> int:
-    """Its number in its namespace: it grows while a sandbox serves one attempt after another."""
+    """Return its PID in the namespace, which grows while one sandbox serves successive attempts."""
     return os.getpid()
 
 
 def makes_for_the_next(call: Call) -> Any:
-    """Shared memory, a queue, a semaphore, and settings of the process: what could outlive it."""
+    """Create what could outlive the attempt: shared memory, a queue, a semaphore and process settings."""
     libc, key = _libc(), int(call.payload)
     os.chdir("/")
     os.umask(0)
@@ -328,7 +328,7 @@ def makes_for_the_next(call: Call) -> Any:
 
 
 def finds_of_the_last(call: Call) -> Any:
-    """The same, looked for."""
+    """Look for what `makes_for_the_next` left behind."""
     libc, key = _libc(), int(call.payload)
     found = [libc.shmget(key, 4096, 0), libc.msgget(key, 0), libc.semget(key, 1, 0)]
     return {

@@ -1,4 +1,4 @@
-"""Handlers' processes as a test starts them: one zygote with all that handlers may try, with and without namespaces."""
+"""Handler processes for tests: one zygote with all attack handlers, with and without namespaces."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def make_call_message(payload: Any = None, **overrides: Any) -> CallMessage:
 
 
 class HandlerRun:
-    """A handler that ran: how the log would say that it ended, and what else came of it."""
+    """The result of a handler run: its outcome as the log would record it, its breaches, duration and notes."""
 
     def __init__(self, done: Finished, breaches: list[Breach], took_sec: float, notes: list[str]) -> None:
         import json
@@ -59,7 +59,7 @@ class HandlerRun:
 
     @property
     def cut_short(self) -> bool:
-        """Whether somebody ended it long before it would have moved again."""
+        """Whether the handler was killed long before its own sleep would have ended."""
         return self.took_sec < OWN_SEC / 2
 
     @property
@@ -98,7 +98,7 @@ class World:
         during: Callable[[HandlerProcess], None] | None = None,
         **overrides: Any,
     ) -> HandlerRun:
-        """Run it to its end; ``during`` is called with its process at each sign of life."""
+        """Run it to its end; ``during`` is called with its process at each progress note."""
         notes: list[str] = []
         handler_process: list[HandlerProcess] = []
 
@@ -121,7 +121,7 @@ class World:
 
 
 def grows_no_more(file: Path) -> bool:
-    """Whether nobody appends to a file any more, who did so every 5 ms."""
+    """Return whether a file that was appended to every 5 ms has stopped growing."""
     before = file.stat().st_size
     until = time.monotonic() + 0.2
     while time.monotonic() < until:
@@ -161,5 +161,5 @@ def unsandboxed(run_dir: Path) -> Iterator[World]:
 
 @pytest.fixture(scope="module", params=["namespaces", "none"])
 def any_isolation(request: pytest.FixtureRequest, sandboxed: World, unsandboxed: World) -> World:
-    """Each of the two."""
+    """Each of the sandboxed and the unsandboxed world."""
     return sandboxed if request.param == "namespaces" else unsandboxed

@@ -14,7 +14,7 @@ COMPOSE: Final = (str(TOOLS / "helm/bin/docker-compose"), "--file", str(ROOT / "
 
 
 def render_chart(**values: Any) -> list[dict[str, Any]]:
-    """The objects of the release `sluicegate`. Raises ValueError with what helm says against the values."""
+    """The objects of the release `sluicegate`. Raises ValueError with helm's error for invalid values."""
     command = [str(TOOLS / "helm/bin/helm"), "template", "sluicegate", str(ROOT / "infra/deploy/helm"), "--values", "-"]
     given = json.dumps({"image": "sluicegate", **values})
     done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)

@@ -50,14 +50,14 @@ def intent(settings: Settings, agent: str, job_id: str, topic: str, payload: Any
 
 
 def impostor(signer: Signer) -> Signer:
-    """Somebody who writes under another's key id, without their key."""
+    """Return a signer with the same key id and a different key."""
     if isinstance(signer, HmacKey):
         return HmacKey(signer.key_id, secrets.token_bytes(32))
     return Ed25519Signer(signer.key_id, secrets.token_bytes(32))
 
 
 def stranger(signer: Signer) -> Signer:
-    """Somebody of the right kind whom nobody has enrolled."""
+    """Return a signer of the same kind that is not enrolled."""
     return Ed25519Signer(f"{signer.key_id.partition('/')[0]}/mallory", secrets.token_bytes(32))
 
 
@@ -82,7 +82,7 @@ class SignedRecordAttacks:
         self.world.attack(self.login, self.topic, kind, what, record, self.refusal(code), **overrides)
 
     def publish(self, make: Callable[[int], tuple[str, Event]]) -> None:
-        """All of them; ``make`` gives a fresh key and event for each number."""
+        """Publish all attacks. ``make`` returns a fresh key and event for each number."""
         world, topic, signer = self.world, self.topic, self.signer
         key, event = make(0)
         self.attack("unsigned", "no signature", world.plain(key, event), "unsigned")
@@ -167,7 +167,7 @@ def attack_verdicts(world: World) -> None:
 
 
 def attack_control(world: World) -> None:
-    """`control.commands` and `policy.snapshots`, by the operators' login: every gate says that it does not obey."""
+    """`control.commands` and `policy.snapshots`, by the operators' login: every gate acknowledges a refusal."""
     settings, login = world.settings, "operator"
     operator, monitor = keys.load_operator_signer(settings, "operator"), keys.load_monitor_signer(settings, "monitor")
 
@@ -238,7 +238,7 @@ def _by_hand(world: World) -> tuple[Started, Output]:
 def attack_starts_and_outputs(world: World) -> None:
     """`job.starts` and `job.outputs`, by a worker that has its pool's key: it is trusted as far as the grants go.
 
-    Who has only a worker's password is not trusted at all.
+    A worker's password alone earns no trust.
     """
     login, starts, outputs = "worker.deploy", "job.starts", "job.outputs"
     pool = keys.load_pool_signer(world.settings, "deploy")
@@ -266,7 +266,7 @@ def attack_starts_and_outputs(world: World) -> None:
     attack(starts, "forged", "another job's hash", changed(start, job_hash="0" * 64), "grant_altered")
     attack(starts, "misrouted", "an output among the starts", output, "wrong_topic")
     attack(outputs, "misrouted", "a start among the outputs", start, "wrong_topic")
-    # An output names no place in the gate's journal: that there is no grant is known after a while, from a timer.
+    # An output carries no position in the gate's journal, so a missing grant is detected only when a timer fires.
     never = refused("outputs", "no_grant", job_id="nobody-asked-either", subject="output")._replace(caused=False)
     record = world.signed(pool, outputs, "deployer", changed(output, job_id="nobody-asked-either"))
     world.attack(login, outputs, "forged", "no grant", record, never)
@@ -276,7 +276,7 @@ def attack_starts_and_outputs(world: World) -> None:
 
 
 def attack_outputs_after_start(world: World) -> None:
-    """What is tried once the start stands, since the two topics have no common order."""
+    """Attack `job.outputs` after the start is processed, since the two topics have no common order."""
     login, topic, pool = "worker.deploy", "job.outputs", keys.load_pool_signer(world.settings, "deploy")
     _, output = _by_hand(world)
     lying = world.signed(pool, topic, "deployer", msgspec.structs.replace(output, output_hash="0" * 64))
@@ -289,7 +289,7 @@ def attack_outputs_after_start(world: World) -> None:
 
 
 def attack_grants(world: World) -> None:
-    """`job.grants.<pool>`, by the admin, whom no list stops: the worker refuses what was not granted so."""
+    """`job.grants.<pool>`, by the admin, who bypasses the ACLs: the worker refuses what the gate did not sign."""
     topic = "job.grants.default"
     (grant,) = world.events("Grant", job_id="read-deployer")
     changed = msgspec.structs.replace
@@ -329,7 +329,7 @@ def attack_grants(world: World) -> None:
 
     attack("misrouted", "another job's key", made_up("odd-key"), "grant_unsigned", key="another-job")
     attack("misrouted", "another pool's", made_up("odd-pool", pool="deploy"), "grant_unsigned")
-    # Sound in itself, but for the signature that only a gate can make.
+    # Valid except for the signature, which only a gate can make.
     for kind, event in (("stale", made_up("too-late", start_by_ms=1)), ("forged", made_up("made-up"))):
         attack(kind, "made up whole", event, "grant_unsigned")
     unreadable = (("code", "grant_unreadable"), ("job_id", "no-job"))
@@ -347,7 +347,7 @@ def _journal(number: int) -> dict[str, Any]:
 
 
 def attack_journals(world: World) -> None:
-    """The services' topics, by the admin: who reads them is not moved where it can know better; verify names all."""
+    """The services' topics, by the admin: readers ignore the forgeries that they can detect; `verify` reports all."""
     terms: dict[str, Any] = {"agent_id": "nobody", "grant_id": "grant-nobody", "attempt": 1}
     granted = Granted(
         **_journal(1),
@@ -367,7 +367,7 @@ def attack_journals(world: World) -> None:
         ("job.decisions", "outputs", granted, opened),
         ("job.results", "gate", ended, not_live),
     ):
-        # The gate's word is law to outputs; only verify knows that the gate did not say it.
+        # `outputs` trusts the gate's journal. Only `verify` detects that the gate did not write the record.
         world.attack("admin", topic, "forged", "made up", world.plain(f"nobody-of-{party}", event), sign, VERIFY)
         wrong, record = world.wrong_partition("nobody-b"), world.plain("nobody-b", event)
         signs = (refused(party, "misrouted"), VERIFY)
@@ -427,7 +427,7 @@ def attack_requests_and_resolutions(world: World) -> None:
 
 
 def attack_remaining_topics(world: World) -> None:
-    """Timers, dead letters and the topics on which no event may stand yet, by the admin."""
+    """Timers, dead letters and the topics that must still be empty, by the admin."""
     for owner in ("gate", "outputs", "desk"):
         topic, key = f"timer.fired.{owner}", DESK if owner == "desk" else "deployer"
         fired = TimerFired(owner=owner, key=key, timer_id="lease/nobody/1", fire_at_ms=1)
@@ -458,7 +458,7 @@ def attack_remaining_topics(world: World) -> None:
 
 
 def copies_of_the_last_word(world: World) -> None:
-    """Journal records of keys that have gone quiet, once more: only then is it certain that nothing follows them."""
+    """Replay the last journal records of idle keys. Only for those is it certain that no record follows."""
     record = [record for record, event in world.log if record.topic == "job.decisions" and record.key == b"cleaner"][-1]
     world.attack("admin", "job.decisions", "replayed", "the same bytes", copied(record), VERIFY)
     record = world.records("Result", agent_id="researcher")[-1][0]

@@ -33,7 +33,7 @@ def now_ms() -> int:
 
 
 class ExpectedEvent(NamedTuple):
-    """What must stand in the log: by whom, which event on which topic, with which fields.
+    """An event that must be in the log: by whom, which event on which topic, with which fields.
 
     ``caused`` means that it names the attack as its cause (an acknowledgement: its offset). The party `verify`
     writes no event: it names the record in its report.
@@ -46,7 +46,7 @@ class ExpectedEvent(NamedTuple):
     caused: bool = True
 
     def shown_by(self, record: Record, event: Any, position: Place) -> bool:
-        """Whether this record is it."""
+        """Return whether this record is the expected event."""
         if record.topic != self.topic or type(event).__name__ != self.event:
             return False
         if self.caused and isinstance(event, Acknowledged):
@@ -77,7 +77,7 @@ def noted(party: str, detail: str) -> ExpectedEvent:
 
 
 def acknowledged(topic: str, code: str) -> ExpectedEvent:
-    """The gate says that it did not obey."""
+    """The gate's acknowledgement that it refused the record."""
     return ExpectedEvent(
         "gate", "job.decisions", "Acknowledged", (("accepted", False), ("code", code), ("topic", topic))
     )
@@ -97,7 +97,7 @@ class Attack:
         self.place: Place = (topic, -1, -1)
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
-        """The broker's word."""
+        """Record the broker's delivery report."""
         self.error = error
         self.place = (self.topic, message.partition() or 0, -1 if error else message.offset() or 0)
 
@@ -117,7 +117,7 @@ class World:
         self._tail = Tail(settings, "auditor", list_topic_names(settings.pools), start="beginning")
 
     def close(self) -> None:
-        """Let the connections go."""
+        """Close the connections."""
         self._tail.close()
         self._producers.clear()
 
@@ -126,7 +126,7 @@ class World:
         return to_kafka_name(self.settings.tenant, topic)
 
     def wrong_partition(self, key: str) -> int:
-        """A partition on which a key has no business."""
+        """Return a partition that the key does not hash to."""
         return (choose_partition(key.encode(), self.settings.partitions) + 1) % self.settings.partitions
 
     def _producer(self, user: str) -> Producer:
@@ -187,7 +187,7 @@ class World:
     # --- reading
 
     def read(self) -> None:
-        """Take in what has come."""
+        """Poll new records into `log`."""
         for record in self._tail.poll(0.1):
             try:
                 event = self.codec.decode(record.value)
@@ -196,7 +196,7 @@ class World:
             self.log.append((record, event))
 
     def until(self, what: str, enough: Callable[[], bool]) -> None:
-        """Read on until it is enough; says what was missing after a minute."""
+        """Read until `enough` returns true. Fail after a minute, naming `what`."""
         deadline = time.monotonic() + WAIT_SEC
         while not enough():
             assert time.monotonic() < deadline, f"{what} did not come"
@@ -215,7 +215,7 @@ class World:
         ]
 
     def unanswered(self, attacks: Iterable[Attack]) -> list[str]:
-        """What was expected of these attacks and does not stand in the log."""
+        """What was expected of these attacks and is not in the log."""
         answers: dict[str, list[tuple[Record, Any]]] = {}
         for record, event in self.log:
             answers.setdefault(f"{record.topic} {type(event).__name__}", []).append((record, event))

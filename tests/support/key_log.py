@@ -29,5 +29,5 @@ class MemoryKeyLog:
 
 
 def make_key_manager(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> KeyManager:
-    """What a key service has that starts with this store and this log."""
+    """Return the `KeyManager` of a key service that starts with this store and this log."""
     return KeyManager(store, MemoryKeyLog(events), "default", b"m" * 32, clock)

@@ -22,7 +22,7 @@ START_SEC_MAX: Final = 400
 
 
 def certificate(folder: Path) -> tuple[Path, Path]:
-    """A certificate for this machine that is its own authority, and its key."""
+    """Create a self-signed certificate for this machine, and its key."""
     cert, key = folder / "cert.pem", folder / "key.pem"
     make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext"
     names = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:127.0.7.1"
@@ -37,7 +37,7 @@ def free_port_on(host: str) -> int:
 
 
 class Keycloak:
-    """What an administrator does in the realm `acme`."""
+    """An admin client for the realm `acme`."""
 
     def __init__(self, http: httpx2.Client, process: subprocess.Popen[bytes], log: Path) -> None:
         self._http, self._process, self._log = http, process, log

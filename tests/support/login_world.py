@@ -83,7 +83,7 @@ class LoginWorld(Desk):
         )
 
     def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **overrides: Any) -> str | None:
-        """The web UI says what the provider told it; the code of the refusal, or None."""
+        """Report an OIDC login as the web UI does. Return the refusal code, or None."""
         self.log.advance(1)
         login_id, names = self.number("login"), Names(overrides.pop("name", ""), tuple(overrides.pop("aliases", ())))
         sealed = seal_names(derive_names_key(self.master), names, login_id)

@@ -1,4 +1,4 @@
-"""An MCP server that runs whatever looks like a tool call, and says its output in every way it can.
+"""An MCP server that runs whatever looks like a tool call, and leaks its output in every way it can.
 
 It writes each line that it gets into the file of its first argument. A file `tools` beside that has the entries of
 its second page of tools, and a file `reply` the text of what it answers to `how: raw`, without the id.

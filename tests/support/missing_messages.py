@@ -14,7 +14,7 @@ SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")
 
 
 def collect_translatable_texts() -> dict[str, str]:
-    """Every text that the web UI marks for translation, with a file in which it stands."""
+    """Every text that the web UI marks for translation, with a file that contains it."""
     return {
         text: file
         for folder in ("sluicegate/web",)

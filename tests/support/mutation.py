@@ -1,6 +1,6 @@
-"""Mutants of a module: each comparison turned once, each `any` and `all`, each `and` and `or`.
+"""Mutants of a module: each comparison flipped once, each `any` and `all`, each `and` and `or`.
 
-Run as a program it takes mutants as JSON on its standard input and says of each which way it ended. A mutant exists in
+Run as a program it takes mutants as JSON on its standard input and prints the outcome of each. A mutant exists in
 memory alone: the process forks, and in the child the importer gives the changed source for one module, so that nothing
 of the checkout is touched.
 """
@@ -125,7 +125,7 @@ class _InMemory(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 
 
 def _judge_in_child(package: str, mutant: dict[str, str], tests: Sequence[str]) -> None:
-    """The child's whole life: import the mutant, run the tests, end with pytest's exit code."""
+    """In the child process: import the mutant, run the tests, end with pytest's exit code."""
     silence = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
         os.dup2(silence, stream)
@@ -136,7 +136,7 @@ def _judge_in_child(package: str, mutant: dict[str, str], tests: Sequence[str]) 
     import pytest
 
     options = ["-x", "-q", "--noconftest", "-p", "no:cacheprovider", "-m", "not campaign"]
-    # File by file: what a later one prepares when it is collected costs nothing where an earlier one has failed.
+    # Run one file at a time, so that a failure saves the collection time of the later files.
     for test in tests:
         code = int(pytest.main([*options, test]))
         if code not in {0, 5}:

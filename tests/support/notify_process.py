@@ -41,7 +41,7 @@ class NotifyProcess:
             )
 
     def await_ready(self) -> None:
-        """Until it says so in its file; fails after a minute, or when it has ended."""
+        """Wait until its ready file says so. Fail after a minute, or if the process has ended."""
         until(
             lambda: self._read_ready_file().get("ready") or not self.runs,
             lambda: self.log.read_text()[-3_000:],
@@ -69,12 +69,12 @@ class NotifyProcess:
         self._child.wait(WAIT_SEC_MAX)
 
     def terminate(self) -> int:
-        """As an orderly stop does; the exit code."""
+        """Send SIGTERM and return the exit code."""
         self._child.terminate()
         return self.wait()
 
     def wait(self) -> int:
-        """Until it ends by itself; the exit code."""
+        """Wait until the process ends and return the exit code."""
         return self._child.wait(WAIT_SEC_MAX)
 
     @property
@@ -107,7 +107,7 @@ class Desk:
         self._desk.write("approval.events", "desk", opened(request_id, **overrides))
 
     def escalate(self, request_id: str, queue: str = "leads") -> None:
-        """Up to another queue."""
+        """Escalate a request to another queue."""
         about: dict[str, Any] = {
             "request_id": request_id,
             "kind": "intent",
@@ -129,14 +129,14 @@ class Desk:
         self._desk.write("approval.events", "desk", resolved(request_id, outcome, **overrides))
 
     def alarm(self, message: str, queue: str | None = None) -> None:
-        """Something that needs a lead."""
+        """Write a `nobody_may_take` alarm."""
         event = Alarmed(
             **journal(make_cause("approval.verdicts")), code="nobody_may_take", message=message, queue=queue
         )
         self._desk.write("approval.events", "desk", event)
 
     def notices(self, enough: Any) -> list[Notice]:
-        """All notices but beginnings, once they are enough; fails after 30 s."""
+        """Return all notices except `begin` notices, once `enough` accepts them. Fail after 30 s."""
 
         def told(events: list[Any]) -> list[Notice]:
             return [event for event in events if isinstance(event, Notice) and event.subject != "begin"]
@@ -160,7 +160,7 @@ def opened(request_id: str, **overrides: Any) -> RequestOpened:
 
 
 def resolved(request_id: str, outcome: Any = "approved", **overrides: Any) -> Resolved:
-    """An event that ends one."""
+    """An event that ends a request."""
     about: dict[str, Any] = {"request_id": request_id, "job_id": f"job-{request_id}", "agent_id": "a"}
     values = {"by": "rosa", "kind": "intent", "queue": "ops", "tier": "low"}
     return Resolved(**journal(make_cause("approval.verdicts")), **about, outcome=outcome, **{**values, **overrides})

@@ -27,12 +27,12 @@ _MARKS: Final = re.compile(r"<!date\^\d+\^[^|<>]+\|[^<>]+>")
 """The only thing in angle brackets that notify has reason to write."""
 
 Fate = str
-"""`ok`, `hang` (nothing taken, no answer until the test ends), `late` (taken, no answer either), `close` (taken, then
-gone), or an error of Slack."""
+"""`ok`, `hang` (not accepted, no answer until the test ends), `late` (accepted, no answer either), `close`
+(accepted, then disconnected), or a Slack error code."""
 
 
 class FakeHttpServer:
-    """One HTTP server on loopback; ``answer`` gets path, headers and body, and says status, headers and JSON."""
+    """One HTTP server on loopback; ``answer`` gets path, headers and body, and returns status, headers and JSON."""
 
     def __init__(self, answer: Callable[[str, dict[str, str], bytes], tuple[int, dict[str, str], Any] | None]) -> None:
         self.released = threading.Event()
@@ -54,13 +54,13 @@ class FakeHttpServer:
                 self.wfile.write(content)
 
             def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the base class names it so
-                """Say nothing."""
+                """Suppress the access log."""
 
         class Server(ThreadingHTTPServer):
             daemon_threads = True
 
             def handle_error(self, request: Any, client_address: Any) -> None:
-                """A client that was killed is what some tests are about."""
+                """Ignore connection errors, because some tests kill the client."""
 
         self._server = Server(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self._server.server_address[1]}"
@@ -68,7 +68,7 @@ class FakeHttpServer:
         self._thread.start()
 
     def close(self) -> None:
-        """Let those go that hang, and end."""
+        """Release the hanging requests and shut down."""
         self.released.set()
         self._server.shutdown()
         self._server.server_close()
@@ -131,7 +131,7 @@ class FakeSlack:
 
 
 def block_faults(message: dict[str, Any]) -> Iterator[str]:
-    """What Slack would refuse in a message, and what it would take and nobody wants."""
+    """Yield what Slack would refuse in a message, and unwanted markup or hidden characters that it would accept."""
     blocks = message.get("blocks", [])
     if not message.get("channel") or not message.get("text"):
         yield "channel and text are needed"
@@ -210,13 +210,16 @@ class FakeReceiver:
         return status, {}, {}
 
     def wait(self, count: int, wait_sec: float = 30.0) -> None:
-        """Until so many came; fails after ``wait_sec``."""
+        """Wait until `count` webhooks have arrived. Fail after ``wait_sec``."""
         with self._changed:
             assert self._changed.wait_for(lambda: len(self.taken) >= count, wait_sec), self.taken
 
 
 class FakeMailServer:
-    """Speaks enough SMTP to take a mail; ``refuses`` maps words to a no, ``closes_after_data`` ends without a word."""
+    """A minimal SMTP server.
+
+    ``refuses`` maps commands to error replies. ``closes_after_data`` disconnects without a reply.
+    """
 
     def __init__(self) -> None:
         self.mails: list[str] = []
@@ -260,14 +263,14 @@ class FakeMailServer:
         self._thread.start()
 
     def close(self) -> None:
-        """End."""
+        """Shut down."""
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
 
 
 class World:
-    """All of them, and the `notify.yaml` that leads there; secrets stand in files beside it."""
+    """All fake recipients, and a `notify.yaml` that points to them. The secrets are in files beside it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -292,7 +295,7 @@ class World:
         }
 
     def write(self, **channels: Any) -> Path:
-        """The same as a file."""
+        """Write that document to `notify.yaml`."""
         path = self.folder / "notify.yaml"
         path.write_text(yaml.safe_dump(self.document(**channels)))
         return path
@@ -306,7 +309,7 @@ class World:
 
 @contextmanager
 def world(folder: Path) -> Iterator[World]:
-    """Everybody outside, for as long as the block lasts."""
+    """Run all fake recipients until the block ends."""
     world = World(folder)
     try:
         yield world

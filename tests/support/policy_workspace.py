@@ -70,7 +70,7 @@ class PolicyWorkspace:
 def make_workspace(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> PolicyWorkspace:
-    """The place with a sound bundle in its folder `p`, as the working folder."""
+    """Create a workspace with a valid bundle in its folder `p`, and make it the working directory."""
     monkeypatch.chdir(tmp_path)
     position = PolicyWorkspace(tmp_path, capsys)
     position.write("p/money.yaml", RULES)

@@ -89,7 +89,7 @@ class PublishingTenant(World):
 
 
 class InMemoryPublisher(KafkaPolicyPublisher):
-    """No gate process answers it."""
+    """Publishes to the in-memory tenant. No gate process acknowledges its commands."""
 
     def __init__(self, tenant: PublishingTenant, settings: Settings) -> None:
         super().__init__(settings, FreshControl(tenant.state), ImpactRunner(tenant.report))

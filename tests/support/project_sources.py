@@ -27,7 +27,7 @@ def package_folders() -> list[str]:
 
 
 def python_files(root: Path = ROOT) -> Iterator[Path]:
-    """Every Python file of the project below ``root``, links and what tools made left out."""
+    """Every Python file of the project below ``root``, except links and generated files."""
     for folder in sorted(path for path in root.iterdir() if path.is_dir() and not path.is_symlink()):
         if folder.name.startswith(".") or folder.name in {"build", "dist"} or folder.name.endswith(".egg-info"):
             continue
@@ -37,7 +37,7 @@ def python_files(root: Path = ROOT) -> Iterator[Path]:
 
 @dataclass(frozen=True)
 class Import:
-    """One import statement: the module that stands in it (``a.b``; of ``from a import b`` both) and its line."""
+    """One import statement: the module that it names (``a.b``; of ``from a import b`` both) and its line."""
 
     module: str
     line: int
@@ -105,7 +105,7 @@ def eager_imports(source: str) -> tuple[Import, ...]:
 
 
 def reached(start: Path, root: Path = ROOT, *, eager: bool = False) -> set[str]:
-    """Every module that is loaded when our modules are loaded which a file asks for, from one to the next.
+    """Return every module that a file imports, directly or through our own modules.
 
     Our own modules are followed into functions too, unless ``eager``: then only what loading the file itself loads.
     """

@@ -1,7 +1,7 @@
 """A projector process of its own for crash tests: projects and answers until it is ended.
 
-``python projector_process.py SETTINGS.json DIE_AT_WRITE``: kills itself (as `kill -9` does) right before that many-th
-write of `events`, when the typed rows of the batch are already there; 0 lets it live. Says `ready` once it answers.
+``python projector_process.py SETTINGS.json DIE_AT_WRITE``: kills itself (as `kill -9` does) right before the nth
+write of `events`, when the typed rows of the batch are already there; 0 disables this. Prints `ready` once it answers.
 """
 
 from __future__ import annotations

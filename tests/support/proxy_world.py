@@ -1,4 +1,4 @@
-"""A forward proxy, servers on loopback behind it, and the crude client of somebody who wants to get out."""
+"""A forward proxy, loopback servers behind it, and a raw client that acts as an attacker."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"
 
 
 class Server:
-    """Accepts connections on a loopback address, keeps all that it hears, answers once a head is whole."""
+    """Accepts loopback connections, records all bytes, and answers once a request head is complete."""
 
     def __init__(self, answer: bytes = ANSWER, host: str = "127.0.0.1", *, echo: bool = False) -> None:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -56,7 +56,7 @@ class Server:
 
 
 class World:
-    """A proxy with what it told, what it looked up, and a way to say anything to it."""
+    """A proxy that records its reports and DNS lookups, with helpers to send it raw bytes."""
 
     def __init__(self, allow: Sequence[str], names: dict[str, Any], *, private: bool = True, **overrides: Any) -> None:
         """``private``: it serves a socket that only the attempt can reach, as with a network namespace."""
@@ -82,7 +82,7 @@ class World:
         return connection
 
     def send(self, raw: bytes) -> bytes:
-        """All that comes back until the proxy closes; what is said is `raw`, byte for byte."""
+        """Send `raw` unchanged, and return all that arrives until the proxy closes the connection."""
         with closing(self.connection()) as found:
             found.sendall(raw)
             return read_all(found)

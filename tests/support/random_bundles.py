@@ -1,7 +1,7 @@
 """Random bundles and intents over a small world, so that rules meet one another; everything comes from a seed.
 
 A bundle is written as text with one rule a line: what the product refuses (a shadowed rule, a match that nothing can
-meet) it names by line, and exactly those rules are taken out again.
+meet) is reported by line, and exactly those rules are taken out again.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ def _without_line(document: dict[str, Any], line: int) -> None:
 
 
 def case_of(documents: dict[str, Any]) -> Case:
-    """The product's reading of documents, after it has had its way with the rules it refuses."""
+    """Compile the documents, after removing the rules that the parser refuses."""
     refused = 0
     while True:
         texts = {name: text_of(document) for name, document in documents.items()}

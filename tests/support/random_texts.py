@@ -71,20 +71,20 @@ def real_documents() -> dict[str, bytes]:
 
 
 def mutated(rng: random.Random, content: bytes) -> bytes:
-    """One to four wounds: bytes cut out, flipped, doubled, moved, or something put in."""
+    """Apply one to four mutations: bytes cut out, flipped, doubled, moved, or something put in."""
     for _ in range(rng.choice([1, 1, 2, 4])):
         at = rng.randrange(len(content) + 1)
         to = min(len(content), at + rng.choice([0, 1, 1, 2, 8, 40]))
-        wound = rng.randrange(6)
-        if wound == 0:
+        mutation = rng.randrange(6)
+        if mutation == 0:
             content = content[:at] + content[to:]
-        elif wound == 1:
+        elif mutation == 1:
             content = content[:at] + rng.choice(PIECES) + content[at:]
-        elif wound == 2 and at < len(content):
+        elif mutation == 2 and at < len(content):
             content = content[:at] + bytes([content[at] ^ 1 << rng.randrange(8)]) + content[at + 1 :]
-        elif wound == 3:
+        elif mutation == 3:
             content = content[:to] + content[at:to] * rng.choice([1, 3]) + content[to:]
-        elif wound == 4:
+        elif mutation == 4:
             content = content[:at] + rng.choice(PIECES) + content[to:]
         else:
             cut, content = content[at:to], content[:at] + content[to:]
@@ -106,7 +106,7 @@ def random_value(rng: random.Random, depth: int = 0) -> Any:
 
 
 def random_json(rng: random.Random) -> bytes:
-    """A JSON text; now and then with what only Python takes for JSON, or a key that stands twice."""
+    """A JSON text; now and then with what only Python takes for JSON, or a duplicate key."""
     shape = rng.randrange(3)
     value = random_value(rng)
     if shape == 0:

@@ -1,4 +1,4 @@
-"""Random workflows as documents, and a world that answers them in any order and checks what must always be so."""
+"""Random workflows as documents, and a world that answers them in any order and checks the invariants."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ Stimulus = tuple[str, tuple[Any, ...]]
 def document(rng: Random) -> dict[str, Any]:
     """A workflow of up to eight steps and what undoes them; most of them are valid."""
     steps: dict[str, dict[str, Any]] = {}
-    free: list[str] = []  # that something may lead to, since nothing does
+    free: list[str] = []  # steps that have no predecessor yet
     for number in range(rng.randint(1, 8)):
         name = f"s{number}"
         kinds = ["action"] * 4 + ["approval"] * 3 + ["wait", "subworkflow"] + ["condition", "parallel"] * 3
@@ -87,7 +87,7 @@ def document(rng: Random) -> dict[str, Any]:
 
 
 def _taken(rng: Random, free: list[str]) -> str:
-    """One of those that nothing leads to yet; sometimes something else may lead to it, too."""
+    """Pop a step that has no predecessor yet. Sometimes keep it in `free`, so that it can get a second one."""
     name = free.pop(rng.randrange(len(free)))
     if not free or rng.random() < 0.15:
         free.append(name)
@@ -95,9 +95,10 @@ def _taken(rng: Random, free: list[str]) -> str:
 
 
 def _branches(rng: Random, name: str, steps: dict[str, dict[str, Any]], free: list[str]) -> dict[str, Any]:
-    """Two ways on: 0 and 1 take one, 3 the other, 2 both or none or the rest, and where nothing is known it is unclear.
+    """Build two branches on `trigger.x`.
 
-    The sums keep the check of branches from deciding that.
+    Values 0 and 1 take the first, and 3 the second. 2 takes both, none or the default. An absent value is undecidable.
+    The `+ 0` keeps the static check of branches from detecting this.
     """
     ways = [_taken(rng, free) for _ in range(2)]
     for way in ways:
@@ -122,7 +123,7 @@ def _depend(rng: Random, steps: dict[str, dict[str, Any]]) -> None:
 
 
 def definition_of(document: dict[str, Any]) -> Definition | None:
-    """It made ready to run, as from a file; None where the product refuses it."""
+    """Compile the document as if it were read from a file. Return None if it is refused."""
     texts = {"outer.yaml": json.dumps(document)}
     return read_workflows(texts, {"inner.yaml": json.dumps(INNER), "plain.yaml": json.dumps(PLAIN)}).definitions.get(
         "outer.yaml"
@@ -131,7 +132,7 @@ def definition_of(document: dict[str, Any]) -> Definition | None:
 
 @dataclass
 class Journal:
-    """A run, and everything that it met and did."""
+    """A run with all its stimuli and effects."""
 
     definition: Definition
     payload: dict[str, Any]
@@ -149,7 +150,11 @@ class Journal:
         return {"x": 1}
 
     def meet(self, stimulus: Stimulus) -> tuple[bool, list[Effect]]:
-        """Whether the run took it, and what it wants done; between two of them the run is stored, as in the engine."""
+        """Apply a stimulus.
+
+        Return whether the run accepted it, and the effects. The run is serialized after each stimulus, as in the
+        engine.
+        """
         word, given = stimulus
         self.met.append(stimulus)
         if word == "completed":
@@ -163,7 +168,7 @@ class Journal:
 
 
 class World:
-    """What a run waits for, each with all that may come of it; and an account of what may and may not happen."""
+    """Tracks what a run waits for and each possible answer, and checks the invariants."""
 
     def __init__(self, definition: Definition, payload: dict[str, Any]) -> None:
         self.definition = definition
@@ -177,7 +182,7 @@ class World:
         self.carried: dict[str, tuple[str, int]] = {}
         self.refused: set[tuple[str, int]] = set()
         self.troubled = False
-        """Whether anything but success was ever heard."""
+        """Whether the run has received any stimulus other than a success."""
         self.meet("begin")
 
     @property
@@ -185,7 +190,7 @@ class World:
         return self.journal.run
 
     def moves(self) -> list[Callable[[], None]]:
-        """All that may happen next, of which the first leads on."""
+        """Return all possible next stimuli. The first one makes progress."""
         found: list[Callable[[], None]] = []
         for (step, attempt), phase in self.intents.items():
             found += [self._move(word, step, attempt, *more) for word, *more in _ENDS[phase]]
@@ -198,7 +203,7 @@ class World:
         return lambda: self.meet(word, *given)
 
     def meet(self, word: str, *given: Any) -> None:
-        """Something happens."""
+        """Apply a stimulus and check the invariants."""
         self.troubled = self.troubled or self._troubles(word, *given)
         if word in ("completed", "failed", "postponed"):
             self.intents.pop((given[0], given[1]), None)
@@ -220,7 +225,7 @@ class World:
         self._check()
 
     def _awaited(self) -> bytes:
-        """The run but for which intents may still run: that changes whoever awaits them."""
+        """Serialize the run without `may_still_run`, which may change even for a stimulus that is not awaited."""
         steps = {name: msgspec.structs.replace(state, may_still_run=False) for name, state in self.run.steps.items()}
         return msgspec.msgpack.encode(msgspec.structs.replace(self.run, steps=steps))
 
@@ -298,7 +303,7 @@ class World:
         assert set(run.undone) == set(last), f"undone are {run.undone}, not {last}"
 
     def _is_allowed(self, step: Step) -> bool:
-        """Whether a condition that gave control to an approval is over by people's word, or by their silence."""
+        """Return whether a done condition's approvals are done too, by a verdict or by a timeout."""
         taken = {
             effect.branch
             for effect in self.journal.effects
@@ -309,7 +314,7 @@ class World:
         return self.run.steps[step.name].outcome != "done" or all(self.run.steps[n].outcome == "done" for n in asked)
 
     def _is_dispensable(self, name: str) -> bool:
-        """Whether something may go on without a step: a parallel step around it, or what may take too long."""
+        """Return whether the run may complete without a step: an enclosing step is parallel or has a timeout."""
         step = self.definition.steps[name]
         around = [item for item in self.definition.steps.values() if name in item.steps or item.name == step.parent]
         return any(step.steps or step.timeout_sec is not None or self._is_dispensable(step.name) for step in around)
@@ -322,4 +327,4 @@ _ENDS: Final[dict[str, tuple[tuple[Any, ...], ...]]] = {
     "withdrawn": (("failed", "withdrawn", "back"),),
     "leaving": (("failed", "withdrawn", "back"), ("completed",)),
 }
-"""What may come of an intent, by how far it is. One that was granted may be done before its withdrawal arrives."""
+"""The possible next stimuli of an intent, by phase. One that was granted may be done before its withdrawal arrives."""

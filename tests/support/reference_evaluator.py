@@ -37,7 +37,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Match:
-    """A rule that is heard, surely or because a fact is absent; where it is not ``named`` only its constraints are."""
+    """A rule that applies, for certain or because a fact is absent. Unless ``named``, only its constraints count."""
 
     layer: str
     id: str
@@ -112,7 +112,7 @@ def apply(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any)
 
 
 def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
-    """The strictest word of these layers, the default where all abstain, and the constraints of all of them."""
+    """The strictest decision of these layers, the default where all abstain, and the constraints of all of them."""
     usual = bundle.get("default_constraints", {})
     said = [apply(layer, level, rules, intent, usual) for layer, (level, rules) in layers.items()]
     voices = [voice for words, _, _ in said for voice in words]

@@ -21,7 +21,7 @@ def advance(web_ui: WebUi, by_ms: int = 0) -> None:
 
 
 def verdicts(web_ui: WebUi) -> list[tuple[Any, ...]]:
-    """What was sent to the desk besides claims: the word, the request and the reason."""
+    """What was sent to the desk besides claims: the action, the request and the reason."""
     return [item[1:4] for item in web_ui.done if item[1] != "claim"]
 
 

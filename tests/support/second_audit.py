@@ -1,6 +1,6 @@
 """An audit report computed a second time, straight from the events: fractions, and every tail by brute force.
 
-It shares no code with `policies.statistics` or `processors`: what both say is likely true.
+It shares no code with `policies.statistics` or `processors`: a result on which both agree is likely correct.
 """
 
 from __future__ import annotations
@@ -59,7 +59,8 @@ def rate_of(jobs: Sequence[Job]) -> dict[str, Any]:
         each_risk = Fraction(5, 100) / len(chances) / 2
         possible = range(len(group) + 1)
         size = judged + waiting
-        # As right as can be below, as wrong as can be above: a count is possible where its tail is not too small.
+        # Waiting samples count as correct for the lower bound and as wrong for the upper bound.
+        # A count is possible if its tail probability exceeds the risk.
         low += min(number for number in possible if tail_above(len(group), number, size, wrong) > each_risk)
         high += max(number for number in possible if tail_below(len(group), number, size, wrong + waiting) > each_risk)
         answered_for += len(group) if judged or not waiting else 0
@@ -104,7 +105,7 @@ def until_found(rate: float, chance_drawn: float, at: float = 0.95) -> int:
 
 
 def neyman(strata: dict[str, tuple[int, int, int, float]]) -> dict[str, float]:
-    """Rates for (jobs, judged, wrong, rate in force) of each stratum: the factor is found by halving."""
+    """Rates for (jobs, judged, wrong, rate in force) of each stratum: the factor is found by bisection."""
     spread = {}
     for name, (_, judged, wrong, _) in strata.items():
         share = (wrong + 1) / (judged + 2)

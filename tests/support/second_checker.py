@@ -1,6 +1,6 @@
 """A second checker: reads a copy of the log and imports nothing of ours. It has only the exported Avro schemas.
 
-It holds the log against what the README promises. Usage: ``python tests/support/second_checker.py COPY``.
+It checks the log against the README's guarantees. Usage: ``python tests/support/second_checker.py COPY``.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def framed(*parts: bytes) -> bytes:
 
 def hash_of(event: Any) -> str:
     if event["payload"]["algorithm"] != "none":
-        return str(event["job_hash"])  # only who has the key can compute it; the decision must still say the same
+        return str(event["job_hash"])  # computing it needs the key; the decision must still have the same hash
     salt, payload = event["payload"]["bytes"][:16], event["payload"]["bytes"][16:]
     tags = framed(*[tag.encode() for tag in event["risk_tags"]])
     parts = [b"sluicegate.job.v1", payload, event["topic"].encode(), event["agent_id"].encode(), tags, salt]

@@ -1,4 +1,4 @@
-"""Waiting for something to become true, without taking the processor from whoever makes it true."""
+"""Polling for a condition, without busy-waiting."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 T = TypeVar("T")
-LOOK_SEC: Final = 0.05
+POLL_INTERVAL_SEC: Final = 0.05
 WAIT_SEC: Final = 60.0
 
 
 def until(found: Callable[[], T], reply: Callable[[], object] = str, wait_sec: float = WAIT_SEC) -> T:
-    """The first true answer of ``found``; fails after ``wait_sec`` with what ``reply`` says then."""
+    """Return the first truthy result of ``found``. After ``wait_sec``, fail with the message from ``reply``."""
     deadline = time.monotonic() + wait_sec
     while not (answer := found()):
         assert time.monotonic() < deadline, reply()
-        threading.Event().wait(LOOK_SEC)
+        threading.Event().wait(POLL_INTERVAL_SEC)
     return answer

@@ -78,7 +78,7 @@ def journal(at_ms: int) -> dict[str, Any]:
 
 
 class FoldedDesk:
-    """A desk whose log is what a test says."""
+    """A desk view that is folded from the events that a test supplies."""
 
     def __init__(self, index: Index | None = None) -> None:
         self._index = index
@@ -86,7 +86,7 @@ class FoldedDesk:
         self._changed = threading.Condition()
 
     def apply(self, *events: Event) -> None:
-        """Something happened."""
+        """Apply events to the fold and the index."""
         if self._index is not None:
             self._index.apply(events)
         with self._changed:
@@ -98,7 +98,7 @@ class FoldedDesk:
     def ask(
         self, request_id: str, payload: Any = None, *, age_sec: int = 60, left_sec: int = 600, **overrides: Any
     ) -> str:
-        """A request that the desk has taken."""
+        """Open a request."""
         now_ms = time.time_ns() // 1_000_000
         content = json.dumps(payload if payload is not None else {"service": "web", "version": "1.4.2"}).encode()
         values: dict[str, Any] = {
@@ -140,7 +140,7 @@ class FoldedDesk:
         return request_id
 
     def claim(self, request_id: str, person: str) -> None:
-        """Somebody has taken a request."""
+        """Record that a person has claimed a request."""
         now_ms = time.time_ns() // 1_000_000
         self.apply(
             Handled(
@@ -170,7 +170,7 @@ class FoldedDesk:
         )
 
     def look_again(self, request_id: str, second_id: str, person: str, reason: str) -> None:
-        """Somebody has approved a request, and another person is to look at it afterwards."""
+        """Record an approval, and open a second review of it."""
         self.decide(request_id, person, reason=reason)
         request = self.find(request_id)
         assert request is not None
@@ -191,7 +191,7 @@ class FoldedDesk:
         self.apply(drawn, RequestOpened(**journal(now_ms), **ids, **more, request_id=second_id))
 
     def alarm(self, code: str, message: str) -> None:
-        """Something needs a lead."""
+        """Record an alarm."""
         self.apply(Alarmed(**journal(time.time_ns() // 1_000_000), code=code, message=message))
 
     def refresh(self) -> None: ...
@@ -241,7 +241,7 @@ class FoldedDesk:
 
 
 class FakeReviewer:
-    """Somebody's client: notes what they do, and answers as the test says."""
+    """A fake reviewer client: it records each call and returns the answer that the test has set."""
 
     def __init__(self, person: str, web_ui: WebUi) -> None:
         self._person, self._page = person, web_ui
@@ -312,7 +312,7 @@ class FakeControlClient:
 
 
 class WebUi:
-    """The application with everything it stands on, each part in a test's hands."""
+    """The web application with all its dependencies, which a test can control."""
 
     def __init__(self, run_dir: Path) -> None:
         self.index_ms = time.time_ns() // 1_000_000
@@ -345,7 +345,7 @@ class WebUi:
         self.app = make_app(self.world, self.changes)
 
     def browser(self, person: str = "") -> TestClient:
-        """A browser of its own, logged in as somebody."""
+        """Return a new test client, logged in as `person` if one is given."""
         client = TestClient(self.app, base_url="http://127.0.0.1:8000", follow_redirects=True)
         if person:
             answer = client.post("/login", data={"secret": f"token-{person}"})

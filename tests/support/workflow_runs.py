@@ -1,4 +1,4 @@
-"""Small workflows that have begun, for tests that meet them with one stimulus after another."""
+"""Small started workflows, for tests that apply one stimulus after another."""
 
 from __future__ import annotations
 

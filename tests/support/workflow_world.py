@@ -62,7 +62,7 @@ class WorkflowWorld(World):
 
 
 def erasing_flow(folder: Path) -> Any:
-    """The same where payloads are sealed and an operator erases."""
+    """Return a `WorkflowWorld` with sealed payloads and erasure."""
 
     class Sealing(WorkflowWorld, ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)

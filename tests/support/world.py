@@ -1,4 +1,4 @@
-"""A whole tenant in memory: the real steps on the memory engine; tests speak for people, agents and workers."""
+"""A whole tenant in memory: the real steps on the memory engine; tests act as people, agents and workers."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ class World(Tenant):
         self.publish(bundle, settings, **compare_with_active(self.state(), bundle, StepSettings(**settings)))
 
     def acknowledge(self, **changes: Any) -> None:
-        """What a gate that runs says to the last command."""
+        """Write a running gate's acknowledgement of the last command."""
         state = self.state()
         assert state.last_result is not None
         assert state.active is not None
@@ -196,7 +196,7 @@ class World(Tenant):
         self.run()
 
     def lapse(self, grant: Grant, worker: str = "w1") -> None:
-        """A worker meets the grant after its start-by time."""
+        """A worker reads the grant after its start-by time."""
         lapsed = Lapsed(**ids(grant), worker_id=worker, granted_seq=grant.granted_seq, start_by_ms=grant.start_by_ms)
         self.write_unsigned("job.starts", grant.agent_id, lapsed)
         self.run()

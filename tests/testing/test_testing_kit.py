@@ -88,8 +88,8 @@ def test_the_desk_refuses_who_may_not_decide(gate: Gate) -> None:
     assert job.state == "waiting"
 
 
-def test_nobody_answers(gate: Gate) -> None:
-    """Time moves only when the test says so; then the request expires."""
+def test_an_unanswered_request_expires(gate: Gate) -> None:
+    """Time moves only when the test advances it."""
     job = submit(gate, "job.ledger.transfer", {"amount_usd": 5000})
     gate.advance(minutes=10)
     assert job.outcome is None
@@ -106,7 +106,7 @@ def test_a_late_handler_gets_what_was_granted() -> None:
         assert job.result == 1
 
 
-def test_a_pause_holds_and_a_resume_lets_go(gate: Gate) -> None:
+def test_a_pause_holds_a_job_and_a_resume_releases_it(gate: Gate) -> None:
     """As in production, a held job is judged at its next timer."""
     gate.pause("topic:job.support.*")
     job = submit(gate)
@@ -158,7 +158,7 @@ def test_a_failed_assertion_about_the_test_itself_is_not_swallowed(gate: Gate) -
 
 
 def test_a_coroutine_is_awaited(gate: Gate) -> None:
-    """As by a real worker; its signs of life are in the log."""
+    """As by a real worker; its progress notes are in the log."""
 
     async def read(call: Call) -> int:
         call.progress("half of it")
@@ -193,7 +193,7 @@ def test_more_than_the_budget_cannot_be_spent() -> None:
 
 
 def test_a_handler_that_takes_too_long_fails(gate: Gate) -> None:
-    """Two seconds are allowed; the handler lets the gate's clock say how long it took, so the test need not wait."""
+    """The limit is two seconds. The handler advances the gate's clock, so the test need not wait."""
 
     def analyse(call: Call) -> str:
         gate.advance(seconds=90)
@@ -267,7 +267,7 @@ def test_policies_without_people_and_agents() -> None:
         assert job.state == "queued", "no handler takes it"
 
 
-def test_the_test_says_when_it_is() -> None:
+def test_the_test_sets_the_clock() -> None:
     """The clock begins where the test says, and only `advance` moves it by more than some milliseconds."""
     with Gate(DEMO, now=datetime(2027, 5, 1, tzinfo=UTC)) as later:
         request = large(later).request

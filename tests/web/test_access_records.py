@@ -1,4 +1,4 @@
-"""Whoever is given a request's texts leaves a look, and only a look at all of them makes a verdict `shown_whole`.
+"""Each access to a request's texts is logged as a `look`. Only a look at all of them makes a verdict `shown_whole`.
 
 The web UI, the commands, `Reviewer` and the desk are the real ones; the log is in memory.
 """
@@ -79,12 +79,12 @@ class DeskChannels(FoldedDesk):
         return self.browser.post(path, data={"token": token, **fields})
 
     def looks(self, request_id: str = "r1") -> list[bool]:
-        """Of each look at a request, whether it was whole."""
+        """Return the `whole` flag of each look at a request."""
         events = self.world.events("approval.events", Handled)
         return [event.whole for event in events if (event.word, event.request_id) == ("look", request_id)]
 
     def shown_whole(self) -> bool | None:
-        """What the last verdict says, and the journal with it."""
+        """Return `shown_whole` of the last verdict, and check that the journal agrees."""
         accepted = self.world.last("approval.events", VerdictAccepted)
         assert self.world.last("approval.verdicts", Verdict).shown_whole == accepted.shown_whole
         return accepted.shown_whole
@@ -140,7 +140,7 @@ APPROVALS: dict[str, Channel] = {
 def test_a_look_is_recorded_exactly_if_the_payload_is_given(
     desk_channels: DeskChannels, channel: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A later approval in another channel says the same."""
+    """The `shown_whole` of a later approval in another channel agrees with it."""
     output = str((FETCHES | SUMMARIES)[channel](desk_channels)) + capsys.readouterr().out
     desk_channels.reviewer().approve("r1")
     expected = (True, [True], True) if channel in FETCHES else (False, [], None)
@@ -152,7 +152,7 @@ def test_a_look_is_recorded_exactly_if_the_payload_is_given(
 def test_an_approval_is_shown_whole_only_after_ones_own_look(
     desk_channels: DeskChannels, channel: str, reader: str
 ) -> None:
-    """Approving is no look."""
+    """An approval does not count as a look."""
     desk_channels.reviewer(reader).show("r1")
     APPROVALS[channel](desk_channels)
     desk_channels.page.sender.close()  # sends what could still be undone
@@ -170,12 +170,12 @@ def test_a_look_at_a_closed_request_is_recorded(desk_channels: DeskChannels, cha
 
 @pytest.mark.parametrize("channel", ["page", "page of several", "API"])
 def test_what_cannot_be_recorded_is_not_shown(desk_channels: DeskChannels, channel: str) -> None:
-    """The record comes first."""
+    """The look is written before the payload is returned."""
     desk_channels.is_away = True
     assert "payload-of-r1" not in str(FETCHES[channel](desk_channels))
 
 
-def test_a_part_of_a_request_is_a_look_but_no_whole_one(desk_channels: DeskChannels) -> None:
+def test_showing_part_of_a_request_records_a_partial_look(desk_channels: DeskChannels) -> None:
     """An image, a page that is too long, and the earlier request that a page compares with."""
     desk_channels.reviewer("bob").approve("r1")
     desk_channels.open("r2")
@@ -191,13 +191,13 @@ def test_a_part_of_a_request_is_a_look_but_no_whole_one(desk_channels: DeskChann
 
 
 def test_a_program_that_showed_a_summary_says_so(desk_channels: DeskChannels) -> None:
-    """As Slack does."""
+    """With `summary_only`, which Slack uses, the verdict is not `shown_whole`."""
     desk_channels.reviewer().show("r1")
     desk_channels.reviewer().approve("r1", summary_only=True)
     assert desk_channels.shown_whole() is None
 
 
-def test_the_desk_believes_no_claim_without_a_look() -> None:
+def test_the_desk_ignores_shown_whole_without_a_whole_look() -> None:
     """A contract that requires `shown_whole` refuses such an approval, and never a denial."""
     desk = Desk(contract_with(CONTRACT, required_fields=["shown_whole"]))
     desk.ask("r1")

@@ -98,7 +98,7 @@ def test_the_index_has_the_requests_that_the_view_has(tmp_path: Path) -> None:
 
 
 def test_the_agent_api_keeps_nothing_of_an_old_job_whose_topics_it_reads_apart(tmp_path: Path) -> None:
-    """While it reads a long log, a result may come months after the job's end. It would count as open forever."""
+    """While it reads a long log, it may get a result months after the job's end. The job must not stay open forever."""
     started(world := World())
     world.finish(world.grants("j")[-1])
     world.advance(MONTH_SEC)

@@ -1,4 +1,4 @@
-"""The web UI against a provider that says whatever a test wants. tests/infra/platform has a real one."""
+"""The web UI against a fake OIDC provider that tests control. tests/infra/platform has a real one."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def me(browser: TestClient) -> Any:
 
 
 def test_only_the_subject_says_who_somebody_is(oidc_world: OidcWorld) -> None:
-    """Names that people can edit give nothing. Only mapped groups reach the log."""
+    """Claims that users can edit grant nothing. Only mapped groups reach the log."""
     oidc_world.claims |= {"name": "Ann", "preferred_username": "ann", "email": "u-ann", "roles": ["lead"]}
     actual = me(oidc_world.log_in())
     assert (actual["id"], actual["name"], actual["rights"]) == ("u-1", "Ann (u-1)", ["decide", "read"])
@@ -112,8 +112,8 @@ def test_only_the_subject_says_who_somebody_is(oidc_world: OidcWorld) -> None:
     assert me(oidc_world.log_in())["id"] == "ann"
 
 
-def test_a_token_that_is_not_right_logs_nobody_in(oidc_world: OidcWorld) -> None:
-    """Nor does it write to the log. A new key of the provider counts at once."""
+def test_an_invalid_token_logs_nobody_in(oidc_world: OidcWorld) -> None:
+    """It writes nothing to the log either. A new key of the provider is accepted at once."""
     good, soon = oidc_world.claims, time.time() + 3_600
     wrong: dict[str, list[Any]] = {
         "iss": [f"{ISSUER}.evil.example", ISSUER[:-1], None],
@@ -140,7 +140,7 @@ def test_a_token_that_is_not_right_logs_nobody_in(oidc_world: OidcWorld) -> None
 
 
 def test_a_login_ends_in_the_browser_in_which_it_began(oidc_world: OidcWorld) -> None:
-    """No planted or stolen code counts, none of another provider, and no late one. It leads to no other site."""
+    """Planted, stolen and late codes are refused, as are another provider's. The login redirects to no other site."""
     victim, thief = oidc_world.browser(), oidc_world.browser()
     assert victim.get("/login/callback", params=oidc_world.leave(thief)).status_code == 403
     for change in (
@@ -184,8 +184,8 @@ def test_a_session_follows_the_groups_within_recheck_sec(oidc_world: OidcWorld) 
     assert oidc_world.written == [["ops"], ["treasury"], ["treasury"], []]
 
 
-def test_without_the_providers_yes_a_session_does_nothing(oidc_world: OidcWorld) -> None:
-    """It survives an outage, but no refusal, and no answer about somebody else."""
+def test_a_session_needs_the_providers_confirmation(oidc_world: OidcWorld) -> None:
+    """It survives an outage, but ends after a refusal or a token for another subject."""
     browser, second = oidc_world.log_in(), oidc_world.log_in()
     for oidc_world.status, status in ((502, 503), (200, 200), (400, 401), (200, 401)):
         oidc_world.company.log.advance(RECHECK_MS)

@@ -20,7 +20,7 @@ NOW = 1_700_000_000
 
 
 class SlackResponses:
-    """Where Slack takes the answers to clicks."""
+    """A fake of Slack's response URL, which receives the answers to clicks."""
 
     def __init__(self) -> None:
         self.texts: list[str] = []
@@ -161,10 +161,10 @@ def test_a_click_is_the_verdict_of_who_clicked(
         (FakeAnswer(still_needed=("support/refunds",)), "More approvals are needed for support/refunds"),
     ],
 )
-def test_the_desks_answer_is_told(
+def test_the_clicker_gets_the_desks_answer(
     actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer, expected: FakeAnswer, text: str
 ) -> None:
-    """Whatever the desk says, the clicker reads it, and Slack reads no markup in it."""
+    """Any markup in the answer is escaped."""
     rosa.said, body = expected, click(responses)
     actions.handle(signed(body), body)
     assert text in responses.next()
@@ -180,7 +180,7 @@ def test_the_desks_answer_is_told(
         ({"action": DENY}, FakeRequest(), "a denial needs a reason"),
     ],
 )
-def test_what_may_not_be_decided_there_is_not(
+def test_a_click_that_is_not_permitted_sends_no_verdict(
     actions: SlackActions,
     responses: SlackResponses,
     rosa: FakeReviewer,
@@ -214,22 +214,22 @@ def test_only_fresh_requests_of_slack_are_taken(
 
 
 @pytest.mark.parametrize("body", [b"", b"payload=%7B", b"payload=%7B%7D", b"payload=%5B%5D", b"\xff", b"other=1"])
-def test_what_is_no_click_is_refused(actions: SlackActions, body: bytes) -> None:
-    """Signed or not, a body must be one of Slack's."""
+def test_a_malformed_body_is_refused(actions: SlackActions, body: bytes) -> None:
+    """A valid signature is not enough: the body must have Slack's format."""
     assert actions.handle(signed(body), body).status == 400
 
 
 def test_a_press_of_a_link_needs_no_answer(
     actions: SlackActions, responses: SlackResponses, rosa: FakeReviewer
 ) -> None:
-    """Slack reports it all the same."""
+    """Slack reports clicks on link buttons too."""
     for body in (click(responses, OPEN), click(responses, type="view_closed")):
         assert actions.handle(signed(body), body).status == 200
     assert rosa.verdicts == []
 
 
 def test_an_answer_goes_to_slack_only(actions: SlackActions, responses: SlackResponses) -> None:
-    """An address elsewhere is not called, whoever signed it."""
+    """A `response_url` on another host is not called, even with a valid signature."""
     elsewhere = click(responses, response_url=responses.outside.url + ".example.com/")
     actions.handle(signed(elsewhere), elsewhere)
     body = click(responses)

@@ -87,7 +87,7 @@ def answer(world: World, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 24])
-def test_the_score_is_the_gates_after_every_step_of_a_random_life(follower: Follower, seed: int) -> None:
+def test_the_score_equals_the_gates_after_every_step_of_a_random_history(follower: Follower, seed: int) -> None:
     """Two domains, audits, second reviews, held outputs, sign-offs and new versions; much in the same millisecond."""
     rng = random.Random(seed)
     levels = (
@@ -136,7 +136,7 @@ def test_rare_ends_of_a_job_count_as_at_the_gate(follower: Follower) -> None:
 def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_names(
     follower: Follower, level: int, failures: int, needed: tuple[int, int]
 ) -> None:
-    """Whichever is furthest: the number of successes, the error rate, or the evidence."""
+    """The criterion that needs most jobs decides: the number of successes, the error rate, or the evidence."""
     world = World(files(**{"levels.yaml": RICH}))
     set_level(world, level)
     world.submit("first", "job.x")

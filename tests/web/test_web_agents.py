@@ -43,7 +43,7 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
         yield web_ui
 
 
-def away(*_: Any) -> None:
+def raise_unavailable(*_: Any) -> None:
     raise Unavailable("it does not answer")
 
 
@@ -63,7 +63,7 @@ def test_ones_own_agents_come_first_and_the_others_are_found(web_ui: WebUi) -> N
     assert "Owner: Ken Adeyemi" in ken.get("/agents/workflow/refund").text
 
 
-def test_only_commands_that_took_effect_are_told(web_ui: WebUi) -> None:
+def test_only_commands_that_took_effect_are_shown(web_ui: WebUi) -> None:
     """Not a forged one, a copy, a refused one, or one about another agent."""
     world = World()
     for key, reason in ((Ed25519Signer(OPERATOR.key_id, b"x" * 32), "forged"), (OPERATOR, "real"), (OPERATOR, "copy")):
@@ -119,7 +119,7 @@ def test_a_level_that_waits_for_the_next_job_is_shown(web_ui: WebUi) -> None:
 
 
 def test_the_page_puts_the_gates_figures_into_words(web_ui: WebUi) -> None:
-    """The way to the next level in each domain, the sign-off at its end, and the estimate."""
+    """It shows the progress to the next level in each domain, the pending sign-off, and the error estimate."""
     levels = RICH + 'domains: {pay: ["job.pay.*"]}'
     world = World(files(**{"levels.yaml": levels, "audit-policy.yaml": ALL}))
     set_level(world, 1, domain="pay")
@@ -152,8 +152,8 @@ def test_an_agent_that_has_left_the_policy_keeps_its_page(web_ui: WebUi) -> None
     assert all("Rosa Lindqvist" in other and "Level" not in other for other in others)
 
 
-def test_only_an_operator_with_a_reason_throws_a_switch(web_ui: WebUi) -> None:
-    """The others read whom to ask."""
+def test_only_an_operator_with_a_reason_can_send_a_command(web_ui: WebUi) -> None:
+    """Other users are shown whom to ask."""
     assert "Ask Rosa Lindqvist." in web_ui.browser("ken").get("/agents/supporter").text
     tries = [("ken", "pause", "x"), ("rosa", "pause", " "), ("rosa", "erase", "x"), ("rosa", "revoke", "leak")]
     codes = [send(web_ui, who, "/agents/supporter", word=word, reason=why).status_code for who, word, why in tries]
@@ -165,13 +165,13 @@ def test_only_an_operator_with_a_reason_throws_a_switch(web_ui: WebUi) -> None:
 
 def test_a_command_that_fails_keeps_its_reason(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing typed is lost."""
-    monkeypatch.setattr(web_ui.switches, "send_command", away)
+    monkeypatch.setattr(web_ui.switches, "send_command", raise_unavailable)
     answer = send(web_ui, "rosa", "/agents/supporter", word="pause", reason="It loops")
     assert (answer.status_code, 'value="It loops"' in answer.text) == (503, True)
 
 
 def test_a_bad_address_is_explained(web_ui: WebUi) -> None:
-    """And the lists of the board need its right."""
+    """The board's job lists need the same permission as the board."""
     mei = web_ui.browser("mei")
     bad = ("/agents?page=²", "/board?period=x", "/board/jobs", f"/board/jobs?which=new&to={10**13}")
     assert {mei.get(item).status_code for item in bad} == {400}
@@ -181,7 +181,7 @@ def test_a_bad_address_is_explained(web_ui: WebUi) -> None:
 
 
 def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
-    """A span has its first millisecond, and not its last."""
+    """A span includes its start and excludes its end."""
     history = History()
     for fate, at_ms, waited_ms in (("approved", 5, 15), ("rejected", 10, 9), ("expired", 19, 30), ("waiting", 30, 0)):
         web_ui.desk.apply(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
@@ -203,7 +203,7 @@ def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
 
 
 def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:
-    """In a zone that is 45 minutes off; the first and the last point of each line."""
+    """Checks the first and last point of each chart line, in a time zone with a 45-minute offset."""
     web_ui.world.clock = lambda: 1_798_180_000_000
     simulate_month(web_ui)
     mei = web_ui.browser("mei")
@@ -215,7 +215,7 @@ def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:
         assert mei.get(html.unescape(line + span)).text.count('class="name" href="/jobs/') == int(count), line
 
 
-def test_days_and_hours_are_the_readers() -> None:
+def test_days_and_hours_follow_the_users_time_zone() -> None:
     """The day on which the clocks go back has 25 hours, and one hour comes twice."""
     now_ms = int(datetime.datetime(2026, 10, 25, 1, 30, tzinfo=datetime.UTC).timestamp()) * 1000
     with use_locale(UserLocale("de", ZoneInfo("Europe/Berlin"))):
@@ -242,5 +242,5 @@ def test_the_board_works_without_the_index(web_ui: WebUi, monkeypatch: pytest.Mo
     """It says why it has no charts."""
     web_ui.desk.ask("r1")
     mei = web_ui.browser("mei")
-    monkeypatch.setattr(web_ui.index, "rows", away)
+    monkeypatch.setattr(web_ui.index, "rows", raise_unavailable)
     assert re.search("(?s)1 open request.*It does not answer", mei.get("/board").text)

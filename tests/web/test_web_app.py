@@ -51,7 +51,7 @@ def send(web_ui: WebUi, person: str, path: str, **fields: Any) -> Any:
 
 
 def test_nobody_sees_anything_without_a_login(web_ui: WebUi) -> None:
-    """Every page but the agent API asks who one is, and brings one back afterwards."""
+    """Pages redirect to the login and back afterwards. The JSON API and the event stream return an error."""
     web_ui.desk.ask("r1")
     answer = web_ui.browser().get("/requests/r1")
     assert answer.url.path == "/login"
@@ -61,7 +61,7 @@ def test_nobody_sees_anything_without_a_login(web_ui: WebUi) -> None:
     assert web_ui.browser().get("/events").status_code == 403
 
 
-def test_a_wrong_token_is_refused_and_many_are_not_heard(web_ui: WebUi) -> None:
+def test_wrong_tokens_are_refused_and_rate_limited(web_ui: WebUi) -> None:
     """Guessing is slowed down for everybody; the answer says for how long."""
     browser = web_ui.browser()
     answers = [browser.post("/login", data={"secret": f"guess-{number}"}) for number in range(FAILURES_MAX + 1)]
@@ -69,8 +69,8 @@ def test_a_wrong_token_is_refused_and_many_are_not_heard(web_ui: WebUi) -> None:
     assert int(answers[-1].headers["retry-after"]) > 0
 
 
-def test_a_link_lets_in_once_and_not_by_being_looked_at(web_ui: WebUi) -> None:
-    """What only previews a link does not use it up; its button does."""
+def test_a_login_link_works_once_and_survives_a_preview(web_ui: WebUi) -> None:
+    """A GET does not use the link up; pressing its button does."""
     code = create_link_code(web_ui.run_dir, "ken", time.time_ns() // 1_000_000)
     assert [path.stat().st_mode & 0o777 for path in get_links_dir(web_ui.run_dir).iterdir()] == [0o600]
     assert "Ken Adeyemi" in web_ui.browser().get(f"/login?code={code}").text
@@ -81,13 +81,13 @@ def test_a_link_lets_in_once_and_not_by_being_looked_at(web_ui: WebUi) -> None:
 
 
 def test_an_old_link_lets_nobody_in(web_ui: WebUi) -> None:
-    """A link that lies about is worth nothing after some minutes."""
+    """An unused link expires after `LINK_SEC_MAX`."""
     code = create_link_code(web_ui.run_dir, "ken", time.time_ns() // 1_000_000 - LINK_SEC_MAX * 1000)
     assert web_ui.browser().post("/login", data={"code": code}).status_code == 403
 
 
-def test_a_session_ends_with_its_day_its_token_and_its_log_out(web_ui: WebUi) -> None:
-    """A cookie that was copied is no longer anybody's then."""
+def test_a_session_ends_on_expiry_token_change_or_logout(web_ui: WebUi) -> None:
+    """A copied cookie is then invalid too."""
     browser = web_ui.browser("ken")
     cookies = dict(browser.cookies)
     web_ui.world.clock = lambda: time.time_ns() // 1_000_000 + SESSION_SEC_MAX * 1000
@@ -124,22 +124,22 @@ def test_a_logout_that_cannot_be_stored_still_counts(web_ui: WebUi, tmp_path: Pa
     assert browser.get("/").url.path == "/login"
 
 
-def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_pages(web_ui: WebUi) -> None:
+def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_sites(web_ui: WebUi) -> None:
     """HttpOnly and SameSite."""
     answer = web_ui.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
     assert "httponly" in answer.headers["set-cookie"].lower()
     assert "samesite=lax" in answer.headers["set-cookie"].lower()
 
 
-def test_two_pages_on_one_machine_do_not_log_each_other_out(web_ui: WebUi) -> None:
-    """A browser sends cookies to every port of a machine."""
+def test_two_web_uis_on_one_machine_do_not_log_each_other_out(web_ui: WebUi) -> None:
+    """A browser sends cookies to every port of a machine, so the cookie's name includes the port."""
     answer = web_ui.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
     assert answer.headers["set-cookie"].startswith("sluicegate_8000=")
 
 
 @pytest.mark.parametrize("onward", ["//evil.example", "https://evil.example/", "/\\evil.example", "javascript:x"])
-def test_a_login_leads_to_pages_of_ours_only(web_ui: WebUi, onward: str) -> None:
-    """A link with another page behind it ends at the queue."""
+def test_a_login_does_not_redirect_to_another_site(web_ui: WebUi, onward: str) -> None:
+    """An external `next` address is replaced by the queue."""
     answer = web_ui.browser().post("/login", data={"secret": "token-ken", "next": onward}, follow_redirects=False)
     assert answer.headers["location"] == "/"
 
@@ -161,12 +161,12 @@ def test_a_login_leads_to_pages_of_ours_only(web_ui: WebUi, onward: str) -> None
     ],
 )
 def test_roles_open_pages(web_ui: WebUi, person: str, path: str, status: int) -> None:
-    """Leads and auditors see everybody's figures, operators the switches; auditors decide nothing."""
+    """Leads and auditors see everybody's figures, operators the control page; auditors decide nothing."""
     assert web_ui.browser(person).get(path).status_code == status
 
 
 def test_an_auditor_reads_and_decides_nothing(web_ui: WebUi) -> None:
-    """Neither by the form nor by the interface."""
+    """Both the form and the JSON API refuse an auditor's verdict."""
     web_ui.desk.ask("r1")
     assert send(web_ui, "ada", "/requests/r1/approve").status_code == 403
     answer = web_ui.browser().post("/api/requests/r1/approve", headers={"authorization": "Bearer token-ada"})
@@ -175,17 +175,17 @@ def test_an_auditor_reads_and_decides_nothing(web_ui: WebUi) -> None:
 
 
 def test_the_owner_is_told_why_somebody_else_decides(web_ui: WebUi) -> None:
-    """No buttons stand there that the desk would refuse."""
+    """The page shows no button whose verdict the desk would refuse."""
     web_ui.desk.ask("r1", agent_owner="rosa")
     text = web_ui.browser("rosa").get("/requests/r1").text
     assert "You own this agent, so somebody else must decide." in text
     assert 'id="approve"' not in text
 
 
-# --- what a page lets others do
+# --- requests from other sites
 
 
-def test_forms_of_other_pages_are_refused(web_ui: WebUi) -> None:
+def test_cross_site_forms_are_refused(web_ui: WebUi) -> None:
     """Without the session's own token, with that of another login, or sent from elsewhere: nothing is done."""
     web_ui.desk.ask("r1")
     browser, other = web_ui.browser("ken"), web_ui.browser("mei")
@@ -198,13 +198,13 @@ def test_forms_of_other_pages_are_refused(web_ui: WebUi) -> None:
     assert web_ui.done == []
 
 
-def test_a_name_that_was_made_to_point_here_gets_nothing(web_ui: WebUi) -> None:
-    """DNS rebinding: the web UI answers to the names of this machine."""
+def test_an_unknown_host_header_is_refused(web_ui: WebUi) -> None:
+    """This prevents DNS rebinding: the web UI answers only to the names of this machine."""
     assert web_ui.browser("ken").get("/", headers={"host": "evil.example"}).status_code == 421
 
 
-def test_every_answer_forbids_what_is_not_ours(web_ui: WebUi) -> None:
-    """No inline script, no inline style, nothing from elsewhere, in no frame; also where something failed."""
+def test_every_response_has_a_strict_csp(web_ui: WebUi) -> None:
+    """It forbids inline scripts and styles, other origins and framing, also on error pages."""
     browser = web_ui.browser("ken")
     for path in ("/", "/login", "/no/such/page", "/static/page.js", "/api/openapi.json"):
         expected = browser.get(path).headers["content-security-policy"]
@@ -213,19 +213,19 @@ def test_every_answer_forbids_what_is_not_ours(web_ui: WebUi) -> None:
         assert "frame-ancestors 'none'" in expected
 
 
-def test_no_template_needs_what_the_policy_forbids() -> None:
-    """Templates hold no script, no style and no handler of their own."""
+def test_no_template_needs_what_the_csp_forbids() -> None:
+    """Templates contain no inline script, style or event handler."""
     for path in (ROOT / "sluicegate/web" / "templates").iterdir():
         text = path.read_text("utf-8")
         assert re.findall(r"<script(?! src=)|<style| style=| on[a-z]+=", text) == [], path.name
 
 
 def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -> None:
-    """Where Slack is set up the web UI hands its questions on, headers and exact bytes; elsewhere nothing is there."""
+    """If Slack is set up, the web UI forwards the headers and exact body. Otherwise the route does not exist."""
     asked: list[tuple[str | None, bytes]] = []
 
     class Clicks:
-        """Slack's half, which checks what it is given."""
+        """A fake Slack handler that records its input."""
 
         def handle(self, headers: Mapping[str, str], body: bytes) -> Reply:
             asked.append((headers.get("x-slack-signature"), body))
@@ -242,8 +242,8 @@ def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -
         web_ui.close()
 
 
-def test_too_much_is_not_read(web_ui: WebUi) -> None:
-    """A form has an end."""
+def test_an_oversized_body_is_refused(web_ui: WebUi) -> None:
+    """The limit is `BODY_BYTES_MAX`."""
     answer = web_ui.browser("ken").post("/login", content=b"x" * (BODY_BYTES_MAX + 1))
     assert answer.status_code == 413
 
@@ -272,7 +272,7 @@ def test_what_agents_write_changes_nothing_of_the_page(web_ui: WebUi) -> None:
 
 
 def test_what_cannot_be_shown_whole_cannot_be_approved(web_ui: WebUi) -> None:
-    """The button is off and says why; who sends the form all the same is refused; a denial stays possible."""
+    """The button is off and says why; posting the form anyway is refused; a denial stays possible."""
     sealed = Sealed(algorithm="AES-256-GCM", key_id="gone", nonce=b"n" * 12, content=b"?")
     web_ui.desk.ask("r1", context=sealed)
     text = web_ui.browser("ken").get("/requests/r1").text
@@ -285,7 +285,7 @@ def test_what_cannot_be_shown_whole_cannot_be_approved(web_ui: WebUi) -> None:
     assert [done[1] for done in web_ui.done] == ["claim", "deny"]
 
 
-def test_a_payload_is_set_against_the_last_approved_of_its_kind(web_ui: WebUi) -> None:
+def test_a_payload_is_compared_with_the_last_approved_of_its_kind(web_ui: WebUi) -> None:
     """What is new and what is gone stand out, not by colour alone."""
     web_ui.desk.ask("old", {"service": "web", "version": "1"})
     web_ui.desk.decide("old", "mei")
@@ -295,8 +295,8 @@ def test_a_payload_is_set_against_the_last_approved_of_its_kind(web_ui: WebUi) -
     assert re.search(r'class="new".*new: .*<mark>2</mark>', text)
 
 
-def test_a_changed_policy_is_said(web_ui: WebUi) -> None:
-    """An approval under another policy than it was asked under is judged again."""
+def test_a_changed_policy_is_pointed_out(web_ui: WebUi) -> None:
+    """A job is judged again if the policy has changed between its request and its approval."""
     web_ui.desk.ask("r1", policy_snapshot="v0:000000")
     assert "The policy has changed since this was requested" in web_ui.browser("ken").get("/requests/r1").text
 
@@ -305,7 +305,7 @@ def test_a_changed_policy_is_said(web_ui: WebUi) -> None:
 
 
 def test_an_approval_may_only_tighten(web_ui: WebUi) -> None:
-    """The form gives what was changed to the desk; what is wider comes back with the fault and all that was typed."""
+    """Only changed limits go to the desk. A wider limit returns the form with an error and all that was typed."""
     web_ui.desk.ask("r1")
     wider = send(web_ui, "ken", "/requests/r1/approve", reason="now", **{"limit.max_runtime_sec": "901"})
     assert wider.status_code == 400
@@ -341,7 +341,7 @@ def test_edits_and_permits_go_with_an_approval(web_ui: WebUi) -> None:
 
 
 def test_the_loser_of_two_is_told_who_was_first(web_ui: WebUi) -> None:
-    """Nobody believes that they have decided what somebody else has."""
+    """A late reviewer must not believe that their own verdict decided the request."""
     web_ui.desk.ask("r1")
     web_ui.desk.decide("r1", "mei")
     web_ui.answer = VerdictAnswer(
@@ -392,8 +392,8 @@ def test_every_kind_has_answers_of_its_own(web_ui: WebUi) -> None:
     assert [done[1] for done in web_ui.done] == ["release", "find"]
 
 
-def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(web_ui: WebUi) -> None:
-    """The web UI has it for this one answer; opened again it is masked again."""
+def test_masked_content_is_shown_on_request_and_the_view_is_recorded(web_ui: WebUi) -> None:
+    """It is unmasked for one response only, and masked again on the next load."""
     web_ui.desk.ask("out", {"token": "[REDACTED]"}, kind="output", constraints="{}")
     assert "unmasked" in send(web_ui, "ken", "/requests/out/view").text
     assert web_ui.done == [("ken", "view", "out")]
@@ -401,7 +401,7 @@ def test_what_is_masked_is_shown_to_who_asks_and_is_on_record(web_ui: WebUi) -> 
 
 
 def test_that_a_request_was_opened_is_put_on_record(web_ui: WebUi) -> None:
-    """Once for the web UI, not for each part that is fetched again; and how long it was looked at."""
+    """It is recorded once per page load, not for each refreshed fragment. The viewing time is recorded too."""
     web_ui.desk.ask("r1")
     browser = web_ui.browser("ken")
     text = browser.get("/requests/r1").text
@@ -413,7 +413,7 @@ def test_that_a_request_was_opened_is_put_on_record(web_ui: WebUi) -> None:
 
 
 def test_a_command_is_sent_only_after_its_reach_was_shown(web_ui: WebUi) -> None:
-    """The first answer counts what lies in the scope; the second sends it, signed for who is logged in."""
+    """The first response counts the jobs in the scope. The second sends the command as the logged-in person."""
     web_ui.desk.ask("r1")
     web_ui.auditor.columns = ["job_id", "agent_id", "topic", "tags", "started", "ended"]
     web_ui.auditor.rows = [["job-9", "deployer", "job.deploy.web", ["prod"], 1, 0]]
@@ -427,7 +427,7 @@ def test_a_command_is_sent_only_after_its_reach_was_shown(web_ui: WebUi) -> None
 
 
 def test_the_playground_says_what_a_rule_would_do(web_ui: WebUi) -> None:
-    """Beside the active layers, with the fault's line where the rule is none."""
+    """The rule is tried together with the active layers. An invalid rule gives an error with its line."""
     intent = 'job_id: x\nagent_id: supporter\ntopic: job.support.refund\npayload: {order: {id: "1", total_usd: 60}}\n'
     rule = "rules:\n  - match: {topics: [job.support.refund]}\n    decision: deny\n    reason: none today\n"
     assert "<h2>Denied</h2>" in send(web_ui, "ken", "/playground", rules=rule, intent=intent).text
@@ -436,11 +436,11 @@ def test_the_playground_says_what_a_rule_would_do(web_ui: WebUi) -> None:
     assert "line 3" in wrong.text
 
 
-# --- the interface
+# --- the JSON API
 
 
-def test_the_interface_has_the_same_rights_and_describes_itself(web_ui: WebUi) -> None:
-    """A token does what its person may; each route of the document exists."""
+def test_the_json_api_has_the_same_rights_and_describes_itself(web_ui: WebUi) -> None:
+    """A token has its person's rights, and the OpenAPI document lists the routes and schemas."""
     web_ui.desk.ask("r1")
     browser = web_ui.browser()
     ken = {"authorization": "Bearer token-ken"}
@@ -455,8 +455,8 @@ def test_the_interface_has_the_same_rights_and_describes_itself(web_ui: WebUi) -
     assert "Request" in document["components"]["schemas"]
 
 
-def test_a_page_hears_of_changes(web_ui: WebUi) -> None:
-    """At once when it begins to listen, and whenever the desk says something."""
+def test_the_event_stream_reports_changes(web_ui: WebUi) -> None:
+    """It sends one event on connect, and one for each change at the desk."""
 
     async def listen() -> list[str]:
         stream = aiter(web_ui.changes.open_stream().body_iterator)

@@ -1,4 +1,4 @@
-"""What somebody could try in the web UI, and what comes of it instead."""
+"""Attacks on the web UI, and how it refuses them."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
     web_ui.close()
 
 
-def test_too_much_of_slack_is_not_read(web_ui: WebUi) -> None:
-    """Whoever sends has no login yet, and perhaps says no length."""
+def test_an_oversized_slack_request_is_refused(web_ui: WebUi) -> None:
+    """The sender is not authenticated yet, and may send no `Content-Length`."""
     taken: list[int] = []
 
     class Clicks:
@@ -41,7 +41,7 @@ def test_too_much_of_slack_is_not_read(web_ui: WebUi) -> None:
 
 
 def test_a_second_person_is_not_told_the_first_verdict(web_ui: WebUi) -> None:
-    """Where a job is looked at again afterwards, neither its story nor any document says who approved it, and why."""
+    """During a second review, neither the job's timeline nor the JSON API says who approved it, or why."""
     web_ui.desk.ask("r1", tier="medium")
     web_ui.desk.look_again("r1", "s1", "ken", "because it looks right")
     web_ui.auditor.rows = [
@@ -56,8 +56,8 @@ def test_a_second_person_is_not_told_the_first_verdict(web_ui: WebUi) -> None:
     assert "looks right" in web_ui.browser("ken").get("/jobs/job-r1").text
 
 
-def test_what_no_page_shows_is_not_approved_among_others(web_ui: WebUi) -> None:
-    """A text too long for a page is decided elsewhere, also where several are ticked; a denial goes."""
+def test_a_request_too_long_to_show_cannot_be_approved_in_bulk(web_ui: WebUi) -> None:
+    """It must be approved outside the web UI. A bulk denial still works."""
     web_ui.desk.ask("r1", tier="medium")
     web_ui.desk.ask("r2", {"text": "x" * 300_001}, tier="medium")
     assert "cannot be approved" in send(web_ui, "ken", "/several", id=["r1", "r2"], word="approve", reason="fine").text
@@ -68,7 +68,7 @@ def test_what_no_page_shows_is_not_approved_among_others(web_ui: WebUi) -> None:
 
 @pytest.mark.parametrize("own", [True, False])
 def test_no_page_promises_limits_that_nobody_enforces(web_ui: WebUi, own: bool) -> None:
-    """Request and job say it if the agent runs the job itself."""
+    """If the agent runs the job itself, the request page and the job page say that limits are not enforced."""
     web_ui.desk.ask("r1", facts=[RUN_BY_AGENT] * own)
     body = f'{{"pool": "{AGENT_POOL if own else "default"}"}}'
     web_ui.auditor.rows = [["", "job.decisions", 0, 1, "Decision", "r1", "REQUIRE_APPROVAL", "", "", body]]
@@ -77,5 +77,5 @@ def test_no_page_promises_limits_that_nobody_enforces(web_ui: WebUi, own: bool) 
 
 
 def test_a_text_comes_back_as_it_was_typed(web_ui: WebUi) -> None:
-    """Browsers send each line break as CR LF. The CR came back as an escape, so a second try failed."""
+    """Browsers send each line break as CR LF. The CR used to come back escaped, so a second try failed."""
     assert "a: 1\nb: 2</textarea>" in send(web_ui, "ken", "/playground", intent="a: 1\r\nb: 2").text

@@ -56,7 +56,10 @@ def state(index: Index) -> tuple[int, list[str]]:
 
 
 def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are saved on the same disk, and agents decide how fast the index grows. It goes on where it stopped."""
+    """Decisions are saved on the same disk, and agents control how fast the index grows.
+
+    The index resumes where it stopped.
+    """
     monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
     with pytest.raises(Unavailable, match="almost full"):
         index.apply(History().job("second"), {PLACE: 6})
@@ -64,7 +67,7 @@ def test_the_index_leaves_room_for_decisions(index: Index, monkeypatch: pytest.M
 
 
 def test_after_a_kill_rows_and_offsets_agree(index: Index, tmp_path: Path) -> None:
-    """The next page gets the same file, with every whole batch and nothing of a half one."""
+    """The next process opens the same file, with every complete batch and nothing of a partial one."""
     index.close()
     done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT / "tests", check=False, timeout=60)
     assert done.returncode == -signal.SIGKILL
@@ -94,8 +97,8 @@ def test_a_useless_file_is_replaced_at_the_start(index: Index, tmp_path: Path, o
         assert state(again) == (0, [])
 
 
-def test_damage_that_a_reader_finds_is_mended(index: Index, tmp_path: Path) -> None:
-    """The reader is told, and the log is read again from its beginning."""
+def test_damage_that_a_reader_finds_is_repaired(index: Index, tmp_path: Path) -> None:
+    """The reader gets an error, and the log is read again from its beginning."""
     [(place,)] = index.rows(
         "SELECT (rootpage - 1) * page_size FROM sqlite_master, pragma_page_size WHERE name = 'jobs'"
     )
@@ -116,7 +119,7 @@ def test_an_index_of_another_log_is_replaced(index: Index, source: str, end: int
 
 
 def test_events_that_kafka_deleted_unread_are_missed_for_ever(index: Index) -> None:
-    """Those that it deletes after they were read are not."""
+    """The index reports them as a gap. Events that Kafka deletes after they were read are no gap."""
     gaps = []
     for first in (3, 5, 5):
         index.apply([], index.resume("log", {PLACE: (first, 9)}))
@@ -151,14 +154,14 @@ def test_old_draws_of_audits_expire(index: Index) -> None:
     ]
 
 
-def test_two_pages_have_a_file_each(index: Index, tmp_path: Path) -> None:
+def test_two_web_uis_have_a_file_each(index: Index, tmp_path: Path) -> None:
     """Both read the whole log, so in one file every event would count twice."""
     with closing(Index(tmp_path, PROJECTIONS, int)) as second:
         assert (state(second), state(index)) == ((0, []), (3, ["first"]))
 
 
-def test_a_query_ends_in_time(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It says what to do."""
+def test_a_slow_query_times_out(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error says what to do."""
     monkeypatch.setattr(store, "QUERY_SEC_MAX", 0)
     with pytest.raises(Unavailable, match="took too long"):
         index.rows("WITH RECURSIVE n AS (SELECT 1 UNION ALL SELECT 1 FROM n) SELECT count(*) FROM n")
@@ -200,8 +203,8 @@ def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, lat
     assert seen == [(["first"], True), ([], False), (["first"], True)]
 
 
-def test_only_so_many_titles_are_kept(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The latest ones, and the search knows that it is not complete."""
+def test_the_number_of_searchable_titles_is_limited(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The latest ones are kept, and the search reports that it is incomplete."""
     monkeypatch.setattr("sluicegate.web.index.titles.SEARCHED_MAX", 2)
     titles = TitleIndex(index, Keys(), int)
     assert (having(index, titles, "pay"), titles.complete) == (["first"], True)

@@ -1,4 +1,4 @@
-"""The list of jobs, a job's story and its evidence."""
+"""The list of jobs, a job's timeline and its evidence."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
 
 @cache
 def payments() -> World:
-    """What the real gate and desk make of payments that take every way. No rule asks for the amount."""
+    """Run payments with every possible outcome through the real gate and desk. No rule reads the amount."""
     people = yaml.safe_load(policy_files()["reviewers.yaml"])
     people["people"][0]["roles"] = ["commander"]
     files = {
@@ -150,7 +150,7 @@ def test_no_refusal_changes_a_job(auditor: TestClient) -> None:
     assert (search_jobs(auditor, "words=policy"), search_jobs(auditor, "outcome=refused")) == ({"policy": "queued"}, {})
 
 
-def test_a_story_tells_each_step_of_this_job_only(auditor: TestClient) -> None:
+def test_a_timeline_shows_each_step_of_this_job_only(auditor: TestClient) -> None:
     """Not those of another agent's job with the same id."""
     assert "Several agents" in auditor.get("/jobs/person").text
     text = auditor.get("/jobs/person?agent=deployer&events=yes").text
@@ -177,7 +177,9 @@ def test_every_job_has_evidence_without_its_payload(auditor: TestClient) -> None
 
 
 @pytest.mark.parametrize("lost", ["Decision", "VerdictAccepted", "Closed"])
-def test_evidence_says_when_records_lack(web_ui: WebUi, auditor: TestClient, monkeypatch: Any, lost: str) -> None:
+def test_evidence_says_when_records_are_missing(
+    web_ui: WebUi, auditor: TestClient, monkeypatch: Any, lost: str
+) -> None:
     """ClickHouse may be behind."""
     whole = timeline("person")
     rows = [row for row in whole.rows if lost not in row]
@@ -185,7 +187,7 @@ def test_evidence_says_when_records_lack(web_ui: WebUi, auditor: TestClient, mon
     assert auditor.get("/jobs/person?agent=deployer&as=json").json()["comparison"] == "different"
 
 
-def test_without_clickhouse_the_story_is_shorter(web_ui: WebUi, auditor: TestClient, monkeypatch: Any) -> None:
+def test_without_clickhouse_the_timeline_is_shorter(web_ui: WebUi, auditor: TestClient, monkeypatch: Any) -> None:
     """Page and evidence say so."""
 
     def away(job_id: str) -> Table:
@@ -222,7 +224,7 @@ def test_each_filter_finds_its_jobs(web_ui: WebUi) -> None:
 
 
 def test_pages_have_each_job_once_while_new_ones_come(web_ui: WebUi) -> None:
-    """In every order."""
+    """This holds for every sort order."""
     web_ui.index.apply(generate_history(120))
     ken = web_ui.browser("ken")
     for sort in ("newest", "oldest", "waited", "amount"):
@@ -248,7 +250,7 @@ def test_a_bad_filter_is_explained_and_nothing_typed_is_lost(web_ui: WebUi) -> N
     assert {ken.get(f"/jobs{path}").status_code for path in odd} == {200}
 
 
-def test_an_agent_cannot_write_into_a_story(
+def test_an_agent_cannot_write_into_a_timeline(
     web_ui: WebUi, auditor: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """ClickHouse copies whatever is sent to `job.intents`, also events that only the gate or the desk may write."""
@@ -289,7 +291,7 @@ def test_a_job_is_hidden_while_its_second_review_comes_before_the_grant(web_ui: 
 
 
 def test_a_list_says_when_it_is_not_complete(web_ui: WebUi) -> None:
-    """An empty list must not pass for an answer then."""
+    """An empty list must not look like a final result then."""
     ken = web_ui.browser("ken")
     assert "No jobs yet" in ken.get("/jobs").text
     web_ui.index_ms += 60_000

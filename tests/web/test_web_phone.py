@@ -21,7 +21,7 @@ CHROME = "https://fcm.googleapis.com/fcm/send/device"
 
 
 class Phones:
-    """Ken's, that of Rosa who owns the agent, and that of Ada who only reads; and their push service."""
+    """A push service and three phones: those of Ken, of Rosa (the agent's owner) and of Ada (an auditor)."""
 
     def __init__(self, web_ui: WebUi) -> None:
         self.page, self.status, self._pusher = web_ui, 201, Pusher(web_ui.world)
@@ -45,7 +45,7 @@ class Phones:
             web_ui.world.devices.add(Device(f"{origin}/{person}", login))
 
     def notified_after(self, ms: int) -> list[str]:
-        """Whose phones ring in a round so much later."""
+        """Advance the clock by `ms`, run one round of pushes, and return who was notified."""
         now_ms, self._rang = self.page.world.clock() + ms, []
         self.page.world.clock = lambda: now_ms
         self._pusher.notify_devices()
@@ -67,8 +67,8 @@ def phones(web_ui: WebUi) -> Iterator[Phones]:
         yield phones
 
 
-def test_a_phone_rings_once_for_what_its_person_may_decide(web_ui: WebUi, phones: Phones) -> None:
-    """What arrives within a minute is told after it. A push that failed is repeated."""
+def test_a_phone_gets_one_push_for_what_its_person_may_decide(web_ui: WebUi, phones: Phones) -> None:
+    """A request that arrives within a minute of a push is announced after that minute. A failed push is retried."""
     assert phones.notified_after(0) == ["ken"]
     web_ui.desk.ask("r2")
     assert phones.notified_after(PUSH_GAP_MS - 1) == []
@@ -89,7 +89,7 @@ def test_a_phone_is_forgotten(web_ui: WebUi, phones: Phones, why: str) -> None:
 
 
 def test_the_page_pushes_to_push_services_only(web_ui: WebUi) -> None:
-    """Nobody makes it call another address."""
+    """A subscription cannot make the web UI call any other address."""
     hosts = ("10.0.0.1", "fcm.googleapis.com.example.org", "fcm.googleapis.com@example.org", "x/.push.apple.com")
     for endpoint in (CHROME.replace("https", "http"), f"{CHROME}\nx", *(f"https://{host}/x" for host in hosts)):
         assert send(web_ui, "ken", "/settings/push", endpoint=endpoint).status_code == 400
@@ -109,6 +109,6 @@ def test_devices_are_limited_and_end_with_their_logout(web_ui: WebUi) -> None:
 
 
 def test_only_static_files_are_compressed(web_ui: WebUi) -> None:
-    """They are most of a first visit on a slow line. Pages have secrets beside the text of agents."""
+    """They are most of a first visit's bytes. Pages mix secrets with agents' text, so compression could leak them."""
     browser = web_ui.browser("ken")
     assert [browser.get(path).headers.get("content-encoding") for path in ("/static/page.css", "/")] == ["gzip", None]

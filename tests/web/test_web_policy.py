@@ -1,4 +1,4 @@
-"""The active rules on the page: their words, their figures, and those that can never decide."""
+"""The active rules on the page: their descriptions, their statistics, and those that can never decide."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def add(web_ui: WebUi, *rules: dict[str, Any]) -> None:
     web_ui.policy = ActivePolicy(json.dumps({**POLICY.bundle.documents, "more.yaml": {"rules": rules}}))
 
 
-def test_a_rule_is_told_in_the_readers_language(web_ui: WebUi) -> None:
+def test_a_rule_is_described_in_the_readers_language(web_ui: WebUi) -> None:
     """With its exact threshold, also a tiny one; its reason stays text."""
     add(web_ui, {**rule("tiny", "deny", "job.x", confidence_below=1e-9), "reason": "<b>bold</b>"})
     assert "Asks a person If: The topic is job.support.refund. The amount in USD is above 99.99." in get_rule_text(
@@ -145,7 +145,7 @@ def test_many_rules_come_in_pages(web_ui: WebUi) -> None:
 
 @pytest.mark.parametrize("reason", ["no", "010", "1e3", "2026-01-01", "y", "a: b # c", "Grüße 😀"])
 def test_a_file_made_from_the_log_has_the_same_content(reason: str) -> None:
-    """A text from the folder is used only if it says the same."""
+    """The folder's text, with its comments, is used only if it parses to the same document."""
     bundle = parse_documents({"a.yaml": {"rules": [{**STOP, "reason": reason}]}})
     text = export_document(bundle, "a.yaml", {"a.yaml": json.dumps({"rules": [STOP]})})
     assert parse_bundle({"a.yaml": text}).snapshot_digest == bundle.snapshot_digest

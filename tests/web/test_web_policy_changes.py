@@ -31,7 +31,7 @@ BY_LEAD = {"bundle.yaml": "sign_off: { roles: [lead] }"}
 def web_ui(tmp_path: Path) -> Iterator[WebUi]:
     with closing(WebUi(tmp_path)) as web_ui:
         yield web_ui
-        reports_end()
+        wait_for_reports()
 
 
 @pytest.fixture
@@ -39,7 +39,7 @@ def tenant(web_ui: WebUi) -> PublishingTenant:
     return PublishingTenant(web_ui)
 
 
-def reports_end() -> None:
+def wait_for_reports() -> None:
     for thread in threading.enumerate():
         if thread.name == "impact":
             thread.join(20)
@@ -87,7 +87,7 @@ def test_an_operator_publishes_what_was_shown_under_their_own_name(web_ui: WebUi
     assert (files["exports.yaml"], tenant.verified().faults) == (STOP, [])
 
 
-def test_going_back_does_not_write_a_snapshot_twice(web_ui: WebUi, tenant: PublishingTenant) -> None:
+def test_a_rollback_does_not_write_a_snapshot_twice(web_ui: WebUi, tenant: PublishingTenant) -> None:
     """`verify` would report the copy."""
     first = tenant.policy.snapshot_digest
     tenant.activate({**tenant.files, "exports.yaml": STOP})
@@ -134,7 +134,7 @@ def test_no_text_is_lost(web_ui: WebUi) -> None:
 
 
 def test_a_file_comes_back_if_the_login_has_ended(web_ui: WebUi) -> None:
-    """It is not saved."""
+    """The error page shows the typed text, but the draft is not saved."""
     tab = Tab(web_ui, "rosa", "/policy/file")
     tab.browser.cookies.clear()
     assert (tab.send("file", name="a.yaml", text=STOP).status, STOP.strip() in tab.text) == (401, True)
@@ -219,7 +219,7 @@ def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(web_ui: Web
     web_ui.index.apply(History().job("job-bad", agent="deployer", amount_usd=4321))
     web_ui.desk.look_again(web_ui.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
     Tab(web_ui, "rosa").upload({"bundle.yaml": "mode: observe"})
-    reports_end()
+    wait_for_reports()
     text = Tab(web_ui, "rosa").text
     assert "Of 2 jobs, it would have judged 2 less strictly" in text
     assert ("4,321" in text, "A person denied it" in text, "job-r1" in text) == (True, True, False)
@@ -236,8 +236,8 @@ def test_the_report_includes_jobs_that_were_compared_with_others(tenant: Publish
     )
 
 
-def test_one_report_runs_at_a_time_and_a_failure_frees_the_place() -> None:
-    """Nobody waits for it."""
+def test_one_report_runs_at_a_time_and_a_failure_frees_the_slot() -> None:
+    """Callers get the state at once and never block."""
     go, other = threading.Event(), parse_bundle({"a.yaml": STOP})
 
     def work(bundle: Any) -> Any:
@@ -247,5 +247,5 @@ def test_one_report_runs_at_a_time_and_a_failure_frees_the_place() -> None:
     impacts = ImpactRunner(work)
     assert (impacts.get_or_start(POLICY.bundle).state, impacts.get_or_start(other).state) == ("running", "waiting")
     go.set()
-    reports_end()
+    wait_for_reports()
     assert (impacts.get_or_start(POLICY.bundle).error, impacts.get_or_start(other).state) == ("no Kafka", "running")

@@ -60,7 +60,7 @@ def test_what_is_undone_is_never_sent_and_its_form_comes_back(web_ui: WebUi) -> 
 
 
 def test_what_is_sent_is_sent_once_and_cannot_be_undone(web_ui: WebUi) -> None:
-    """A page that stops in order sends what waits. Dismissing does not drop it."""
+    """A web UI that shuts down cleanly sends the pending verdicts. Dismissing the notice does not drop one."""
     press(web_ui, "/requests/r1/approve")
     press(web_ui, button(web_ui, "dismiss"))
     web_ui.sender.close()
@@ -80,8 +80,8 @@ def test_what_cannot_wait_is_sent_at_once(web_ui: WebUi, word: str, more: dict[s
     assert len(web_ui.done) == 1
 
 
-def test_a_killed_page_says_what_it_did_not_send(web_ui: WebUi) -> None:
-    """It only sends a denial without which the job would run. No edit of a payload was on its disk."""
+def test_a_killed_web_ui_reports_what_it_did_not_send(web_ui: WebUi) -> None:
+    """After the restart it sends only a denial without which the job would run. Payload edits never reach its disk."""
     refund(web_ui, 2, on_timeout="approve")
     web_ui.desk.ask("r3", editable=["version"])
     press(web_ui, "/requests/r1/approve")
@@ -120,7 +120,7 @@ def test_a_login_with_an_unreadable_address_leads_to_the_queue(web_ui: WebUi) ->
 
 
 def test_the_wait_for_an_undo_is_no_reading_time(web_ui: WebUi) -> None:
-    """Or nobody would ever count as hurried."""
+    """Otherwise no verdict would ever count as hurried."""
     press(web_ui, "/requests/r1/approve", opened_ms=web_ui.world.clock() - 1_500)
     assert web_ui.looks.get(timeout=5) == ("ken", "r1", 1_500)
 
@@ -183,7 +183,7 @@ def test_a_long_queue_has_pages_and_the_next_request_keeps_the_search(web_ui: We
 
 
 def test_no_number_of_an_agent_breaks_the_queue(web_ui: WebUi) -> None:
-    """One row must not take the web UI from everybody."""
+    """One row with a huge number must not break the page for everybody."""
     refund(
         web_ui, 2, facts=[Fact(name=name, value=1e300, source="payload") for name in ("amount_usd", "affected_users")]
     )
@@ -194,7 +194,7 @@ def test_no_number_of_an_agent_breaks_the_queue(web_ui: WebUi) -> None:
 
 
 @pytest.mark.parametrize("steps", [0, 300, diff.STEPS_MAX])
-def test_a_difference_leaves_out_no_line(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_diff_leaves_out_no_line(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when comparing is cut short."""
     monkeypatch.setattr(diff, "STEPS_MAX", steps)
     rng = random.Random(1)

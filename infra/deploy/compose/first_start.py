@@ -1,4 +1,4 @@
-"""Fills the volumes of compose.yaml: `secrets` before the servers start, `enrol` after. What exists stays."""
+"""Fills the volumes of compose.yaml: `secrets` before the servers start, `enrol` after. Keeps existing files."""
 
 from __future__ import annotations
 

@@ -94,7 +94,7 @@ def _build_parser() -> argparse.ArgumentParser:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Serve one client until it leaves. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
+    """Serve one client until it exits. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
     args = _build_parser().parse_args(argv)
     logging.basicConfig(format="sluicegate mcp: %(message)s")
     sys.set_int_max_str_digits(0)  # else a message with a huge number is not JSON
@@ -144,6 +144,6 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[bytes], None
 
 
 def _write_stdout(value: Any) -> None:
-    with suppress(ConnectionError):  # the client has left, and `_read` says so
+    with suppress(ConnectionError):  # the client has disconnected, which `_read_stdin` detects
         sys.stdout.buffer.write(encode_line(value))
         sys.stdout.buffer.flush()

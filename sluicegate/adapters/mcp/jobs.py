@@ -68,7 +68,7 @@ class ToolJobs:
     _joined: set[str] = field(default_factory=set)
     """Handles of jobs that a hook submitted."""
     _output_schemas: dict[str, Message | None] = field(default_factory=dict)
-    """By tool, as the client has got them."""
+    """The output schema of each tool, as it was sent to the client."""
     _result_shapes: dict[str, str] = field(default_factory=dict)
     """`hash_shape` of the server's structured result, by job id, until review has ended."""
 
@@ -130,7 +130,7 @@ class ToolJobs:
                 return await run_unless_changed()
             return await run_unless_changed()
         except NoAnswer as error:
-            # The server's outage is no error of the agent, so it counts neither way.
+            # The server's outage is no error of the agent, so it counts as neither success nor failure.
             raise Failed({"error": {"type": type(error).__name__, "message": str(error)}}, interrupted=True) from error
 
     async def _resume_by_handle(self, handle: str, callbacks: CallCallbacks) -> Message:
@@ -164,7 +164,7 @@ class ToolJobs:
                 elif note.job_id.startswith(self._make_id_prefix(tool, definition)):
                     status = await self._submit(note, params, definition, callbacks)
                 elif note.job_id:
-                    with suppress(Refused):  # nobody should spend time on a call of the tool as it was
+                    with suppress(Refused):  # nobody should review a call of the tool's old definition
                         status = await self.api.withdraw(note.job_id)
                 if status is None or status.state == "withdrawn" or was_interrupted_before(status):
                     note.write(self._make_id_prefix(tool, definition) + new_id()[:20])

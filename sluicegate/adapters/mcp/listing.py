@@ -22,9 +22,9 @@ from sluicegate.adapters.mcp.server import NoAnswer, Server
 from sluicegate.schemas.errors import Unavailable
 
 LIST_SEC_MAX: Final = 120.0
-"""`npx` may have to download the server first."""
+"""The timeout for listing tools. It is long because `npx` may have to download the server first."""
 IDLE_SEC_MAX: Final = 20.0
-"""How long a call waits for the list of a server that has nothing else to do."""
+"""How long a call waits for the tool list when the server has no other open request."""
 FRESH_SEC: Final = 2.0
 PAGES_MAX: Final = 100
 _CLIENT: Final = {"name": "sluicegate", "version": "1"}
@@ -62,7 +62,7 @@ class DefinitionCache:
     async def _list(self, params: Message) -> list[Message]:
         is_busy, listing = self._server.open_count > 0, asyncio.create_task(_fetch_all_pages(self._server, params))
         try:
-            # Many servers answer one request after the other.
+            # Many servers handle one request at a time, so keep waiting while another one is open.
             while not (await asyncio.wait([listing], timeout=IDLE_SEC_MAX))[0] and is_busy:
                 is_busy = self._server.open_count > 1
             return await asyncio.wait_for(listing, 0)

@@ -20,7 +20,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.locks import try_lock
 
 RETENTION_SEC: Final = 3 * 86_400
-"""The agent API keeps an ended job as long."""
+"""How long a note is kept; it equals the agent API's retention for an ended job."""
 POLL_SEC: Final = 0.05
 
 

@@ -1,7 +1,7 @@
 """Whether a result that review has changed still fits its tool's `outputSchema`. Pure.
 
-A client throws away a result that does not fit. The server's own result did, so only the changes need a look. That
-needs no validator, which the light install does not have.
+A client discards a result that violates the schema. The server's own result was valid, so only the changes are
+checked. That needs no validator, which the light install does not have.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def hash_shape(document: Any) -> str:
 
 
 def fits_after_review(reviewed: Any, original_shape: str | None, schema: Message) -> bool:
-    """Whether review has changed only texts that ``schema`` leaves free. ``original_shape`` is from `hash_shape`."""
+    """Whether review has changed only texts that ``schema`` does not limit. ``original_shape`` is from `hash_shape`."""
     constrained = set(_find_constrained_names(schema, ""))
     return hash_shape(reviewed) == original_shape and constrained.isdisjoint(_find_marked_names(reviewed, ""))
 

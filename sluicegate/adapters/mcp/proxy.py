@@ -203,7 +203,7 @@ class Proxy:
     async def _send_keepalives(self, call: Call) -> None:
         while True:
             await asyncio.sleep(PROGRESS_SEC)
-            if call.state not in self._running:  # a tool that hangs runs into the client's time-out, as without us
+            if call.state not in self._running:  # a tool that hangs hits the client's timeout, as without a proxy
                 self._report_progress(call, call.progress_text)
 
     def _report_progress(self, call: Call, text: str) -> None:
@@ -274,7 +274,7 @@ class Proxy:
 
 
 def _cancel(task: asyncio.Task[Any]) -> None:
-    if not task.cancelling():  # a second time would interrupt the withdrawal
+    if not task.cancelling():  # a second cancel would interrupt the withdrawal
         task.cancel()
 
 

@@ -37,7 +37,7 @@ from sluicegate.adapters.transport import (
 CONNECT_SEC_MAX: Final = 10.0
 AGAIN_SEC: Final = 1.0
 TRIES_MAX: Final = 5
-"""For redirects, and for connections to a server that restarts."""
+"""The limit on redirects, and on connection attempts while a server restarts."""
 SESSION, REVISION = "Mcp-Session-Id", "MCP-Protocol-Version"
 
 
@@ -111,7 +111,7 @@ class HttpServer(Server):
         try:
             response = await super().ask(request)
         except NewSession:
-            if request["method"] == "tools/call":  # the caller first looks whether it is still the same tool
+            if request["method"] == "tools/call":  # the caller first checks that the tool is unchanged
                 raise
             response = await super().ask(request)
         if request["method"] == "tools/list":
@@ -143,7 +143,7 @@ class HttpServer(Server):
         if request_id in self._pending and await self._has_session_ended(request_id, session, reply):
             await asyncio.shield(
                 self._renew_session(session)
-            )  # a half-made session would be of no use to the next request
+            )  # the next request could not use a half-initialized session
             raise NewSession("the MCP server ends each session at once")
         while (
             reply.last_event and request_id in self._pending
@@ -222,7 +222,7 @@ class HttpServer(Server):
                 self._session = {SESSION: session} if session else {}
             if get_header(response, "Content-Type").startswith("text/event-stream"):
                 last_event = headers.get("Last-Event-ID", "")
-                with suppress(httpcore2.NetworkError, httpcore2.RemoteProtocolError):  # a broken stream can go on too
+                with suppress(httpcore2.NetworkError, httpcore2.RemoteProtocolError):  # a broken stream can be resumed
                     async for event_id, data in read_events(response, MESSAGE_BYTES_MAX):
                         last_event = event_id or last_event
                         self._receive(parse_json(data))

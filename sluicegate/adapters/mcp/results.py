@@ -53,7 +53,7 @@ def to_answer(status: Status, *notes: str) -> Message:
         output = {"content": _make_text_blocks(status.text)}
     elif not status.ok and not output.keys() & {"content", "isError"}:
         error = get_object(output, "error")
-        if isinstance(error.get("code"), int):  # the server's own, for ours have no code
+        if isinstance(error.get("code"), int):  # the server's own error, because ours have no code
             return {"error": error | {"message": " ".join([str(error.get("message", "")), *notes])}}
         output = {"content": _make_text_blocks(status.text)}
     if notes or not status.permitted_here:
@@ -95,7 +95,7 @@ def _replace_copies(blocks: list[Any], structured: Any) -> list[Any]:
     """Regenerate the text copy of structured content, because review removes fields only from the structure."""
     if isinstance(structured, _Unchanged):
         return blocks
-    values = get_object(structured).values()  # such a text is the content of a file, say, and keeps its form
+    values = get_object(structured).values()  # a text equal to a value, such as a file's content, is no copy
     texts = [get_object(block).get("text") for block in blocks]
     copies = [at for at, text in enumerate(texts) if _HAS_OBJECT.match(str(text)) and text not in values]
     if not copies:

@@ -23,7 +23,7 @@ from sluicegate.adapters.mcp.messages import (
 from sluicegate.schemas.errors import BadInput, Unavailable
 
 ANSWER_SEC_MAX: Final = 3_600.0
-"""The agent API waits as long for an output."""
+"""The response timeout; it equals the agent API's timeout for an output."""
 END_SEC_MAX: Final = 1.0
 """The time for each step of shutting down. Clients kill the proxy after a few seconds."""
 
@@ -33,7 +33,7 @@ class NoAnswer(Unavailable):
 
 
 class NewSession(NoAnswer):
-    """The server has refused a request unread, because its session had ended. A new session is ready."""
+    """The server refused a request without running it, because its session had ended. A new session is ready."""
 
 
 class Server(ABC):
@@ -67,7 +67,7 @@ class Server(ABC):
         """Send a request and return the response. A cancellation is forwarded. Raises NoAnswer."""
         response = self._pending[request["id"]] = asyncio.Future[Message | NoAnswer]()
         try:
-            # A subscription is not a wait: it is answered when it ends.
+            # No timeout for a subscription: it is answered only when it ends.
             async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else ANSWER_SEC_MAX):
                 await self.send(request)
                 answer = await response

@@ -1,1 +1,1 @@
-"""The agent API's side towards Kafka: it submits jobs for an agent, and follows them."""
+"""The Kafka side of the agent API: it submits jobs for an agent and tracks them."""

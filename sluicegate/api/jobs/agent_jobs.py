@@ -47,9 +47,9 @@ from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
 
 STEP_SEC_MAX: Final = 10.0
-"""How long a call waits for the gate or `outputs` to answer what it wrote, however short its own wait is."""
+"""The timeout for the gate or `outputs` to answer a call's event, even if the call's own wait is shorter."""
 INDEX_LAG_SEC_MAX: Final = 1.0
-"""How long a call waits for what another agent API may have read first."""
+"""How long a call waits for the index to catch up with what another API instance may have read."""
 RECHECK_SEC: Final = 1.0
 """How often a paused grant is checked again."""
 PERMISSION_DELIVERY_MS_MAX: Final = 60_000
@@ -62,7 +62,7 @@ T = TypeVar("T")
 
 
 class Declined(SluicegateError):
-    """A request that cannot be carried out. ``code`` says why in one word; the message says what to do."""
+    """A request that cannot be carried out. ``code`` is the error code; the message says what to do."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -127,7 +127,7 @@ class AgentJobs:
 
     @contextmanager
     def _recording_faults(self) -> Iterator[None]:
-        """Note when one of our services fails, or is so slow that the caller hangs up. A report may be lost then."""
+        """Record when a service fails, or is so slow that the caller disconnects. A report may be lost then."""
         try:
             yield
         except (Unavailable, asyncio.CancelledError):
@@ -305,7 +305,7 @@ class AgentJobs:
         event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
         record_id = derive_id("withdrawal", self.agent_id, job_id)
         while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
-            if job.state in open_states:  # also after a grant has lapsed
+            if job.state in open_states:  # also after a grant has expired
                 job = await self._send_to_gate(job_id, event, record_id, lambda job: job.state not in open_states)
             elif job.state == "ready":
                 (grant, record), events = _require_grant(job), self._create_worker_events(AGENT_POOL)
@@ -344,7 +344,7 @@ class AgentJobs:
         await self.run_in_thread(lambda: [publish(*msgspec.structs.astuple(output)) for output in outputs])
 
         def has_changed(current: Job) -> bool:
-            if job.runner is not None:  # a report; the time for it may end while it is under way
+            if job.runner is not None:  # a report; its deadline may pass while it is in flight
                 return current.succeeded is not None
             return (current.state, current.grant) != (job.state, job.grant)
 
@@ -354,6 +354,6 @@ class AgentJobs:
         """Run a blocking or slow function in one of this agent's threads, so that other agents are not delayed."""
         await self._threads.acquire()
         future = asyncio.get_running_loop().run_in_executor(self._backend.threads, partial(function, *args, **kwargs))
-        future.add_done_callback(lambda _: self._threads.release())  # a thread goes on when its caller hangs up
+        future.add_done_callback(lambda _: self._threads.release())  # the thread outlives a cancelled caller
         with self._recording_faults():
             return await asyncio.shield(future)

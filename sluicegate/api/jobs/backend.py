@@ -133,7 +133,7 @@ class Backend:
         """Poll the log once and index it. Call it in a loop. Raises NotPermitted, Unavailable or StaleControl."""
         self.publisher.check()
         first_ms = self._control.latest.first_token_at_ms
-        if not first_ms:  # an agent API that nobody uses costs nothing
+        if not first_ms:  # no token was ever issued, so there is nothing to index
             time.sleep(POLL_SEC)
             return
         if self._tail is None:
@@ -162,14 +162,14 @@ class Backend:
                 continue
             changed.add((agent_id, job_id))
             if isinstance(event, (Refused, Repeated)):
-                is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller waits on
+                is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller keeps waiting
                 if event.cause.topic == INTENTS and not is_undecided:
                     replies[event.cause.partition, event.cause.offset] = event
             elif isinstance(event, (SubmissionEvent, Grant)):
                 entries.append((agent_id, job_id, Entry(record, event)))
         behind = [partition for partition, end in self._startup_end_offsets.items() if positions[partition] < end]
         self.index.add(entries, positions, self._retention_ms, behind)
-        self.replies.update(replies)  # only now: whoever sees a reply must see what came before it
+        self.replies.update(replies)  # last: a caller that sees a reply must see all earlier records
         while len(self.replies) > REPLIES_MAX:
             self.replies.popitem(last=False)
         self._wake(changed)

@@ -1,4 +1,4 @@
-"""The status of a job, from its records in the log. Pure: every agent API that has read the same says the same."""
+"""The status of a job, from its records in the log. Pure: the same records give the same status in every instance."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ class Entry(NamedTuple):
 
 
 def derive_runner_id(claim: str) -> str:
-    """The name in the log of the call that runs a job. It is a hash, because agents choose their claims."""
+    """Return the id that the log uses for the call that runs a job.
+
+    It is a hash, because agents choose their claims.
+    """
     return f"{AGENT_POOL}.{hashlib.sha256(claim.encode()).hexdigest()[:24]}"
 
 
@@ -54,7 +57,7 @@ class Job:
         self.decision, self.result, self.runner = submission.decision, submission.result, view.worker_id
         self.closed = view.gate_state == view.state and view.has_ended
         """Whether the gate has ended it."""
-        # The gate's end of a job may be read before the result, which the answer must have.
+        # The gate's final event may be read before the result, which the response must include.
         self.state: JobState = "running" if self.fold.wanted_result is not None else view.state or "queued"
         self.grant: Grant | None = None
         self.grant_record: Record | None = None
@@ -83,13 +86,13 @@ class Job:
         return self.decision is not None and self.decision.pool == AGENT_POOL
 
     def accepts_report(self, now_ms: int) -> bool:
-        """Whether `outputs` would review a report now: the job runs, or has ended for lack of one not long ago."""
+        """Whether `outputs` would review a report now: the job is running, or recently timed out without a report."""
         is_late = self.succeeded is None and now_ms < self._overdue_at_ms + LATE_REPORT_MS_MAX
         return self.state == "running" or is_late
 
 
 def _is_overdue(event: Event) -> bool:
-    """Whether an event says that the report of a job that its agent runs has not come in time."""
+    """Whether an event says that the agent's report for a job is overdue."""
     if isinstance(event, AttemptEnded):
         return event.outcome == "lost" and (event.worker_id or "").startswith(f"{AGENT_POOL}.")
     return isinstance(event, Closed) and (event.outcome, event.by) == ("unknown", "gate")

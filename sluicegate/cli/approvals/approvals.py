@@ -31,7 +31,7 @@ app = typer.Typer(no_args_is_help=True, help="List, approve and deny approval re
 
 TRIES_MAX: Final = 5
 """How many requests `--next` tries when other people claim them first."""
-PERSONAL_REFUSALS: Final = ("resting", "at_limit")
+REVIEWER_REFUSALS: Final = ("resting", "at_limit")
 """Refusals that concern the person: another request would be refused, too."""
 FINDINGS: Final = ("correct", "wrong", "harmful")
 REQUEST_COLUMNS: Final[Columns] = {
@@ -86,7 +86,7 @@ def _claim_next(out: Output, reviewer: Reviewer) -> None:
     answer: VerdictAnswer | None = None
     for request in list_claimable(load_desk_terms(), requests, person, acts_for, wall_clock.now_ms())[:TRIES_MAX]:
         answer = reviewer.claim(request.request_id)
-        if answer.status != "refused" or answer.code in PERSONAL_REFUSALS:
+        if answer.status != "refused" or answer.code in REVIEWER_REFUSALS:
             break
     if answer is None:
         out.print_json(None)

@@ -95,7 +95,7 @@ def _print_history(out: Output, agent: str, wait_sec: float) -> None:
 
     auditor = Auditor(load_settings())
     wait_for_clickhouse(out, auditor, wait_sec)
-    if agent and not re.fullmatch(NAME, agent):  # so it cannot contain a quote, which would end the text in the SQL
+    if agent and not re.fullmatch(NAME, agent):  # so it cannot contain a quote, which would end the SQL string literal
         raise BadInput(f"`{agent}` is not an agent's id; use {PATTERN_DESCRIPTIONS[NAME]}")
     where = f"WHERE agent_id = '{agent}' " if agent else ""
     names = ", ".join(HISTORY_COLUMNS)

@@ -122,8 +122,8 @@ def login(
 ) -> None:
     """Print a link that logs a person in to the web UI.
 
-    The link works once, within 15 minutes, for anyone who opens it. A token lasts: it is shown once, and its line for
-    `reviewers.yaml` must be published.
+    The link works once, within 15 minutes, for anyone who opens it. A token is reusable. It is shown once, and works
+    after you add the printed line to `reviewers.yaml` and publish it.
     """
     out = Output(as_json)
     if not token:

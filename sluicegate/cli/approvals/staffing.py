@@ -78,7 +78,7 @@ def check_staff(
     )
     out.print_json(
         {
-            "ok": staff.holds,
+            "ok": staff.meets_targets,
             "policy_snapshot": bundle.snapshot_name,
             "staff": staff,
             "work": _summarize_workload(workload),
@@ -87,12 +87,12 @@ def check_staff(
     print_staffing(out, staff)
     if workload is not None:
         print_workload(out, workload)
-    if not staff.holds:
+    if not staff.meets_targets:
         raise typer.Exit(output.NEGATIVE)
 
 
 def _build_desk_terms(bundle: Bundle) -> DeskTerms:
-    """Return the desk's terms as if every reviewer already had a key."""
+    """Return the desk's settings as if every reviewer already had a key."""
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.policies.snapshot.references import assume_keys
 
@@ -100,7 +100,7 @@ def _build_desk_terms(bundle: Bundle) -> DeskTerms:
 
 
 def _list_routed_queues(bundle: Bundle) -> frozenset[str]:
-    """The queues to which the contract sends work directly."""
+    """The queues to which the reviewer contract sends work directly."""
     contract = bundle.contract
     if contract is None:
         return frozenset()
@@ -145,13 +145,13 @@ SPANS_MAX: Final = 3
 _KEEPS_UP_TEXTS: Final = {True: "yes", False: "NO", None: "unknown"}
 QUEUE_COLUMNS: Final[Columns] = {
     "queue": "queue",
-    "can keep up": lambda queue: _KEEPS_UP_TEXTS[queue.holds],
+    "can keep up": lambda queue: _KEEPS_UP_TEXTS[queue.meets_targets],
     "reviewers at work": "at_work",
-    "requests an hour": lambda queue: _format_rate(queue.per_hour, queue.per_hour_from),
+    "requests per hour": lambda queue: _format_rate(queue.per_hour, queue.per_hour_from),
     "time each": lambda queue: f"{format_duration(queue.handling_sec)} ({queue.handling_from})",
-    "half wait": lambda queue: _format_wait(queue.median_wait_sec, queue),
+    "median wait": lambda queue: _format_wait(queue.median_wait_sec, queue),
     "95 % wait": lambda queue: _format_wait(queue.p95_wait_sec, queue),
-    "can take an hour": lambda queue: f"{queue.per_hour_max:g}",
+    "capacity per hour": lambda queue: f"{queue.per_hour_max:g}",
     "reviewers needed": "people_needed",
 }
 RULE_COLUMNS: Final[Columns] = {
@@ -175,7 +175,10 @@ def print_staffing(out: Output, staff: StaffReport) -> None:
     if staff.limit is not None:
         _print_limit(out, staff.limit)
     out.print_list(
-        "queues", len(staff.queues), sorted(staff.queues, key=lambda queue: queue.holds is not False), QUEUE_COLUMNS
+        "queues",
+        len(staff.queues),
+        sorted(staff.queues, key=lambda queue: queue.meets_targets is not False),
+        QUEUE_COLUMNS,
     )
     for queue in staff.queues:
         _print_coverage_gaps(out, queue)
@@ -190,12 +193,12 @@ def print_staffing(out: Output, staff: StaffReport) -> None:
 
 
 def _print_limit(out: Output, limit: ClaimLimitCheck) -> None:
-    time_budget = f"a reviewer with {limit.held_max} requests has {format_duration(limit.sec_each)} for each"
+    time_budget = f"a reviewer with {limit.claim_limit} requests has {format_duration(limit.sec_each)} for each"
     handling_time = f"a decision takes {format_duration(limit.handling_sec)} ({limit.handling_from})"
-    if limit.holds:
+    if limit.meets_targets:
         out.say(f"{time_budget}; {handling_time}")
-    elif limit.held_that_holds:
-        remedy = f"set `max_open_requests_per_reviewer` to {limit.held_that_holds} at most"
+    elif limit.feasible_claim_limit:
+        remedy = f"set `max_open_requests_per_reviewer` to {limit.feasible_claim_limit} at most"
         out.say(f"too many requests for one reviewer: {time_budget}, but {handling_time}; {remedy}")
     else:
         out.say(f"the target cannot be met: {handling_time}, longer than the target itself")
@@ -208,11 +211,11 @@ def _print_coverage_gaps(out: Output, queue: QueueStaff) -> None:
     elif queue.unserved_hours:
         times = ", ".join(queue.unserved[:SPANS_MAX])
         omitted = f" and {len(queue.unserved) - SPANS_MAX} more times" if len(queue.unserved) > SPANS_MAX else ""
-        arrivals = f"; {format_count(queue.came_unserved, 'request')} came then" if queue.came_unserved else ""
-        arrivals += ", too many for the target" if queue.empty_too_often else ""
+        arrivals = f"; {format_count(queue.unserved_arrivals, 'request')} came then" if queue.unserved_arrivals else ""
+        arrivals += ", too many for the target" if queue.is_unserved_too_often else ""
         hours = f"{queue.unserved_hours:g} of 168 hours a week"
         out.say(f"nobody works on queue `{name}` in {hours}: {times}{omitted} (UTC){arrivals}")
-    if queue.no_way_up:
+    if queue.lacks_escalation:
         out.say(f"queue `{name}` does not escalate, so its requests expire; name another queue in `escalates_to`")
 
 
@@ -234,5 +237,5 @@ def _format_rate(per_hour: float | None, source: str | None) -> str:
 
 def _format_wait(sec: float | None, queue: QueueStaff) -> str | None:
     if sec is None:
-        return "ever longer" if queue.per_hour else None
+        return "unbounded" if queue.per_hour else None
     return format_duration(sec) if sec else "not at all"

@@ -86,7 +86,7 @@ def report(
 ) -> None:
     """Report how often finished jobs were wrong, and what ran without a person's approval.
 
-    Jobs count by the time they ended. The report trusts the operators in `operators.json` of the run folder. Exit code
+    Jobs are selected by end time. The report trusts the operators in `operators.json` of the run folder. Exit code
     1: no job finished in that time.
     """
     out = Output(as_json)
@@ -111,7 +111,7 @@ def wait_for_clickhouse(out: Output, auditor: Auditor, wait_sec: float) -> None:
 
 
 def _print_rows(out: Output, table: Table, rows: list[list[Any]], empty: str) -> None:
-    """Print these rows of an answer; --json has all."""
+    """Print these rows of a query result; --json prints all rows."""
     out.print_json(_table_to_dict(table))
     out.print_table(table.columns, rows, empty)
     _print_freshness(out, table)
@@ -138,7 +138,7 @@ def _print_events(out: Output, table: Table, empty: str) -> None:
 
 
 def _print_freshness(out: Output, table: Table) -> None:
-    """Warn of rows that were left out, and say how much of the log the answer is made from."""
+    """Warn of omitted rows, and say how much of the log the result covers."""
     if table.truncated:
         out.note(f"warning: only the first {len(table.rows)} rows are shown; narrow the query")
     if table.behind is not None:

@@ -17,7 +17,7 @@ app = typer.Typer(no_args_is_help=True, help="Prepare your own ClickHouse server
 def plan(as_json: JsonOption = False) -> None:
     """Print the SQL for this tenant's database, user, roles, limits and row policies.
 
-    An administrator runs it; running it again does no harm. The user is that of `clickhouse_dsn`, and only a salted
+    An administrator runs it; it is idempotent. The user is that of `clickhouse_dsn`, and only a salted
     hash of its password is printed. The projector makes the tables. This command connects to nothing.
     """
     from sluicegate.streams.log.clickhouse_plan import plan_server

@@ -30,7 +30,7 @@ CHECKSUMS_FILE: Final = "SHA256SUMS"
 EVENTS_FILE: Final = "events.jsonl"
 TITLE_FILE: Final = "title.json"
 DIGEST_CHARS: Final = 12
-"""How much of a snapshot's digest names its folder."""
+"""The length of the digest prefix that names a snapshot's folder."""
 PEM: Final = "-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n"
 ED25519_DER: Final = bytes.fromhex("302a300506032b6570032100")
 """What precedes the 32 bytes of an Ed25519 public key in its SubjectPublicKeyInfo (RFC 8410)."""
@@ -188,7 +188,7 @@ def format_signed_path(number: int) -> str:
 
 
 def format_key_path(item: EvidenceRecord) -> str:
-    """The file with the public key of a signature. Whoever had two keys has two files."""
+    """The file with the public key of a signature. A signer with two keys has two files."""
     assert item.signature is not None
     assert item.signature.public_key is not None
     fingerprint = hashlib.sha256(item.signature.public_key.encode()).hexdigest()[:6]

@@ -105,7 +105,10 @@ OPEN_SAMPLE_COLUMNS: Final = {**JOB_COLUMNS, "time": "ended_at_ms", "queue": "qu
 
 
 def print_error_report(out: Output, report: AuditReport) -> None:
-    """What ran without a person first, then error rates, errors and open samples. The page and --json have more."""
+    """Print what ran without approval, then error rates, errors and open samples.
+
+    The HTML page and --json have more.
+    """
     timed_out = {**JOB_COLUMNS, "approved by": "by"}
     out.print_list("approved by time-out, without a person", report.timed_out_count, report.timed_out, timed_out)
     out.say(f"emergency access: {report.break_glass_count}")
@@ -197,7 +200,7 @@ def _load_confidence_report(out: Output, since: str, agent: str, log: Path | Non
 
 
 def print_confidence(out: Output, report: ConfidenceReport) -> None:
-    """Each agent and topic, then what rules with `confidence_below` would have done."""
+    """Print each agent and topic, then what rules with `confidence_below` would have done."""
     total = report.whole
     begins = format_time(report.from_ms) if report.from_ms else "the beginning of the log"
     out.say(

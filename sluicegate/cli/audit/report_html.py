@@ -26,7 +26,7 @@ TEMPLATE: Final = "audit_report.html"
 ENTRIES_MAX: Final = 500
 """How many entries of one list are on the page; --json has all."""
 TEXT_CHARS_MAX: Final = 2_000
-"""How much of one text is on the page."""
+"""The maximum length of one text on the page."""
 SCALE_LEFT: Final = 170
 SCALE: Final = 320
 """Where the scale of a plot begins, and its length."""
@@ -82,7 +82,7 @@ def _escape_value(value: Any) -> Any:
 
 
 def build_sampling_advice(allocation: Allocation, agent_id: str | None) -> list[str]:
-    """What to know before writing the suggested sampling weights; ``agent_id`` if the report covers only that agent."""
+    """Return advice on applying the suggested sampling weights. ``agent_id`` is set for a report on one agent."""
     if allocation.sampling_rate is None:
         return (
             []

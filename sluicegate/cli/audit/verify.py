@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 FAULTS_SHOWN: Final = 20
 ENDPOINT_FILE: Final = "audit-endpoint"
-"""Exists in the run folder while ClickHouse answers."""
+"""This file exists in the run folder while ClickHouse is available."""
 
 
 def verify(
     log: LogOption = None,
     copy: Annotated[Path | None, Option(metavar="FILE", help="Also write a copy of the log to this file.")] = None,
-    room: Annotated[
+    use_clickhouse: Annotated[
         bool | None,
         Option("--clickhouse/--no-clickhouse", help="Compare ClickHouse with the log. Default: if it is available."),
     ] = None,
@@ -47,7 +47,7 @@ def verify(
     this run folder: `agents.master` and `operators.json` must be those of the gate. With --checkpoint only new records
     are read, and ClickHouse is not compared. Exit code 1: something does not match.
     """
-    _check_options(log, copy, checkpoint, clickhouse=bool(room))
+    _check_options(log, copy, checkpoint, clickhouse=bool(use_clickhouse))
     if key_store is not None and log is None:
         raise BadInput("--key-store goes with --log; for the live log the key service is asked")
     out = Output(as_json)
@@ -62,17 +62,19 @@ def verify(
         if checkpoint is None:
             report, live_log = verify_whole(settings, out)
         else:
-            report, live_log = verify_since(settings, checkpoint, whole or bool(room), out)
+            report, live_log = verify_since(settings, checkpoint, whole or bool(use_clickhouse), out)
         if copy is not None and live_log is not None:
             _write_log_copy(out, copy, live_log)
         compares_clickhouse = (
-            (settings.audit_url or (settings.run_dir / ENDPOINT_FILE).exists()) if room is None else room
+            (settings.audit_url or (settings.run_dir / ENDPOINT_FILE).exists())
+            if use_clickhouse is None
+            else use_clickhouse
         )
         if live_log is not None and compares_clickhouse:
             try:
                 store_report = _compare_clickhouse(out, settings, live_log, report)
             except Unavailable as error:
-                if room:
+                if use_clickhouse:
                     raise
                 out.note(f"ClickHouse was not compared: {escape_line(str(error))}")
     else:
@@ -111,7 +113,7 @@ def _warn_of_kafka_gaps(out: Output, settings: Settings) -> list[str]:
 
 
 def _report_to_dict(report: VerifyReport, store_report: RowReport | None) -> dict[str, Any]:
-    """The answer as JSON."""
+    """Return the report for --json."""
     return {
         "clean": report.clean,
         "records": report.records,
@@ -134,7 +136,7 @@ def verify_live(settings: Settings) -> VerifyReport:
 
 
 def verify_copy(settings: Settings, path: Path, key_store: Path | None = None) -> VerifyReport:
-    """Verify a copy of a log in a file, with the keys of the run folder. Raises BadInput for another file."""
+    """Verify a copy of a log in a file, with the keys of the run folder. Raises BadInput if it is no log copy."""
     from sluicegate.admin.verify_log import build_verifier, run_timed
     from sluicegate.streams.log.copy import read_header, read_records
 

@@ -32,7 +32,7 @@ app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as 
 JobArgument = Annotated[str, Argument(help="The id of a job or a workflow run, or a handle.", show_default=False)]
 DECISION_WAIT_SEC: Final = 5.0
 RESULT_WAIT_SEC: Final = 1.0
-"""How long to look for the end of a known job: if its records exist, they arrive within a moment."""
+"""The timeout for reading a known job's result. It is short, because existing records arrive quickly."""
 ANSWER_SEC: Final = 55.0
 
 

@@ -33,7 +33,7 @@ def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]
 
 
 def show_run(out: Output, run_id: str, events: list[RunEvent]) -> None:
-    """Print a run. Exits 1 when it ended otherwise than completed, 4 while it goes on."""
+    """Print a run. Exits 1 if it ended without completing, 4 while it is still running."""
     out.print_json({"run_id": run_id, "events": events})
     for event in events:
         out.say(describe_event(event))

@@ -35,7 +35,7 @@ def archive(
     The projector does this each day for the topics that Kafka deletes by age, without the content of raw outputs; this
     command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The printed hash
     covers the whole archive: keep it elsewhere, and check it later with --since. Exit code 1: records were lost before
-    this run, or any were changed.
+    this run, or archived records were changed.
     """
     out = Output(as_json)
     settings = load_settings()

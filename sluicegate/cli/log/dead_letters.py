@@ -1,4 +1,4 @@
-"""`sluicegate dead-letters`: records that could not be processed: list them, show one, put it back."""
+"""`sluicegate dead-letters`: list, show and replay records that could not be processed."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def _print_dead_letter(out: Output, position: str, dead_letter: DeadLetter) -> N
 def _replay(out: Output, position: str, *, confirm: bool) -> None:
     dead_letter = _find_dead_letter(out, position)
     topic = dead_letter.cause.topic
-    if get_topic_spec(topic).writers <= INTERNAL_WRITERS:  # `verify` would report a record that was put back there
+    if get_topic_spec(topic).writers <= INTERNAL_WRITERS:  # `verify` would report a replayed record there
         raise BadInput(f"only processors write to `{topic}`; fix the cause of the record instead")
     if confirm:
         typer.confirm(f"write {_format_cause(dead_letter)} to `{topic}` again?", abort=True)

@@ -1,4 +1,4 @@
-"""Reads some topics of the log, from Kafka or from a copy in a file, and understands `--since`."""
+"""Reads some topics of the log, from Kafka or from a copy in a file, and parses `--since`."""
 
 from __future__ import annotations
 

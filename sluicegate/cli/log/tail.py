@@ -1,4 +1,4 @@
-"""`sluicegate tail`: what happens, as sentences, live."""
+"""`sluicegate tail`: print events live, one sentence each."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ HIDDEN_EVENTS = (
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
     *("RequestTitle", "RequestTitled", "KeyIssued"),
 )
-"""Events that are hidden without --all: housekeeping, and what another event says as well."""
+"""Events that are hidden without --all: internal events, and those that repeat another event."""
 REQUESTS_MAX = 100_000
 """How many requests of the wanted queue are remembered, to recognise later events about them."""
 

@@ -114,7 +114,7 @@ def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
 def _publish_entry(
     out: Output, settings: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
 ) -> str | None:
-    """Add the folder's entry of an agent to the active policy; what is still to do, or None if it is active."""
+    """Add the folder's entry of an agent to the active policy. Return the remaining step, or None if it is active."""
     from sluicegate.admin.folder_sync import FolderSync, find_file
     from sluicegate.admin.prepare import read_bundle
     from sluicegate.cli.policy.activation import publish_edit

@@ -119,7 +119,7 @@ def _issue_first_token(out: Output, settings: Settings, agent: str) -> dict[str,
 def _build_client_config(
     name: str, server_args: list[str], headers: list[str], access: dict[str, str]
 ) -> dict[str, Any]:
-    # The whole path, because a client does not start it from this shell.
+    # Use the absolute path, because the MCP client does not have this shell's PATH.
     command = shutil.which("sluicegate", path=Path(sys.executable).parent) or "sluicegate"
     arguments = ["mcp", "--name", name, *[f"--header={header}" for header in headers], "--", *server_args]
     variables = {f"SLUICEGATE_{key.upper()}": access.get(key, "...") for key in ("url", "token")}

@@ -1,4 +1,4 @@
-"""`sluicegate init`, `enrol`, `revoke` and `members`: every role on a host of its own."""
+"""`sluicegate init`, `enrol`, `revoke` and `members`: set up roles on separate hosts."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def init(
 ) -> None:
     """Prepare keys, topics, logins and the policy as `up` does, but start no process.
 
-    Run it again after an upgrade, or when a policy names a new pool. What exists stays.
+    Run it again after an upgrade, or when a policy names a new pool. It creates only what is missing.
     """
     from sluicegate.cli.operate.up import prepare_for_command
 
@@ -103,10 +103,10 @@ def enrol(
             out, settings, lambda client: client.change_member(MemberEnrolled, **pending.event), operator=OPERATOR
         )
         if not print_refusals(out, result) and result.refused:
-            raise typer.Exit(NEGATIVE)  # noqa: TRY301  # the file must go, as after any other failure
-        login_made = enrolment.add_login(settings, pending)  # last, so that there is no login that `revoke` cannot name
+            raise typer.Exit(NEGATIVE)  # noqa: TRY301  # so that the file is deleted, as after any failure
+        login_made = enrolment.add_login(settings, pending)  # last, so that `revoke` can find every login
     except BaseException:
-        path.unlink()  # nobody has its key then
+        path.unlink()  # this deletes the only copy of the host's key
         raise
     out.print_json(
         {"file": str(path), "member_id": pending.event["member_id"], "login": pending.login, "login_made": login_made}
@@ -128,7 +128,7 @@ def revoke(
 ) -> None:
     """Revoke an enrolled host: within a second its key is accepted nowhere, and its Kafka login has no rights.
 
-    Jobs that it submitted or granted before go on; `sluicegate control revoke` ends those.
+    Jobs that it submitted or granted before continue; `sluicegate control revoke` ends those.
     """
     from sluicegate.admin import enrolment
     from sluicegate.clients.operator import read_control_state

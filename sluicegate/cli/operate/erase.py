@@ -40,8 +40,8 @@ def erase(
 ) -> None:
     """Make the data of a job or an agent unreadable forever.
 
-    Hashes and decisions stay. The key service deletes the keys first, then it is recorded; if it fails in
-    between, run it again.
+    Hashes and decisions stay. The key service deletes the keys first, then the erasure is logged. If the command fails
+    in between, run it again.
     """
     from sluicegate.clients.operator import Operator
     from sluicegate.streams.keys.client import create_key_client
@@ -60,9 +60,8 @@ def erase(
     if not yes:
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
-    with Operator(
-        settings, operator
-    ) as operator_client:  # opened first: without an operator who can record it, nothing is erased
+    # Opened first, so that nothing is erased unless an operator can log the erasure.
+    with Operator(settings, operator) as operator_client:
         by = f"operator/{operator}"
         client = create_key_client(settings, load_operator_signer(settings, operator))
         units = client.request(ErasureResult, verb="erase", erasure=Erasure(agent, job, months, reason)).units

@@ -29,7 +29,7 @@ def plan(
     only: Annotated[list[str] | None, Option(metavar="LOGIN", help="Only this login: `agent.ID`.")] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print the topics, logins, ACLs and quotas of this tenant, as a script of Kafka's own tools.
+    """Print the topics, logins, ACLs and quotas of this tenant, as a script for Kafka's command-line tools.
 
     It does not connect to Kafka, and prints no password. Missing passwords are added to the logins file, where the
     script reads them.

@@ -80,7 +80,7 @@ def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: J
 
 
 def restore(
-    file: Annotated[Path, Argument(help="A file of `sluicegate backup`.")],
+    file: Annotated[Path, Argument(help="A file written by `sluicegate backup`.")],
     key_store_only: Annotated[
         bool, Option("--key-store-only", help="Restore only the key store, on the key service's host.")
     ] = False,
@@ -88,7 +88,7 @@ def restore(
 ) -> None:
     """Restore a backup into the run folder. No file is overwritten.
 
-    When the key service starts, it erases again what the log says was erased.
+    When the key service starts, it repeats the erasures that the log records.
     """
     out, settings = Output(as_json), load_settings()
     files = _read_backup(file)

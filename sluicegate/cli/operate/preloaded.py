@@ -1,6 +1,6 @@
 """What the fork server imports before it forks processors: see `sluicegate.infra.forks`.
 
-No import of these may start a thread or open a connection, because a fork would not have it.
+These imports must not start a thread or open a connection, because neither is usable after a fork.
 """
 
 from __future__ import annotations

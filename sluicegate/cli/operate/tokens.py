@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
-    """Give an agent a new token instead of its last one; returns `url` and `token`."""
+    """Replace an agent's token with a new one; returns `url` and `token`."""
     from sluicegate.admin.tokens import TOKEN_PREFIX, resolve_api_url
 
     url, token = resolve_api_url(settings), TOKEN_PREFIX + secrets.token_hex(32)
@@ -27,7 +27,7 @@ def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> d
 
 
 def revoke_token(out: Output, settings: Settings, agent: str, operator: str) -> None:
-    """End an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
+    """Revoke an agent's token. Raises BadInput if it has none, because the name may be mistyped."""
     from sluicegate.admin.tokens import has_token
 
     if not has_token(settings, agent):

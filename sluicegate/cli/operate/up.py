@@ -31,7 +31,7 @@ POLL_SEC: Final = 0.5
 BROKER_RETRY_SEC: Final = 5.0
 HEALTH_SEC_MAX: Final = 1.0
 LAG_NAMES: Final = ("lag_records", "behind", "waiting_requests")
-"""The names under which processors report the records that they have still to read."""
+"""The names under which processors report their consumer lag."""
 
 
 def up(
@@ -135,7 +135,7 @@ def _print_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) 
             "policy_snapshot": activated.snapshot,
             "page": web_url,
             "api": api_url,
-            "door": api_url,  # its former name
+            "door": api_url,  # the former name of this field, kept for existing scripts
             "processes": {
                 label: {"pid": process.pid, "health_port": process.health_port, "log": process.log}
                 for label, process in processes.items()
@@ -187,7 +187,7 @@ def _keep_broker_running(out: Output, prepared: PreparedTenant, operator: str) -
         if prepared.broker is not None and not prepared.broker.running:
             out.note("Kafka stopped; starting it again with its data")
             prepared.broker.start()
-        publish_pending_tokens(prepared.settings, operator)  # a token may have been revoked while Kafka was away
+        publish_pending_tokens(prepared.settings, operator)  # a token may have been revoked while Kafka was down
     except SluicegateError as error:
         out.note(f"error: {escape_line(str(error), 600)}; trying again in {BROKER_RETRY_SEC:g} s")
         time.sleep(BROKER_RETRY_SEC)
@@ -212,7 +212,7 @@ def _build_status_table(states: list[ProcessState], host: str) -> Table:
 
 
 def _fetch_lag(state: ProcessState, host: str) -> int | None:
-    """Records that a process has still to read, as it reports; None when it reports nothing."""
+    """Fetch the consumer lag that a process reports; None if it reports none."""
     import httpx2
 
     from sluicegate.infra.supervisor import build_health_url

@@ -43,8 +43,8 @@ def publish(
     """Publish policies, activate them, and wait until every gate uses them.
 
     Policies with an error are refused and change nothing. Where the active policy asks for a sign-off, people must
-    agree first, also for a rollback. Without FOLDER it takes that of `up`, and refuses to undo what was published in
-    another way since. Exit code 1: a gate refused or did not answer.
+    agree first, also for a rollback. Without FOLDER it uses the same folder as `up`, and refuses to undo changes
+    that were published from elsewhere. Exit code 1: a gate refused or did not answer.
     """
     from sluicegate.admin.active_policy import load_control_state, load_snapshot, to_bundle
     from sluicegate.admin.prepare import read_git_state

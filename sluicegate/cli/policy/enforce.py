@@ -39,7 +39,7 @@ def enforce(
 ) -> None:
     """Turn `mode: observe` into `mode: enforce` in the policy files, and publish these files but no other edit.
 
-    Agent classes in observe mode stay in it. `sluicegate policy publish --rollback` goes back.
+    Agent classes in observe mode stay in it. `sluicegate policy publish --rollback` undoes it.
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.folder_sync import FolderSync
@@ -65,9 +65,8 @@ def enforce(
             publish(str(folder), reason=reason, operator=operator, as_json=as_json)
             published = True
     except typer.Exit:
-        published = (
-            published or load_control_state(settings).active != sync.state.active
-        )  # a gate may only have been silent
+        # The policy may be published although a gate did not answer.
+        published = published or load_control_state(settings).active != sync.state.active
         raise
     finally:
         if not published:  # the files must not say that they are enforced

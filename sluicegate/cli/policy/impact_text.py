@@ -1,4 +1,4 @@
-"""The report of `sluicegate policy impact` as text: emergency access first, then shares, then each wider decision."""
+"""The report of `sluicegate policy impact` as text: emergency access first, then shares, then each looser decision."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def print_difference(out: Output, lines: Sequence[str]) -> None:
-    """What changes, a line each."""
+    """Print the changes, one per line."""
     for line in lines:
         out.say(f"    {escape_line(line, 400)}")
 

@@ -30,7 +30,7 @@ def _get_title(cached: CachedTitle | None) -> Title | None:
     return None if cached is None else cached.title
 
 
-def _keep(
+def _reuse_or_cache_title(
     cached: CachedTitle | None, sealed: Sealed | None, decrypt: Callable[[CachedTitle], None]
 ) -> CachedTitle | None:
     if sealed is None or (cached is not None and cached.sealed == sealed):
@@ -52,10 +52,10 @@ class Entry:
         self._cache_expires_at_ms = 0
 
     def update(self, state: RequestState, decrypt: Callable[[CachedTitle], None]) -> None:
-        """Take a changed state; ``decrypt`` is given each new encrypted title."""
+        """Replace the state; ``decrypt`` is given each new encrypted title."""
         self._state, self._cached_view = state, None
-        self.title = _keep(self.title, state.title, decrypt)
-        self.edited_title = _keep(self.edited_title, state.edited_title, decrypt)
+        self.title = _reuse_or_cache_title(self.title, state.title, decrypt)
+        self.edited_title = _reuse_or_cache_title(self.edited_title, state.edited_title, decrypt)
 
     def get_view(self, now_ms: int, reader: str | None) -> Request | None:
         """Return the request as ``reader`` may see it now, without encrypted texts; None if it is not known yet."""

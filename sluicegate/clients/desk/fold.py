@@ -1,7 +1,7 @@
 """The view of a desk's requests as people see it, with the desk's answers to them. Pure.
 
-Many people share it: encrypted texts stay encrypted until somebody opens them with their own keys, and people who must
-not see earlier verdicts do not get them.
+Many people share it: encrypted texts stay encrypted until somebody decrypts them with their own keys, and people who
+must not see earlier verdicts do not get them.
 """
 
 from __future__ import annotations
@@ -124,16 +124,16 @@ class DeskFold(RequestsView):
         return list(self.latest_alarms)
 
     def record(self, person: str, now_ms: int = 0) -> ReviewerRecord:
-        """The figures and status of one person."""
+        """The statistics and status of one person."""
         return self.people.build_record(person, now_ms)
 
     def records(self, now_ms: int = 0) -> list[ReviewerRecord]:
-        """The same for everybody, by name."""
+        """The statistics and status of every person, sorted by name."""
         return self.people.build_records(now_ms)
 
 
 def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
-    """The answer that an event gives to the writer of its cause."""
+    """Convert an event to the answer for the record that caused it; None if it is no answer."""
     match event:
         case VerdictAccepted():
             needed = tuple(event.still_needed)

@@ -76,7 +76,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         queue: The queue that it waits in.
         job_id: The job that it is about.
         agent_id: The agent of that job.
-        agent_owner: The person who answers for the agent.
+        agent_owner: The person who is responsible for the agent.
         agent_version: The version that the agent has stated.
         on_behalf_of: The user for whom the agent acts.
         topic: The kind of action.
@@ -84,11 +84,11 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         payload: The job's arguments, as safe text.
         context: What the agent adds for the reviewer, as safe text; not verified.
         reason: Why a person is asked.
-        rules: The rules that ask for one.
-        facts: Those that the decision used: a name to its value (None if unknown) and its source.
+        rules: The rules that require approval.
+        facts: The facts that the decision used, by name: the value (None if unknown) and its source.
         level: The agent's autonomy level.
         constraints: The limits within which the job will run.
-        policy_snapshot: The name of the policy that asks.
+        policy_snapshot: The name of the snapshot that requires approval.
         job_hash: Binds a verdict to this content.
         attempt: Which start of the job it is about.
         created_at_ms: When it was opened.
@@ -198,7 +198,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     ended_at_ms: int | None = None
 
     def held_by(self, person: str) -> bool:
-        """Look for a person's claim.
+        """Check whether a person has claimed the request.
 
         Args:
             person: The id of the person.
@@ -216,8 +216,8 @@ class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
         request_id: The id of the request.
         verdict_id: The id of the action.
         status: `accepted`, `refused`, or `unanswered`: the desk did not answer in time, but will still process it.
-        code: Why it was refused, in one word.
-        message: Why, for people.
+        code: The error code, if it was refused.
+        message: The readable reason.
         winner: Who decided first, if somebody else did.
         winner_at_ms: When they did, in milliseconds since the epoch.
         until_ms: The end of a claim or break, or the new deadline, in milliseconds since the epoch.

@@ -49,7 +49,7 @@ class DeskTitles:
             self._condition.wait_for(lambda: not self._new or self._unavailable or self._closed, WAIT_SEC_MAX)
 
     def close(self) -> None:
-        """Let `run` end."""
+        """Stop `run`."""
         with self._condition:
             self._closed = True
             self._condition.notify_all()

@@ -41,7 +41,7 @@ class DeskView:
     Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.create_title_reader`.
 
     Closed requests are known for 30 days. Without ``history`` a new view starts at the oldest open request, and reads
-    those days only when `recall` needs them; its figures of reviewers then leave them out.
+    those days only when `get_view_for` needs them; its reviewer statistics then leave them out.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class DeskView:
         self.close()
 
     def close(self) -> None:
-        """Close the connections; everyone who waits returns."""
+        """Close the connections and wake all waiting callers."""
         self._follower.close()
         self._titles.close()
         self._decrypting.join()
@@ -98,7 +98,7 @@ class DeskView:
             self._titles_version += 1
             self._changed.notify_all()
 
-    # --- those who wait
+    # --- blocking calls
 
     def refresh(self) -> None:
         """Wait until the view is up to date. Raises Unavailable or another error if the log cannot be read."""
@@ -110,9 +110,9 @@ class DeskView:
         self._titles.wait()
 
     def get_view_for(self, request_id: str) -> DeskView:
-        """The view to ask about a request: this one, or one with ``history`` if this one lacks both.
+        """Return this view if it has the request or ``history``; otherwise a view with ``history``.
 
-        Call `refresh` first. Raises as that does.
+        Call `refresh` first. Raises the same errors as `refresh`.
         """
         with self._changed:
             if self._has_history or self._fold.find(request_id) is not None:
@@ -203,11 +203,11 @@ class DeskView:
             return self._fold.alarms()
 
     def record(self, person: str) -> ReviewerRecord:
-        """The figures and status of one person."""
+        """The statistics and status of one person."""
         with self._changed:
             return self._fold.record(person, now_ms())
 
     def records(self) -> list[ReviewerRecord]:
-        """The same for everybody, by name."""
+        """The statistics and status of every person, sorted by name."""
         with self._changed:
             return self._fold.records(now_ms())

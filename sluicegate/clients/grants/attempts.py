@@ -360,7 +360,7 @@ class WorkerEvents:
         grant, salt = result.grant, os.urandom(SALT_BYTES)
         try:
             sealed = self._keys.seal(result.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
-        except KeyRefused as error:  # about this worker, not about the output
+        except KeyRefused as error:  # the refusal concerns this worker, not the output
             raise Unavailable(str(error)) from None
         except SealingError as error:
             if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):

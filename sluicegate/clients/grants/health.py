@@ -28,7 +28,7 @@ class WorkerHealth:
         self.record_tick()
 
     def record_tick(self, control: object = None, running: int = 0, *, assigned: bool = False) -> None:
-        """Record one iteration of the loop with ``running`` jobs; without arguments, that the worker connects."""
+        """Record one iteration of the loop with ``running`` jobs; call it without arguments while connecting."""
         is_stale = isinstance(control, ControlReader) and control.age_ms > READY_STALL_SEC_MAX * 1000
         self._last_tick_at, self._connected, self._running = time.monotonic(), assigned and not is_stale, running
 

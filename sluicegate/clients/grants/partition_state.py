@@ -79,7 +79,7 @@ def _parse_metadata(position: int, metadata: str) -> tuple[int, frozenset[int]]:
     try:
         version, length, waiting_offsets = metadata.split(":")
         if version != _METADATA_VERSION:
-            raise ValueError(version)  # noqa: TRY301  # as unknown as any other text
+            raise ValueError(version)  # noqa: TRY301  # handled like any other unreadable metadata
         return position + int(length), frozenset(position + int(offset) for offset in waiting_offsets.split(","))
     except ValueError:
         text = f"unknown metadata `{metadata[:40]}` in the worker's committed offset"

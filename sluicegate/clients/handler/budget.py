@@ -14,7 +14,7 @@ from sluicegate.clients.proxy.allowlist import to_printable
 from sluicegate.schemas.errors import BadInput
 
 AMOUNT_BITS_MAX: Final = 1_024
-"""The size of the largest whole amount: that of the largest float."""
+"""The bit length of the largest integer amount; it equals that of the largest float."""
 EXPONENT_MAX: Final = 400
 DIGITS_MAX: Final = 2_000
 """The precision of sums: more than any amount needs, so nothing is rounded."""

@@ -63,7 +63,7 @@ class BudgetExceeded(SluicegateError):
 
 
 class Spender(Protocol):
-    """Keeps the budgets. The amount is in decimal digits."""
+    """Tracks the budgets. The amount is a decimal string."""
 
     def spend(self, budget: str, amount: str) -> SpendResponse: ...
 
@@ -124,7 +124,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         agent_id: The agent that asked for it.
         on_behalf_of: The user for whom the agent acts.
         progress: Call it with a note at any time, to show people how far the job is.
-        stopping: Whether the handler should stop. A handler that runs long should check it now and then.
+        stopping: Whether the handler should stop. A handler that runs long should check it regularly.
         credentials: Those that the worker chose for the grant's constraints.
         spender: Keeps the budgets; use `budget`.
 
@@ -189,7 +189,7 @@ class PipeStopping(Stopping):
         return True
 
 
-def _open_nameless_file() -> int:
+def _open_anonymous_file() -> int:
     if hasattr(os, "memfd_create"):  # needs no folder that can be written
         return os.memfd_create("lock")
     with tempfile.TemporaryFile() as file:
@@ -197,12 +197,12 @@ def _open_nameless_file() -> int:
 
 
 class Channel:
-    """The pipes to the worker: ``up`` for messages to it, ``down`` for the call and for its responses."""
+    """The pipes to the worker: one for messages to it, one for the call and for its responses."""
 
     def __init__(self, to_worker_fd: int, from_worker_fd: int) -> None:
         self._write_fd, self._read_fd = to_worker_fd, from_worker_fd
         self._thread_lock = threading.Lock()
-        self._lock_fd = _open_nameless_file()
+        self._lock_fd = _open_anonymous_file()
 
     def close(self) -> None:
         """Close the lock file; the pipes stay open."""
@@ -271,7 +271,7 @@ def run_call(handler: Handler, call: Call) -> HandlerMessage:
     try:
         value = handler(call)
         if inspect.iscoroutine(value):
-            import asyncio  # each fork pays for all that is imported; the zygote has it if a handler is async
+            import asyncio  # lazy, as imports slow each fork; the zygote preloads it for async handlers
 
             value = asyncio.run(value)
     except BaseException as error:  # noqa: BLE001  # SystemExit is a failure, too
@@ -307,7 +307,7 @@ def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd
 
 
 def warm_up() -> None:
-    """Serve calls of a handler that does nothing, so that a process that is forked later has little left to set up."""
+    """Run calls of a no-op handler, so that processes forked later start faster."""
     for _ in range(WARM_UP_CALLS):
         (up_read, to_worker_fd), (from_worker_fd, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
         message = CallMessage(

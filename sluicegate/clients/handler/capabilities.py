@@ -135,7 +135,7 @@ def _check_constraint(name: str, value: Any, payload: Any, handler: Capability) 
         return _check_builtin_constraint(name, value, handler)
     if isinstance(value, bool):
         if value or name in HARMLESS_FALSE or name in handler.enforces:
-            return None  # a true one has selected the credentials
+            return None  # a true flag was already used to select the credentials
         return _refuse_unenforceable(
             name, handler, f"if it respects `{name}: false`, register it with `enforces=({name!r},)`"
         )

@@ -38,7 +38,7 @@ class Note(msgspec.Struct, frozen=True, tag="note", forbid_unknown_fields=True):
 
 
 class Spend(msgspec.Struct, frozen=True, tag="spend", forbid_unknown_fields=True):
-    """The handler deducts from a budget, in decimal digits. An amount of 0 asks what is left."""
+    """The handler deducts from a budget; the amount is a decimal string. An amount of 0 asks what is left."""
 
     budget: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
     amount: Annotated[str, msgspec.Meta(max_length=AMOUNT_CHARS_MAX)]

@@ -110,7 +110,7 @@ def judge_grant(
         content, salt = (keys or NoKeyring()).open(grant.payload)
     except KeyErased as error:
         return _refuse_repeat(grant) if grant.grant_id in seen else Refuse(REVOKED, f"payload erased: {error}")
-    except (Unavailable, KeyRefused) as error:  # a refusal is about this worker, not about the grant
+    except (Unavailable, KeyRefused) as error:  # KeyRefused concerns this worker, not the grant
         return _judge_without_key(grant, now_ms, seen, revoked, str(error))
     except SealingError as error:
         return Refuse("grant_unreadable", f"cannot decrypt the payload: {error}")

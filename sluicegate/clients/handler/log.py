@@ -39,5 +39,5 @@ class HandlerLog:
             if os.fstat(self._file).st_size + len(data) > self._bytes_max:
                 self._path.replace(self._path.with_name(f"{self._path.name}.1"))
                 old_descriptor, self._file = self._file, self._open()
-                os.close(old_descriptor)  # not before: another file could get its descriptor
+                os.close(old_descriptor)  # close it last: another file could reuse its descriptor
             os.write(self._file, data[: self._bytes_max])

@@ -1,7 +1,7 @@
 """Messages with file descriptors between a worker, its zygote and the processes that supervise handlers.
 
-Linux keeps the messages of a `SOCK_SEQPACKET` socket apart. macOS has no such Unix socket, so there each message goes
-over a stream, after its length.
+On Linux a `SOCK_SEQPACKET` socket preserves message boundaries. macOS has no such Unix socket, so there each
+message is sent over a stream with a length prefix.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def receive_message(connection: socket.socket, bytes_max: int, descriptors_max: 
     while len(message) < size:
         try:
             part = connection.recv(size - len(message))
-        except TimeoutError:  # the caller would take it for "no message yet", and read on in the middle of this one
+        except TimeoutError:  # the caller would mistake it for "no message yet" and resume mid-message
             raise OSError(errno.EPROTO, "the sender stopped in the middle of a message") from None
         if not part:
             return b"", descriptors

@@ -59,7 +59,7 @@ class AttemptRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Listening(msgspec.Struct, frozen=True, tag="listening"):
-    """The loopback inside is up; the message carries the listening socket."""
+    """The sandbox's loopback interface is up; the message carries the listening socket."""
 
     port: int
 
@@ -105,7 +105,7 @@ def supervise_process(
         os.close(descriptor)
     try:
         reason, wait_status = _wait_or_kill(request, pid, status, deadline)
-    finally:  # on any error, nothing of the handler may run on
+    finally:  # after any error, no process of the handler may survive
         _kill_descendants(pid)
     os.set_blocking(error_read, False)
     with suppress(BlockingIOError):
@@ -159,9 +159,8 @@ def _wait_or_kill(
             reason, is_counting = "processes", False
         else:
             continue
-        _kill(
-            [pid] if sandbox.ON_LINUX else _list_descendants(pid)
-        )  # elsewhere its children could not be found afterwards
+        # Outside Linux, the handler's children cannot be found once it is dead, so they are killed with it.
+        _kill([pid] if sandbox.ON_LINUX else _list_descendants(pid))
     return reason, reaped[1]
 
 
@@ -273,5 +272,5 @@ def _close_all_but(*keep_open: int) -> None:
         last = descriptor
     if sandbox.ON_LINUX:  # a lowered limit does not close what was opened before
         os.closerange(last + 1, max(os.sysconf("SC_OPEN_MAX"), DESCRIPTORS_MAX))
-    else:  # there a range takes one call for each number
+    else:  # outside Linux, `closerange` makes one system call per descriptor
         os.closerange(last + 1, max(map(int, os.listdir("/dev/fd"))) + 1)  # noqa: PTH208

@@ -3,7 +3,7 @@
     zygote ── monitor process ── init (process 1 of the namespaces) ── handler ── its children
 
 Creating namespaces and three processes costs more than a short handler. So a sandbox whose attempt ended normally takes
-the next one, and only the handler is forked again. It finds nothing of the last one: no process is left (the kernel
+the next one, and only the handler is forked again. It sees nothing of the last one: no process is left (the kernel
 tells process 1 of each child), and memory, open files, IPC objects, hidden paths and rights are its own. If something
 is left, or the attempt was killed, the whole sandbox ends: the kernel kills everything in it with process 1.
 
@@ -58,7 +58,7 @@ def supervise_sandbox(
 ) -> Ended:
     """Run attempts in this forked process until one has to be killed; returns how that one ended.
 
-    ``status`` is the connection to the worker. It gets a report after each attempt, and gives the next one.
+    ``status`` is the connection to the worker. The worker gets a report after each attempt, and sends the next one.
     """
     sandbox.die_with_parent()
     sandbox.set_dumpable(True)  # otherwise it cannot write files in /proc/self, such as uid_map
@@ -95,7 +95,7 @@ def supervise_sandbox(
 
 
 def _listen(status: socket.socket) -> int:
-    """Listen on the loopback inside, and pass the socket to the worker; it stays in this network."""
+    """Listen on the sandbox's loopback, and pass the socket to the worker. It stays in this network namespace."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port: int = listener.getsockname()[1]
         socket.send_fds(status, [msgspec.json.encode(Listening(port))], [listener.fileno()])
@@ -152,7 +152,7 @@ def _run_init(handlers: Sequence[Handler], init_socket: socket.socket, *, networ
     """Run as process 1 of the namespaces: nothing inside can signal or trace it, and everything ends with it."""
     die_with_monitor(init_socket.fileno())
     os.setsid()
-    # A handler may signal this process and lower its limits. Neither may reach the next handler.
+    # A handler may signal this process and lower its limits. Neither may affect the next handler.
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     _restrict(network=network)
     limits = sandbox.get_rlimits()

@@ -1,6 +1,6 @@
 """One attempt's process, as the worker sees it: its messages, its spending, its run time and its end.
 
-`wait` returns only when every process of the attempt has ended, so nothing runs on after the log says that it ended.
+`wait` returns only when every process of the attempt has ended, so nothing still runs after the log says that it ended.
 The run time is enforced twice: here, the handler is asked to stop at its `max_runtime_sec`; the monitor, which the
 handler cannot influence, kills it ``KILL_AFTER_SEC`` later.
 """
@@ -80,7 +80,7 @@ class ExitInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def spend_from(ledger: Ledger, budget: str, amount: str) -> SpendResponse:
-    """Deduct an amount, in decimal digits, from a budget; return the response. An amount of 0 only reads it."""
+    """Deduct an amount (a decimal string) from a budget; return the response. An amount of 0 only reads it."""
     try:
         value = Decimal(amount)
         remaining = ledger.spend(budget, value) if value else ledger.get_remaining(budget)
@@ -94,7 +94,7 @@ def spend_from(ledger: Ledger, budget: str, amount: str) -> SpendResponse:
 class HandlerProcess:
     """A handler in its own process. Call `start` once, then `wait` in a thread; the rest is thread-safe.
 
-    ``hidden`` are paths it must not see, ``note`` gets its progress notes, ``log`` what it prints.
+    ``hidden`` are paths it must not see, ``on_note`` gets its progress notes, ``log`` what it prints.
     """
 
     def __init__(
@@ -286,7 +286,7 @@ class HandlerProcess:
         return None
 
     def _read_messages(self) -> bool:
-        """Read messages of the process; returns False if there are none at the moment, or none any more."""
+        """Read messages of the process; returns False if none is available or the pipe is closed."""
         try:
             data = os.read(self._read_fd, CHUNK_BYTES)
         except BlockingIOError:

@@ -1,9 +1,10 @@
 """Restricts a handler's process with the Linux kernel: namespaces, capabilities, limits and system calls, by ctypes.
 
 Python has `os.unshare` only from 3.12 on, and no way to mount. Each function changes the process that calls it, which
-must have one thread, and raises OSError if the kernel refuses. The monitor process calls `enter` and
-`bring_up_loopback`; process 1 calls `cover`, `drop_capabilities` and the three `forbid_` functions;
-the handler's process calls `enter_attempt_namespaces`, `hide_paths`, `clear_capabilities` and `limit`, in this order.
+must have one thread, and raises OSError if the kernel refuses. The monitor process calls `enter_namespaces` and
+`bring_up_loopback`; process 1 calls `mask_proc_and_sys`, `drop_capabilities` and the three `forbid_` functions;
+the handler's process calls `enter_attempt_namespaces`, `hide_paths`, `clear_capabilities` and `set_rlimits`, in this
+order.
 
 docs/agents.md lists what a handler can still do, with namespaces and without.
 
@@ -32,7 +33,7 @@ from typing import Any, Final
 import msgspec
 
 ON_LINUX: Final = platform.system() == "Linux"
-"""Elsewhere there are no namespaces, and only `die_with_parent`, `raise_oom_score`, `set_dumpable` and `limit` work."""
+"""Elsewhere only `die_with_parent`, `raise_oom_score`, `set_dumpable` and `set_rlimits` work: no namespaces."""
 PARENT_CHECK_SEC: Final = 0.1
 RLIMIT_NPROC_MARGIN: Final = 8
 """How far the kernel's limit is above an attempt's own. An attempt is killed only once it has exceeded its own limit,
@@ -56,15 +57,15 @@ _NO_ROOT_LOCKED: Final = 0b10_1111
 _CAPABILITY_VERSION: Final = 0x2008_0522
 _SIGKILL: Final = 9
 
-_SYSTEM_CALLS: Final = {  # machine: (audit architecture, socket, socketpair, the first of three about keys)
+_SYSTEM_CALLS: Final = {  # machine: (audit architecture, socket, socketpair, the first of three keyring calls)
     "x86_64": (0xC000_003E, 41, 53, 248),
     "aarch64": (0xC000_00B7, 198, 199, 217),
 }
 _IO_URING_SETUP: Final = 425
 _RLIMIT_COUNT: Final = 16
-"""How many limits of resources Linux has (getrlimit(2))."""
+"""The number of resource limits in Linux (getrlimit(2))."""
 _X32: Final = 0x4000_0000
-_LOAD, _EQUAL, _AT_LEAST, _GIVE = 0x20, 0x15, 0x35, 0x06
+_LOAD, _EQUAL, _AT_LEAST, _RETURN = 0x20, 0x15, 0x35, 0x06
 _ALLOW, _UNKNOWN = 0x7FFF_0000, 0x0005_0000 | errno.ENOSYS
 
 _PROC_READ_ONLY: Final = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
@@ -138,7 +139,7 @@ def raise_oom_score() -> None:
 
 def set_dumpable(allowed: bool) -> None:
     """Set whether processes of the same user may trace this one or read its memory. Inherited by fork."""
-    if ON_LINUX:  # macOS asks for a debugger's rights anyway
+    if ON_LINUX:  # macOS requires debugger rights anyway
         _prctl(_SET_DUMPABLE, int(allowed))
 
 
@@ -243,8 +244,8 @@ def enter_attempt_namespaces() -> None:
 
 def hide_paths(hidden: Iterable[HiddenPath]) -> None:
     """Mount empty files or folders over these paths. Raises OSError if the folder of one was replaced."""
-    working_dir = os.getcwd()  # noqa: PTH109  # the current folder still refers to the uncovered one
-    # Open all before covering any, because a hidden folder may contain the next.
+    working_dir = os.getcwd()  # noqa: PTH109  # the working directory still refers to the unmasked folder
+    # Open all before masking any, because a hidden folder may contain the next.
     for folder, entry in [(_open_folder(entry), entry) for entry in hidden]:
         if folder is not None:
             os.fchdir(folder)  # mount on exactly the folder that was checked
@@ -304,8 +305,8 @@ def _build_keyring_filter(machine: str) -> bytes:
         (_AT_LEAST, 3, 0, _X32),
         (_AT_LEAST, 0, 1, first),
         (_AT_LEAST, 0, 1, first + 3),
-        (_GIVE, 0, 0, _ALLOW),
-        (_GIVE, 0, 0, _UNKNOWN),
+        (_RETURN, 0, 0, _ALLOW),
+        (_RETURN, 0, 0, _UNKNOWN),
     ]
     return b"".join(struct.pack("HBBI", *instruction) for instruction in instructions)
 
@@ -313,7 +314,7 @@ def _build_keyring_filter(machine: str) -> bytes:
 def _build_socket_filter(machine: str) -> bytes:
     """Build a BPF program that allows only sockets that a network namespace confines, and connected pairs."""
     architecture, socket_call, pair_call, _ = _SYSTEM_CALLS[machine]
-    load, equal, at_least, bit_and, ret = _LOAD, _EQUAL, _AT_LEAST, 0x54, _GIVE
+    load, equal, at_least, bit_and, ret = _LOAD, _EQUAL, _AT_LEAST, 0x54, _RETURN
     number, arch, first, second = 0, 4, 16, 24
     allow, refuse, unknown = _ALLOW, 0x0005_0000 | errno.EAFNOSUPPORT, _UNKNOWN
     instructions = [

@@ -23,7 +23,7 @@ KILLED_WITHIN_SEC: Final = 5.0
 
 
 class Stopped(Exception):
-    """Raise this in a handler that ends early because of a stop request. The job fails and is not repeated.
+    """Raise this in a handler that ends early because of a stop request. The job fails and is not retried.
 
     Example:
         ```python
@@ -52,7 +52,7 @@ class Stopping:
         """Why the handler should stop; None before a stop request."""
 
     def is_set(self) -> bool:
-        """Look for a stop request without waiting.
+        """Check for a stop request without waiting.
 
         Returns:
             Whether the handler should stop now.
@@ -97,7 +97,7 @@ class StopResponse(msgspec.Struct, frozen=True):
 class StopTracker:
     """The stop commands for one attempt, and which of them need an answer. Times are monotonic seconds.
 
-    ``ask`` tells the handler to stop, with a reason; ``kill`` kills it.
+    ``request_stop`` tells the handler to stop, with a reason; ``kill`` kills it.
     """
 
     def __init__(self, request_stop: Callable[[str], None], kill: Callable[[], None]) -> None:

@@ -108,7 +108,7 @@ def main() -> int:
     os.close(null_fd)
     isolation = sandbox.Isolation(namespaces=False, why="switched off")
     if zygote_input.namespaces:
-        isolation = probe_namespaces(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # covered
+        isolation = probe_namespaces(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # only masked
     handlers, load_error = _load_handlers(zygote_input)
     os.environ.clear()  # what an import has put there, such as the secrets of a `.env` file, is not for handlers
     os.environ.update(zygote_input.environment)

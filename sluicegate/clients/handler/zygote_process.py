@@ -126,7 +126,7 @@ class Zygote:
             )
         stdin = self._process.stdin
         assert stdin is not None
-        # In a thread, because it reads only after its imports; the worker can connect meanwhile.
+        # Write in a thread, because the zygote reads only after its imports; the worker can connect meanwhile.
         threading.Thread(target=_write_input, args=(stdin, self._encoded_input), daemon=True).start()
 
     def wait_until_ready(self) -> Hello:

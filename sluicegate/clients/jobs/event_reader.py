@@ -50,7 +50,7 @@ class AgentEventReader:
         self._lock = threading.Lock()
         self._rewind_requests: queue.SimpleQueue[tuple[dict[str, int], Callable[[], None]]] = queue.SimpleQueue()
         self._catching_up: list[tuple[dict[tuple[str, int], int], Callable[[], None]]] = []
-        """For each rewind: where the log ended then, and whom to tell when that is reached."""
+        """For each rewind: the end offsets at that time, and the callback for when they are reached."""
         self._released_job_ids: queue.SimpleQueue[str] = queue.SimpleQueue()
         """Jobs that lost a listener. The garbage collector adds them, so this takes no lock."""
         self._closing = threading.Event()
@@ -203,7 +203,7 @@ def _search_decisions(tail: Tail, codec: Codec, agent_id: str, job_id: str) -> I
     key, encoded_id = agent_id.encode(), job_id.encode(errors="replace")
     (topic_partition,) = tail.list_partitions((DECISIONS,), key)
     for record in chain.from_iterable(tail.read_backwards(topic_partition)):
-        # Looking for the bytes is many times faster than decoding.
+        # Searching the raw bytes is much faster than decoding.
         event = codec.decode_or_none(record.value) if record.key == key and encoded_id in record.value else None
         if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):
             yield record, event

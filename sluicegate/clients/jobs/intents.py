@@ -110,7 +110,7 @@ def build_intent(
         tenant=tenant,
         tool_hash=tool_hash,
     )
-    _check_spelling(intent)  # before a key is requested
+    _check_identifiers(intent)  # before a key is requested
     sealed_payload = keyring.seal(content, salt, key_id, job_id)
     sealed_context = (
         None if context_json is None else keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
@@ -130,7 +130,7 @@ def _check_arguments(
         raise BadInput(f"confidence must be between 0 and 1, not `{confidence}`")
 
 
-def _check_spelling(intent: Intent) -> None:
+def _check_identifiers(intent: Intent) -> None:
     """Raise BadInput for a name or id that the gate would refuse."""
     misspelt = check_topic_and_tags(intent.topic, intent.risk_tags) or check_ids(intent)
     if misspelt is not None:

@@ -26,7 +26,7 @@ POOL_KEY_TIMEOUT_SEC: Final = 2.0
 KEY_RETRY_SEC_MAX: Final = 30.0
 """How long an agent waits for a key service that is restarting."""
 RETRY_DELAY_SEC: Final = 0.5
-"""The pause after a key service did not answer."""
+"""The delay before retrying a key service that did not answer."""
 CACHED_KEYS_MAX: Final = 1_000
 """The most keys that a keyring keeps in memory."""
 CACHE_TTL_SEC: Final = 60.0
@@ -74,8 +74,8 @@ class ServiceKeyring(LeafKeyring):
         """Create a keyring that fetches its keys through ``client``.
 
         ``creates`` lets an agent create the key of a new month. ``request_id`` names the approval request that a person
-        reads. A service that does not answer is asked again for ``patience_sec``. If that is 0, further keys fail at
-        once for a moment, so that a caller with many keys does not wait for each.
+        reads. A request that gets no answer is retried for ``patience_sec``. If that is 0, further requests
+        fail fast for a short time, so that a caller with many keys does not wait for each.
         ``records_looks`` is as in `KeyIssued`.
         """
         self._client, self._retry_sec_max = client, patience_sec

@@ -54,7 +54,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         job_id: The id of the job.
         decision: `ALLOW`, `ALLOW_WITH_CONSTRAINTS`, `REQUIRE_APPROVAL` or `DENY`.
-        reason: Why, for people.
+        reason: The readable reason.
         rules: The rules that determined it, each as `layer/id`.
         missing: The facts that rules asked for and that were not known.
         constraints: The limits within which the job may run, by name.
@@ -135,8 +135,8 @@ class NotCancelled(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         job_id: The id of the job.
-        code: Why, in one word.
-        reason: Why, for people.
+        code: The error code.
+        reason: The readable reason.
         done: Always true; it distinguishes this from a `Handle`.
 
     Example:
@@ -179,7 +179,7 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
 class Handle(msgspec.Struct, frozen=True, kw_only=True):
     """A job that has not ended yet. Store its `text`, and later call `Agent.resume` with it, in any process.
 
-    Its other fields say where in Kafka to go on reading; do not rely on them.
+    Its other fields say where in Kafka to resume reading; do not rely on them.
 
     Attributes:
         agent_id: The agent that submitted the job.
@@ -225,7 +225,7 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
         return Handle(agent_id=agent_id, job_id=job_id)
 
 
-def _is(cause: Cause, topic: str, partition: int, offset: int) -> bool:
+def _is_at_position(cause: Cause, topic: str, partition: int, offset: int) -> bool:
     return cause.topic == topic and cause.partition == partition and cause.offset == offset
 
 
@@ -235,13 +235,13 @@ class Submission:
     def __init__(self) -> None:
         self.view = JobView()
         self.job_hash = ""
-        """That of the submitted content, even if a reviewer has edited it; empty until an event names it."""
+        """The hash of the submitted content, even if a reviewer has edited it; empty until an event names it."""
         self.decision: Decision | None = None
         self.title_event: Decision | Held | Compared | None = None
         self.closed: Closed | None = None
         self.result: Result | None = None
         self.granted_seq = 0
-        """That of the last grant. Questions before it are no longer open."""
+        """The `seq` of the last grant. Questions before it are no longer open."""
         self.questions: dict[str, Questioned] = {}
         self.answered: set[str] = set()
 
@@ -274,9 +274,9 @@ def _pick_later(known: E | None, event: E) -> E:
 
 
 class JobFold:
-    """What an agent knows of one job. The order of events does not matter, and one that comes twice changes nothing.
+    """The state of one job as its agent sees it. Events may be applied in any order, and duplicates are ignored.
 
-    A handle with the offset of an intent means the submission that answers this intent. Any other means the latest.
+    A handle with the offset of an intent selects the submission for that intent. Any other handle selects the latest.
     """
 
     def __init__(self, handle: Handle, keys: Keyring | None = None) -> None:
@@ -291,7 +291,7 @@ class JobFold:
         self._withdrawals: dict[tuple[int, int], NotCancelled | None] = {}
 
     def _is_own(self, cause: Cause) -> bool:
-        return _is(cause, INTENTS, self.handle.partition, self.handle.offset)
+        return _is_at_position(cause, INTENTS, self.handle.partition, self.handle.offset)
 
     def withdrawal_sent(self, partition: int, offset: int) -> None:
         """Remember the offset of a withdrawal of this job."""
@@ -323,7 +323,7 @@ class JobFold:
 
     @property
     def submission(self) -> Submission:
-        """The submission that the handle means; an empty one until the gate has accepted it with this content."""
+        """The submission that the handle selects; an empty one until the gate has accepted it with this content."""
         seq = max(self._submissions, default=None) if self.handle.offset == UNKNOWN_PLACE else self._own_seq
         if seq is None or self._refused is not None:
             return Submission()
@@ -467,5 +467,5 @@ class JobFold:
         return submission.closed is None and submission.result is None
 
     def result_absent(self) -> None:
-        """There is no result at that offset: the `Closed` event alone is the answer."""
+        """Record that there is no result at that offset, so the outcome comes from the `Closed` event alone."""
         self._is_result_absent = True

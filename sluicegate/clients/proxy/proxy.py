@@ -1,6 +1,6 @@
 """The forward proxy of an attempt: its only way out, limited to the grant's `network_allowlist`.
 
-    proxy = ForwardProxy(["api.example.com"], refused=note)
+    proxy = ForwardProxy(["api.example.com"], refused=on_refusal)
     proxy.start(listener)   # a socket that listens on the loopback of the job's own network namespace
 
 It accepts CONNECT, and plain requests for absolute `http://` addresses, one per connection. Names that are not listed
@@ -41,7 +41,7 @@ CHUNK_BYTES: Final = 65_536
 START_TIMEOUT_SEC: Final = 10.0
 STOP_TIMEOUT_SEC: Final = 5.0
 LINGERING_SEC_MAX: Final = 1.0
-"""How long a refused client has to read the answer."""
+"""How long a refused client has to read the response."""
 REFUSAL_CHARS_MAX: Final = 400
 USER: Final = "job"
 """The user name of `Proxy-Authorization`; the token is the password."""
@@ -253,7 +253,7 @@ class ForwardProxy:
         await _await_all(relay(client[0], server[1]), relay(server[0], client[1]))
 
     async def _forward(self, idle: asyncio.Timeout, request: Request, client: _StreamPair, server: _StreamPair) -> None:
-        """Forward one request and its answer; a second request on the connection is refused."""
+        """Forward one request and its response; a second request on the connection is refused."""
 
         async def send_request() -> None:
             self._count_transfer(len(request.head))
@@ -261,7 +261,7 @@ class ForwardProxy:
             await self._copy(idle, client[0], server[1], request.body_bytes)
             if await client[0].read(1):
                 raise Denied(f"{request}: a second request on one connection", None)
-            await asyncio.get_running_loop().create_future()  # the answer is still to come
+            await asyncio.get_running_loop().create_future()  # block until cancelled: the response is still to come
 
         request_task = asyncio.ensure_future(send_request())
         try:
@@ -296,7 +296,7 @@ async def _await_first(*tasks: asyncio.Future[None]) -> None:
 
 
 async def _send_refusal(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, denied: Denied) -> None:
-    """Send the reason for a refusal, unless an answer has already started."""
+    """Send the reason for a refusal, unless a response has already started."""
     if denied.status is None:
         writer.transport.abort()
         return

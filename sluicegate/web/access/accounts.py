@@ -27,9 +27,9 @@ log = logging.getLogger(__name__)
 OIDC_BINDING: Final = "oidc"
 """`Session.bound` of these sessions."""
 SESSIONS_MAX: Final = 10
-"""Sessions of one person; a further one ends the oldest."""
+"""The maximum number of sessions per person; a new one evicts the oldest."""
 LOCK_TIMEOUT_SEC: Final = 10.0
-"""How long a request waits while another one of its session asks the provider."""
+"""How long a request waits while another request of the same session calls the provider."""
 
 
 @dataclass
@@ -42,7 +42,7 @@ class _OidcSession:
 
 
 class OidcSessions:
-    """Tracks OIDC sessions, thread-safely. ``terms`` gives the current ones; ``write`` waits for the desk."""
+    """Tracks OIDC sessions, thread-safely. ``terms`` returns the desk's terms; ``write`` waits for the desk."""
 
     def __init__(
         self,
@@ -104,7 +104,7 @@ class OidcSessions:
     def find_person(self, session: Session, oidc: OidcEntry, now_ms: int) -> str | None:
         """Return the session's person, re-checking after `recheck_sec`; None if the session has ended.
 
-        Raises Unavailable if the provider or Kafka does not answer. The session then goes on when they are back.
+        Raises Unavailable if the provider or Kafka does not answer. The session survives such an outage.
         """
         entry = self._sessions.get(session.nonce)
         if entry is None or entry.issuer != oidc.issuer:

@@ -20,11 +20,11 @@ from sluicegate.web.access.sessions import Session, Sessions
 
 PER_PERSON_MAX: Final = 5
 SUBSCRIPTION_TTL_MS: Final = 30 * 86_400_000
-"""A device gets notifications for so long after its last login: people on call are not logged in all night."""
+"""A device gets notifications for this long after its last login: people on call are not logged in all night."""
 PUSH_SERVICES: Final = re.compile(
     r"https://(fcm\.googleapis\.com|[a-z0-9-]+\.(push\.services\.mozilla|push\.apple|notify\.windows)\.com)/[!-~]{1,2000}"
 )
-"""Those of Chrome, Firefox, Safari and Edge. With any address, a user could make the UI call into its own network."""
+"""The push services of Chrome, Firefox, Safari and Edge. Allowing any address would permit SSRF through the web UI."""
 
 
 class Device(msgspec.Struct, frozen=True):

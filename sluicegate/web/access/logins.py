@@ -23,12 +23,12 @@ LINK_SEC_MAX: Final = 15 * 60
 """How long a one-time link is valid."""
 FAILURES_MAX: Final = 10
 FAILURE_WINDOW_SEC: Final = 60
-"""After this many failed logins in this many seconds, nobody can log in until some of them are older."""
+"""After this many failed logins in this many seconds, nobody can log in until some of them leave the window."""
 CODE_BYTES: Final = 24
 
 
 class Credentials(msgspec.Struct, frozen=True):
-    """The credentials of a login: one of the two."""
+    """The credentials of a login: either a token or the code of a one-time link."""
 
     token: str = ""
     code: str = ""
@@ -85,7 +85,7 @@ class Logins:
         return person_id
 
     def find_by_token(self, token: str, tokens: Mapping[str, str]) -> str | None:
-        """Return the owner of a token, or None. A wrong token takes as long as a right one."""
+        """Return the owner of a token, or None. The comparison takes constant time."""
         digest, owner = token_sha256(token), None
         for person, expected in tokens.items():
             if hmac.compare_digest(digest, expected):

@@ -1,7 +1,7 @@
 """Checks every HTTP request and adds security headers to every response.
 
-DNS rebinding fails at the Host header, a form on another site at the Origin header and the session's form token,
-injected text at the Content-Security-Policy.
+The Host check stops DNS rebinding. The Origin check and the session's form token stop CSRF. The
+Content-Security-Policy stops injected scripts.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ METADATA_TTL_SEC: Final = 60.0
 """How long the discovery document is cached, so that nobody can flood the provider through the login page."""
 CLOCK_SKEW_SEC_MAX: Final = 60
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-"""Only those with a public key: neither `none` nor HMAC."""
+"""Only public-key algorithms: neither `none` nor HMAC."""
 CHARS_MAX: Final = 255
 
 

@@ -1,4 +1,4 @@
-"""The index from which the web UI reads lists and figures: a SQLite file that is made from the journals in Kafka.
+"""The index from which the web UI reads lists and statistics: a SQLite file built from the journals in Kafka.
 
 ClickHouse does not serve these lists, because it may be down or busy with long queries.
 """

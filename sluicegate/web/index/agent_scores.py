@@ -1,7 +1,7 @@
 """An agent's levels, its score as the gate has written it, and its error rate as the audit report estimates it.
 
-Every function raises Unavailable if the index cannot be read. `tests/web/test_web_agent_scores.py` holds the figures
-against the real gate and the real report.
+Every function raises Unavailable if the index cannot be read. `tests/web/test_web_agent_scores.py` compares the numbers
+with the real gate and the real report.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ WHERE agent IN (SELECT value FROM json_each(?)) AND change != 'requested' GROUP 
 
 
 class Level(msgspec.Struct, frozen=True):
-    """A level, and how far the gate had read the control commands when it last said so."""
+    """An autonomy level, and the gate's control offset when it last recorded that level."""
 
     level: int
     control_offset: int = -1
@@ -75,8 +75,8 @@ def load_levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) 
 def load_agent_score(
     index: Index, terms: AutonomyTerms, agent_id: str, domain: str, level: int, now_ms: int
 ) -> AgentScore:
-    """The score that the gate would weigh the agent's next job with."""
-    # One query, so that sums and slices are of the same moment.
+    """Load the score that the gate would use for the agent's next job."""
+    # One query, so that sums and slices are consistent.
     sql = """SELECT *, (SELECT json_group_array(json_array(start_us, successes, errors)) FROM agent_slices
     WHERE agent = :agent AND domain = :domain) AS slices FROM agent_scores WHERE agent = :agent AND domain = :domain"""
     rows = index.rows(sql, {"agent": agent_id, "domain": domain})

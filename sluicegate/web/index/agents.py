@@ -38,7 +38,7 @@ CREATE TABLE audit_samples (request_id PRIMARY KEY, agent, hour, probability) WI
 _Recorded = IncidentRecorded | BreachRecorded
 
 
-def _scored(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
+def _store_score(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
     if (score := event.score) is None:
         return
     key = (event.agent_id, score.domain)
@@ -69,7 +69,7 @@ def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
     db.execute("REPLACE INTO agent_topics VALUES (?,?,?,?,?,?)", row)
 
 
-def _recorded(db: sqlite3.Connection, event: _Recorded) -> None:
+def _on_incident_or_breach(db: sqlite3.Connection, event: _Recorded) -> None:
     _count_problem(
         db, event, "breach" if isinstance(event, BreachRecorded) else "incident", str(event.seq), event.detail
     )
@@ -121,10 +121,10 @@ PROJECTION: Final = Projection(
     tables=_TABLES,
     folds={
         Decision: _on_decision,
-        Closed: _scored,
-        ScoreChanged: _scored,
-        IncidentRecorded: _recorded,
-        BreachRecorded: _recorded,
+        Closed: _store_score,
+        ScoreChanged: _store_score,
+        IncidentRecorded: _on_incident_or_breach,
+        BreachRecorded: _on_incident_or_breach,
         Refused: _on_refused,
         Held: _on_held,
         LevelChanged: _on_level_changed,

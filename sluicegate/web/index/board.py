@@ -1,7 +1,7 @@
-"""The figures of the board over time. Every function raises Unavailable if the index cannot be read.
+"""The board's metrics over time. Every function raises Unavailable if the index cannot be read.
 
-A point and the list behind it use the same condition. They count ranges of covering indexes instead of sums by hour,
-so they are exact in every time zone, also in one that is half an hour off.
+A chart point and its list of requests use the same condition. They count ranges of covering indexes instead of
+sums by hour, so they are exact in every time zone, even one with a half-hour offset.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _PAIRS: Final = "(SELECT json_extract(value, '$[0]') AS {}, json_extract(value, 
 _SPANS: Final = _PAIRS.format("since", "until", "spans")
 _HIDDEN_JOBS: Final = _PAIRS.format("agent", "job_id", "jobs")
 _NOT_HIDDEN: Final = "({} < :hidden_from OR request_id NOT IN (SELECT value FROM json_each(:hidden)))"
-"""Hidden requests are recent, so comparing a time spares most rows the look-up."""
+"""Hidden requests are recent, so a time comparison skips the look-up for most rows."""
 _OPENED: Final = "opened_ms >= since AND opened_ms < until"
 _ENDED: Final = "ended_ms >= since AND ended_ms < until"
 _HAS_OUTCOME: Final = "outcome IN ('approved', 'denied', 'expired', 'withdrawn')"
@@ -84,7 +84,11 @@ class BoardQueries:
         return [count - sum(since <= at_ms < until for at_ms in hidden) for count, (since, until) in spans]
 
     def count_requests(self, metric: str, subject: str = "") -> list[int]:
-        """Count per span: `open` at its end, `new`, `decided`, `quarantined`, `ended` as, or `reviewed` by."""
+        """Count the requests in each span.
+
+        ``metric`` is `open` (at the span's end), `new`, `decided`, `quarantined`, `ended` (with the outcome
+        ``subject``) or `reviewed` (by the person ``subject``).
+        """
         if metric == "open":
             return self._count_open()
         if metric == "reviewed":

@@ -1,10 +1,10 @@
 """Jobs, their approval requests and their verdicts, as tables of the index.
 
-Requests and verdicts are copied from their events, and nothing is worked out about them; what is open, claimed or
+Requests and verdicts are copied from their events, and nothing is derived from them; what is open, claimed or
 escalated is in `streams/views/requests.py`.
 
 Each submission has a row. Its state is that of `streams/views/jobs.py`; the web UI may not read `job.results`.
-The journals of gate and desk are read side by side, so each side brings the row up to date with the other (`_JOIN`).
+The journals of gate and desk are read independently, so an event from either one joins in the other's data (`_JOIN`).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from sluicegate.web.index.store import Projection
 
 MESSAGE_CHARS_MAX: Final = 500
 UNREADABLE: Final = sys.float_info.max
-"""The `amount_rank` of a job that should have an amount but has none: it may be any. Other jobs have its negative."""
+"""The `amount_rank` of a job whose amount is unreadable and so may be any size. Jobs without one get its negative."""
 _TABLES: Final = f"""
 CREATE TABLE jobs(
     id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
@@ -121,7 +121,7 @@ def _classify_basis(event: Decision) -> str:
     return "observe" if event.observed and event.observed.decision in ("REQUIRE_APPROVAL", "DENY") else "policy"
 
 
-def _decided(db: Connection, event: Decision) -> None:
+def _on_decision(db: Connection, event: Decision) -> None:
     facts = {fact.name: fact.value for fact in event.facts}
     rank = facts.get("amount_usd", -UNREADABLE)
     job = _apply(db, event)
@@ -145,30 +145,30 @@ def _decided(db: Connection, event: Decision) -> None:
         _join(db, event.agent_id, event.job_id)
 
 
-def _held(db: Connection, event: Held) -> None:
+def _on_held(db: Connection, event: Held) -> None:
     job = _apply(db, event)
     db.execute(
         "UPDATE jobs SET held_ms = coalesce(held_ms, ?), held_by = ? WHERE id = ?", (event.at_ms, event.scope, job)
     )
 
 
-def _granted(db: Connection, event: Granted) -> None:
+def _on_granted(db: Connection, event: Granted) -> None:
     terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id}
     db.execute(_GRANTED, {"job": _apply(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
 
 
-def _closed(db: Connection, event: Closed) -> None:
+def _on_closed(db: Connection, event: Closed) -> None:
     db.execute(_ENDED, (event.at_ms, event.by, event.reason, _apply(db, event)))
     _join(db, event.agent_id, event.job_id)
 
 
-def _reopened(db: Connection, event: Reopened) -> None:
+def _on_reopened(db: Connection, event: Reopened) -> None:
     db.execute(_ENDED, (None, None, None, _apply(db, event)))
 
 
-def _refused(db: Connection, event: Refused) -> None:
-    """Anybody can cause a refusal under an agent's name, so only signed ones count. None changes a known job."""
+def _on_refused(db: Connection, event: Refused) -> None:
+    """Anybody can cause a refusal under an agent's name, so only signed ones count. A known job is never changed."""
     if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= NAME_CHARS_MAX:
         reason = event.message[:MESSAGE_CHARS_MAX]
         db.execute(
@@ -179,8 +179,8 @@ def _refused(db: Connection, event: Refused) -> None:
         )
 
 
-def _opened(db: Connection, event: RequestOpened) -> None:
-    # An id that the desk has forgotten names a new request. The earlier one still counts in the board's charts.
+def _on_request_opened(db: Connection, event: RequestOpened) -> None:
+    # The desk may reuse an expired id for a new request. The earlier one still counts in the board's charts.
     earlier = "SELECT request_id || '@' || opened_ms FROM requests WHERE request_id = ? AND ended_ms IS NOT NULL"
     for (earlier_id,) in db.execute(earlier, (event.request_id,)).fetchall():
         db.execute("UPDATE requests SET request_id = ? WHERE request_id = ?", (earlier_id, event.request_id))
@@ -203,7 +203,7 @@ def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
         db.execute(_JOIN, job)
 
 
-def _resolved(db: Connection, event: Resolved) -> None:
+def _on_resolved(db: Connection, event: Resolved) -> None:
     db.execute(
         "UPDATE requests SET outcome = ?, ended_ms = ?, ended_by = ?, choice = ? WHERE request_id = ?",
         (event.outcome, event.at_ms, event.by, event.choice, event.request_id),
@@ -214,17 +214,17 @@ def _resolved(db: Connection, event: Resolved) -> None:
 PROJECTION: Final = Projection(
     _TABLES,
     {
-        Decision: _decided,
-        Held: _held,
+        Decision: _on_decision,
+        Held: _on_held,
         Compared: _apply,
         AttemptLost: _apply,
-        Reopened: _reopened,
-        Granted: _granted,
-        Closed: _closed,
-        Refused: _refused,
-        RequestOpened: _opened,
+        Reopened: _on_reopened,
+        Granted: _on_granted,
+        Closed: _on_closed,
+        Refused: _on_refused,
+        RequestOpened: _on_request_opened,
         VerdictAccepted: _on_verdict_accepted,
-        Resolved: _resolved,
+        Resolved: _on_resolved,
     },
     version=2,
 )

@@ -87,7 +87,7 @@ def query_rule_stats(
 def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
     held, denied = event.request_id is not None, event.decision == "DENY"
     if event.again_after and not (held or denied):
-        return  # a new policy only confirms an approval
+        return  # the job was judged again under a new policy, which only confirmed its approval
     day, enforced_rules = event.at_ms // DAY_MS, {f"{rule.layer}/{rule.id}" for rule in event.rules}
     for name in enforced_rules:
         db.execute(_COUNT_SQL, (name, day, held, not (held or denied), denied, 0, event.at_ms))

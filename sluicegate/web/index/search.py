@@ -75,7 +75,7 @@ class Job(msgspec.Struct, kw_only=True):
 
 
 class SearchResult(msgspec.Struct):
-    """One page of jobs. ``count`` includes later pages, up to `COUNTED_MAX` + 1. The next page is ``after`` that."""
+    """One page of jobs. ``count`` includes later pages, up to `COUNTED_MAX` + 1. ``after`` is the next cursor."""
 
     jobs: list[Job]
     count: int
@@ -123,7 +123,7 @@ def search_jobs(
     )
     for n, (term, first_row, mask) in enumerate(rarest_first):
         params.update({f"word{n}": term, f"before{n}": first_row - 1, f"marks{n}": mask})
-        # `instr` minds the case, as ids do, and is much faster than LIKE.
+        # `instr` is case-sensitive, like ids, and is much faster than LIKE.
         in_title = f"id > :before{n} AND substr(:marks{n}, id - :before{n}, 1) = x'01'" if 1 in mask else "0"
         where.append(f"({in_title} OR instr(job_id, :word{n}) OR instr(topic, :word{n}))")
     if hidden:

@@ -15,7 +15,7 @@ from sluicegate.streams.views.store import SqliteStore
 
 HOUR_MS: Final = 3_600_000
 SILENT_MS_MAX: Final = 15_000
-"""After so long without an answer from Kafka, pages say that it is down."""
+"""After this long without an answer from Kafka, pages say that it is down."""
 BEHIND_MS_MAX: Final = 30_000
 
 

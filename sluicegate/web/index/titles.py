@@ -16,12 +16,12 @@ from sluicegate.web.index.search import Job, RowMask
 from sluicegate.web.index.store import Index, Projection
 
 SEARCHED_MAX: Final = 250_000
-"""The titles of so many of the latest jobs can be searched."""
+"""How many of the latest jobs can be searched by title."""
 BATCH_ROWS: Final = 1_000
 
 
 def _on_titled(db: Connection, event: Decision | Held | Compared) -> None:
-    """Store a title that is new, or that a job has none any more. The new number tells `TitleIndex` to read it."""
+    """Store a job's new title, or its removal. The new row number tells `TitleIndex` to read it."""
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
     db.execute(
         """REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)
@@ -45,7 +45,7 @@ class TitleIndex:
         self._index, self._reader, self._clock = index, reader, clock
         self._lock = threading.Lock()
         self._search_texts: list[str] = []
-        """For each row of `jobs` from `_first_row` on."""
+        """The searchable title of each row of `jobs`, from `_first_row` on."""
         self._first_row = self._last_number = self._confirmed_ms = 0
         self._generation = (index.generation, "")
         self.keys_unavailable = False

@@ -84,18 +84,18 @@ def _filter_to_job(rows: Rows, agent: str, details: JobDetails | None) -> Rows:
             wanted_seq = details.job.submission_seq if details else None
             matches = row["agent_id"] == agent and wanted_seq in (None, body["submission_seq"])
             cause = body.get("cause", {})
-            links = (*_links(row), (cause.get("topic"), cause.get("partition"), cause.get("offset")))
+            links = (*_get_link_keys(row), (cause.get("topic"), cause.get("partition"), cause.get("offset")))
             is_own |= {link: matches or is_own.get(link, False) for link in links}
 
     def belongs_to_job(row: dict[str, Any]) -> bool:
-        known = (is_own[link] for link in _links(row) if link in is_own)
+        known = (is_own[link] for link in _get_link_keys(row) if link in is_own)
         return next(known, row["agent_id"] == agent and from_ms <= row["at_ms"] < to_ms)
 
     return [row for row in rows if belongs_to_job(row)]
 
 
-def _links(row: dict[str, Any]) -> list[object]:
-    """The place of a record, and the ids of its grant and its request."""
+def _get_link_keys(row: dict[str, Any]) -> list[object]:
+    """Return the position of a record, and the ids of its grant and its request."""
     ids = (row["body"].get("grant_id"), row["request_id"])
     return [(row["topic"], row["partition"], row["offset"]), *filter(None, ids)]
 

@@ -27,7 +27,7 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
     },
 }
 _OLD_STATES: Final = {"held": "paused", "granted": "queued"}
-"""Links of earlier versions name these states."""
+"""The former names of states, which links from earlier versions still use."""
 TEXT_PARAMS: Final = ("words", "agent", "topic", "rule", "reviewer")
 PARAM_NAMES: Final = (*TEXT_PARAMS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)

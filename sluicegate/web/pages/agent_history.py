@@ -1,4 +1,4 @@
-"""What has stopped an agent or changed what it may do: commands, changes of level, incidents and limits."""
+"""An agent's history: commands, changes of level, incidents and limits that have affected it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The board: current figures, charts over time, and the requests behind each point."""
+"""The board: current metrics, charts over time, and the requests behind each point."""
 
 from __future__ import annotations
 

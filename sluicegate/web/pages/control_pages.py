@@ -53,7 +53,7 @@ class AffectedWork(msgspec.Struct, frozen=True, kw_only=True):
     running: list[str]
     permitted: list[str]
     is_known: bool
-    """Whether ClickHouse could say what runs."""
+    """Whether the running jobs could be read from ClickHouse."""
 
 
 def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
@@ -112,7 +112,7 @@ def show_control(ctx: RequestContext, **context: Any) -> Response:
 
 
 def handle_command_form(ctx: RequestContext) -> Response:
-    """First show what it would affect; send it when the person confirms."""
+    """Preview what the command would affect, and send it once the user confirms."""
     fields = {name: ctx.form_field(name) for name in ("word", "scope", "reason")}
     try:
         body = _validate_command(ctx, from_builtins(fields, CommandBody))

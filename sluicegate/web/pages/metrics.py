@@ -1,4 +1,4 @@
-"""The figures on the board and on a person's own page, from the journal of the desk. Pure."""
+"""The metrics on the board and on a person's own page, from the journal of the desk. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from sluicegate.web.site.permissions import ActivePolicy
 
 SAMPLE_SIZE: Final = 50
 SAMPLE_WINDOW_MS: Final = 3_600_000
-"""Waits are measured over the last hour, or the last fifty if that is more, as oversight does."""
+"""Waits are measured over the last hour, or the last fifty requests if that is more, as oversight does."""
 CONFIDENCE: Final = Fraction(95, 100)
 
 

@@ -1,4 +1,4 @@
-"""Whole numbers from the query string, such as that of a page of a list."""
+"""Parses integers from the query string, such as a page number."""
 
 from __future__ import annotations
 

@@ -93,7 +93,7 @@ def show_my_work(ctx: RequestContext) -> Response:
 
 
 def collect_board_metrics(ctx: RequestContext) -> dict[str, Any]:
-    """Collect the current figures of the board."""
+    """Collect the current metrics of the board."""
     requests = ctx.app_state.desk.requests()
     closed = ctx.app_state.desk.closed(count_max=CLOSED_REQUESTS_MAX)
     reviewer_loads = compute_loads(ctx.app_state.desk.records(), requests, ctx.policy)

@@ -44,7 +44,7 @@ _JOB_ROWS_SQL: Final = """SELECT (SELECT max(jobs.id) FROM jobs WHERE agent = js
 JOBS_MAX: Final = 10
 REASON_CHARS_MAX: Final = 1_000
 NOTICE_CHARS_MAX: Final = 700
-"""A notice travels in a cookie."""
+"""The limit is low because a notice is stored in a cookie."""
 
 
 def draft(ctx: RequestContext, **context: Any) -> Response:
@@ -79,7 +79,7 @@ def _preview_change(
 ) -> tuple[PolicyChange | None, tuple[Fault, ...]]:
     try:
         return ctx.app_state.publishing.preview_change(ctx.me.id, bundle), warnings
-    except PolicyFaults as error:  # with the keys of this host, two people have the same one
+    except PolicyFaults as error:  # after adding this host's keys, two people share a key
         return None, error.faults
 
 
@@ -106,10 +106,8 @@ def _build_comparison_context(ctx: RequestContext, change: PolicyChange, impact:
     )
     pairs = [(old.get(key), new.get(key)) for key in {**new, **old} if old.get(key) != new.get(key)]
     context: dict[str, Any] = {}
-    if ctx.form_field("shown") not in (
-        "",
-        change.fingerprint,
-    ):  # a button of the report must not swap what is signed unnoticed
+    # The report's buttons reload the page, so warn if the change to be signed is no longer the same.
+    if ctx.form_field("shown") not in ("", change.fingerprint):
         context["notice"] = Notice(_("This is not the change that you saw before. Read it again."), "bad")
     return context | {
         "pairs": pairs[:RULES_MAX],
@@ -152,7 +150,7 @@ def publish(ctx: RequestContext) -> Response:
         result = ctx.app_state.publishing.publish(ctx.me.id, bundle, ctx.form_field("shown"), _read_reason(ctx))
     except SluicegateError as error:
         return draft(ctx, **_build_error_context(error))
-    # It is published, whatever becomes of the draft.
+    # The policy is already published, even if the draft cannot be saved.
     with suppress(Unavailable), edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as current_draft:
         if current_draft.edits == user_draft.edits:
             current_draft.reset()

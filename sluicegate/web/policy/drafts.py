@@ -24,7 +24,7 @@ _WRITE_LOCK: Final = threading.Lock()
 
 
 class Edit(msgspec.Struct, frozen=True):
-    """A file's new text, or None to remove it. ``base`` is `hash_active_file` the file when its editing began."""
+    """A file's new text, or None to remove it. ``base`` is the file's `hash_active_file` when editing began."""
 
     text: str | None
     base: str

@@ -71,7 +71,7 @@ def show_editor(ctx: RequestContext) -> Response:
     if name and name not in texts:
         raise HttpError(HTTPStatus.NOT_FOUND, _("your draft has no such file; choose one at `/policy/draft`"))
     text = texts.get(name, NEW_FILE_TEXT)
-    if len(quote_plus(text.replace("\n", "\r\n"))) > BODY_BYTES_MAX * 3 // 4:  # it could not be sent back
+    if len(quote_plus(text.replace("\n", "\r\n"))) > BODY_BYTES_MAX * 3 // 4:  # the form would be too large to submit
         return ctx.redirect(
             DRAFT_PATH, Notice(_("This file is too large to edit here. Download it, and upload it."), "bad")
         )

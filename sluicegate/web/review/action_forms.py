@@ -70,7 +70,7 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     opened_ms = ctx.form_field("opened_ms")
     if entry.state == "waiting" and request_page.NUMBER.fullmatch(opened_ms):
         request_page.record_view_time(ctx, [request.request_id], max(0, ctx.now_ms - int(opened_ms)))
-    # To the queue, not to the next request, where a second click would land on Approve.
+    # Redirect to the queue, not to the next request, where a second click would land on Approve.
     return ctx.redirect(f"/{build_filter_query(ctx)}")
 
 

@@ -147,7 +147,7 @@ def handle_batch_form(ctx: RequestContext) -> Response:
         _enqueue_batch(ctx, BatchBody("approve" if action == "approve" else "deny", request_ids, reason), receipt)
     except BadInput as error:
         return _render_batch(ctx, [*receipt.ids, *request_ids], reason, ui_text.to_sentence(str(error)))
-    if receipt.ids:  # they shared one screen, so they share its time
+    if receipt.ids:  # they were shown on one page, so its viewing time is split between them
         request_page.record_view_time(ctx, receipt.ids, max(0, ctx.now_ms - receipt.at_ms) // len(receipt.ids))
     return ctx.redirect(f"/{queue_page.build_filter_query(ctx)}")
 

@@ -30,7 +30,7 @@ UNDO_MS: Final = 10_000
 REMAINING_MS_MIN: Final = 30_000
 """With less time to the deadline a decision is sent at once, so that waiting cannot make it late."""
 RETENTION_MS: Final = {"done": 20_000, "undone": 12 * 3_600_000}
-"""How long a decision is kept by its state. An undone one fills its form again."""
+"""How long a decision is kept, by state. An undone one is used to prefill its form."""
 FAILED_RETENTION_MS: Final = 7 * 86_400_000
 POLL_SEC: Final = 0.1
 CLOSE_SEC_MAX: Final = 3.0
@@ -41,7 +41,7 @@ REASON_CHARS_MAX: Final = 10_000
 def enqueue_decision(
     ctx: RequestContext, requests: Sequence[Request], action_name: str, form_values: dict[str, Any], send: SendVerdicts
 ) -> OutboxEntry:
-    """Put a decision into the outbox; send it now if it is urgent. Raises BadInput or Unavailable before either."""
+    """Put a decision into the outbox; send it now if it is urgent. Raises BadInput or Unavailable before doing so."""
     app_state, me = ctx.app_state, ctx.me.id
     if len(form_values.get("reason", "")) > REASON_CHARS_MAX:
         raise BadInput(_("a reason has at most {most} characters; shorten it", most=REASON_CHARS_MAX))
@@ -149,7 +149,7 @@ class OutboxSender:
         thread.start()
 
     def close(self) -> None:
-        """Send what still waits, and end."""
+        """Send the pending decisions, and stop the thread."""
         self._stop.set()
         self._thread.join()
         for entry in self._app_state.outbox.list_entries():

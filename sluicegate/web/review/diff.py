@@ -10,7 +10,7 @@ from typing import Final, Literal
 import msgspec
 
 STEPS_MAX: Final = 200_000
-"""Comparing can take cubic time. After so many steps, the rest counts as changed."""
+"""Comparing can take cubic time. After this many steps, the rest counts as changed."""
 CONTEXT_LINES: Final = 2
 LineStatus = Literal["same", "new", "gone"]
 
@@ -22,7 +22,7 @@ class DiffLine(msgspec.Struct, frozen=True, gc=False):
     text: str
     number: int
     changed: tuple[int, int] | None = None
-    """From where to where it differs from the line that it replaces."""
+    """The range of characters in which it differs from the line that it replaces."""
 
 
 class BoundedDiffer(SequenceMatcher[str]):

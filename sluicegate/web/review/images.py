@@ -1,4 +1,4 @@
-"""Images inside a payload: PNG and JPEG as base64, nothing that moves, runs or loads from elsewhere. Pure.
+"""Images inside a payload: only base64 PNG and JPEG, so no animation, scripts or external content. Pure.
 
 Only headers and chunk structure are read here. The server never decodes an agent's pixel data.
 """

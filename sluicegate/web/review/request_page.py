@@ -42,7 +42,7 @@ class SimilarRequests(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def get_user_keys(ctx: RequestContext) -> Any:
-    """Return the keys that open sealed texts for this user; None for users without a key, such as auditors."""
+    """Return the keys that decrypt texts for this user; None for users without a key, such as auditors."""
     try:
         return ctx.app_state.reviewer_for(ctx.me.id).keys if ctx.me.may("decide") else None
     except BadInput:

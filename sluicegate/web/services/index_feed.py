@@ -83,7 +83,7 @@ class IndexSink:
         if self._index.damaged:
             raise Unavailable(f"`{self._index.path}` is damaged; it is made again")
         if now_ms >= self._expire_at_ms and not delete_expired(self._index, now_ms - self._retention_ms):
-            # While the index is made from an old log, rows come that have expired already.
+            # While the index is rebuilt from an old log, new rows may already be expired.
             self._expire_at_ms = now_ms + (10_000 if self._index.progress.catching_up else EXPIRE_EVERY_MS)
 
     def close(self) -> None:

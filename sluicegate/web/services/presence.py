@@ -27,7 +27,7 @@ def find_missing_services(settings: Settings) -> tuple[str, ...]:
 
 
 class PresenceMonitor:
-    """Caches the result of `missing`. It is refreshed in the background, and only on demand."""
+    """Caches the result of `find_missing_services`. It is refreshed in the background, and only on demand."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings

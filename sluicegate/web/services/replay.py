@@ -1,4 +1,4 @@
-"""`policy impact --since 30d` within limits, as a process: a policy's documents in, the report out, both as JSON."""
+"""Runs a bounded `policy impact --since 30d` as a process. It reads policy documents and prints the report, as JSON."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def build_report(
 ) -> dict[str, Any]:
     """Report on the last 30 days, with `cut` if less was read. Raises Unavailable, and as `read_log`.
 
-    Of a longer log than ``records_max`` only the newest part is read. Its first half is not counted: from that, the
-    sums and first times of each agent are learned.
+    If the log has more than ``records_max`` records, only the newest part is read. Its first half is not counted: it
+    only warms up each agent's sums and first-seen times.
     """
     partitions = [
         (topic, number)

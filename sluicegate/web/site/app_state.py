@@ -51,7 +51,7 @@ class DeskReader(Protocol):
 
 
 class SlackClickHandler(Protocol):
-    """Handles clicks on Slack messages: `sluicegate.web.create_slack_actions.SlackActions`."""
+    """Handles clicks on Slack messages: `sluicegate.web.slack_actions.SlackActions`."""
 
     def handle(self, headers: Mapping[str, str], body: bytes) -> Reply: ...
 

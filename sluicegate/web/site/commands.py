@@ -46,11 +46,11 @@ class CommandHistory:
                 self._commands.appendleft(accepted)
 
     def dump(self) -> bytes:
-        """All of them, for the checkpoint of the control state."""
+        """Serialise all commands, for the checkpoint of the control state."""
         return msgspec.msgpack.encode(self.list_latest())
 
     def restore(self, content: bytes) -> None:
-        """Go on from a `dump`. Raises msgspec.DecodeError."""
+        """Restore the commands from a `dump`. Raises msgspec.DecodeError."""
         commands = msgspec.msgpack.decode(content, type=list[AcceptedCommand])
         with self._lock:
             self._commands = deque(commands, maxlen=HISTORY_MAX)

@@ -1,4 +1,4 @@
-"""Decisions that the web UI holds back so that they can be undone, and what became of them."""
+"""Decisions that the web UI holds back so that they can be undone, and their outcomes."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ class Outbox:
             self.version += 1
             try:
                 self._write(entry)
-            except OSError as error:  # a full disk must not stop an undo, and the old file is no longer true
+            except OSError as error:  # a full disk must not stop an undo, and the old file is now stale
                 log.warning("cannot save what became of decision `%s`: %s", entry.id, error)
                 self._delete(entry.id)
 
@@ -129,13 +129,13 @@ class Outbox:
             (self._folder / f"{decision_id}.json").unlink()
 
     def _write(self, entry: OutboxEntry) -> None:
-        # Edits are parts of a payload, which is never stored unencrypted. Their paths say that there were some.
+        # Edits are parts of a payload, which is never stored unencrypted. Only their paths are kept.
         edits = dict.fromkeys(entry.given.get("edits", ()), "")
         save_json(self._folder / f"{entry.id}.json", replace(entry, given={**entry.given, "edits": edits}))
 
 
 def _recover_after_restart(entry: OutboxEntry) -> OutboxEntry:
-    """Adjust the state after a restart. What was waiting could not be undone, so it is normally not sent."""
+    """Adjust the state after a restart. Undo was unavailable meanwhile, so a waiting decision is normally not sent."""
     if entry.state == "sending":
         return replace(entry, state="unconfirmed")
     return replace(entry, state="interrupted") if entry.state == "waiting" and not entry.survives else entry

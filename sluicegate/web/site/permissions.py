@@ -15,7 +15,7 @@ from sluicegate.policies.snapshot.load import Bundle, parse_documents
 from sluicegate.web.site.language import N_
 
 Right = Literal["read", "decide", "lead", "oversee", "operate"]
-"""`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's figures."""
+"""`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's statistics."""
 OPERATOR: Final = "operator"
 MISSING_RIGHT_MESSAGES: Final[Mapping[Right, str]] = {
     "read": N_("you need a key or the role `auditor` in `reviewers.yaml`"),
@@ -50,7 +50,7 @@ class ActivePolicy:
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
         self.web_entry: PageEntry | None = None
-        """What this web UI may do if it is enrolled. One that is not signs with people's own keys."""
+        """What this web UI may do if it is enrolled. If it is not, it signs with people's own keys."""
         self.tokens: Mapping[str, str] = {
             person.id: person.login_sha256 for person in self.bundle.reviewers.people if person.login_sha256
         }

@@ -76,7 +76,9 @@ class RequestContext:
         self.app_state, self.request, self.body = app_state, request, body
         self.now_ms = app_state.clock()
         self.policy = app_state.policy()
-        port = request.url.port  # browsers send cookies to every port of a host: the name keeps two web UIs apart
+        port = (
+            request.url.port
+        )  # browsers send cookies to every port of a host: the port in the name separates two web UIs
         self.cookie_names = {
             name: f"{name}_{port}" if port else name for name in (SESSION_COOKIE, NOTICE_COOKIE, LOGIN_COOKIE)
         }
@@ -170,7 +172,7 @@ class RequestContext:
             raise HttpError(HTTPStatus.UNPROCESSABLE_ENTITY, f"the JSON body is invalid: {error}") from None
 
     def require_right(self, right: Right | None) -> None:
-        """Raise Refusal without this right or a valid form token; Unavailable if the OIDC provider is down."""
+        """Raise HttpError without this right or a valid form token; Unavailable if the OIDC provider is down."""
         if right is None:
             return
         if self.person is None:
@@ -205,7 +207,7 @@ class RequestContext:
             **context,
         )
         response = HTMLResponse(html, status)
-        if self.request.method == "POST":  # the address of a form is no page to reload or to go back to
+        if self.request.method == "POST":  # a form's URL cannot be reloaded or linked back to
             response.headers["hx-push-url"] = "false"
         if self.notice is not None:
             response.delete_cookie(self.cookie_names[NOTICE_COOKIE], path="/")

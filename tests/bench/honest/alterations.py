@@ -35,7 +35,7 @@ TOPIC: Final = "job.files.read"
 AUDIENCE: Final = parse_audience(yaml.safe_load(render_server_action("files"))[0].get("audience"))
 
 LinesByFile = Mapping[str, set[int]]
-"""Numbers of lines, from 1, by the name of their file."""
+"""Line numbers, starting at 1, by file name."""
 
 
 @cache
@@ -49,7 +49,7 @@ def _review(document: Any) -> Review:
 
 
 def measure(bench_results: BenchResults, *, full: bool) -> None:
-    """The speed on large outputs; if ``full``, with 20 MB, and all sets of files, which are downloaded once."""
+    """Measure review speed on large outputs. ``full`` uses 20 MB and adds all file sets, which are downloaded once."""
     size = 20_000_000 if full else 20_000
     for kind, make in LARGE.items():
         _measure_speed(bench_results, kind, make(size), size)

@@ -143,7 +143,7 @@ def fetch(client: str, package: str) -> Path:
 
 
 def read_files(set_name: str, per_package: int) -> Iterator[tuple[str, str]]:
-    """Name and text of up to so many files of each package, drawn by the hash of their names. Tests are among them."""
+    """Name and text of ``per_package`` files at most of each package, sampled by name hash, tests included."""
     for client, packages in PACKAGES[set_name].items():
         for package in packages:
             folder = fetch(client, package)

@@ -28,7 +28,7 @@ OUTCOME_WEIGHTS: Final = {
     "expired": 2,
     "timeout": 1,
 }
-"""How many of 100 jobs end how. `denied` is by policy, `rejected` by a person; a `timeout` approves."""
+"""Outcomes per 100 jobs. `denied` is by policy, `rejected` by a person; a `timeout` approves."""
 REQUEST_OUTCOMES: Final = ("approved", "rejected", "expired", "timeout", "waiting")
 RULES_BY_TOPIC: Final = {
     "job.support.refund": ("support-routine/pass-routine-refunds", "support-routine/hold-large-refunds"),
@@ -83,7 +83,7 @@ class History:
         waited_ms: int = 40_000,
         title: str = "",
     ) -> list[e.Event]:
-        """The events of a job with one of `OUTCOME_WEIGHTS`, or `waiting`. By default it came a minute ago.
+        """The events of a job with one of `OUTCOME_WEIGHTS`, or `waiting`. By default it arrived a minute ago.
 
         In ``title``, text that the agent wrote is enclosed in `|`.
         """

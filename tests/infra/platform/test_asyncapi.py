@@ -17,8 +17,10 @@ from sluicegate.streams.contract.topics import TOPICS
 OFFICIAL = ROOT / "tests/node/node_modules/@asyncapi/specs/schemas/3.0.0-without-$id.json"
 
 
-def test_the_document_is_valid_and_whole(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every topic and event is in it, every reference leads somewhere, and the schema looks into Avro and bindings."""
+def test_the_document_is_valid_and_complete(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has every topic and event, and every reference resolves. The schema also validates Avro and bindings."""
     monkeypatch.setenv("SLUICEGATE_TENANT", "acme")
     document = Cli(capsys)("kafka", "asyncapi", "--json").json()
     assert yaml.safe_load(Cli(capsys)("kafka", "asyncapi").out) == document

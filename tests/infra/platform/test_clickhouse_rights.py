@@ -41,7 +41,7 @@ NEVER = (
 
 @contextmanager
 def server(folder: Path, role: str = "") -> Iterator[str]:
-    """The DSN of an engine on this folder, where everybody has this role, or else all rights."""
+    """Start an engine on this folder and yield its DSN. Every user has `role`, or all rights if that is empty."""
     plan = folder / "plan.sql"
     plan.write_text("\n".join(plan_server(Settings(clickhouse_dsn="http://a:b@host"), "00")))
     words = [ROOT / "tests/support/fake_clickhouse_server.py", folder, "127.0.0.1:0", plan if role else "", role]
@@ -56,7 +56,7 @@ def server(folder: Path, role: str = "") -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The data of a server with another tenant, on which the projector has worked with no more than its role."""
+    """The data folder of a server with two tenants. The projector wrote one of them using only its own role."""
     folder = tmp_path_factory.mktemp("server")
     with server(folder) as dsn, closing(AuditStore(dsn, "sluicegate_other")) as other:
         other.prepare(build_ddl(other.database)[:2])
@@ -94,8 +94,8 @@ def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
                 client.command(sql)
 
 
-def test_the_projector_does_not_go_on_from_a_replica_that_is_cut_off(tmp_path: Path) -> None:
-    """What the replica lacks would be written twice."""
+def test_the_projector_does_not_resume_from_a_disconnected_replica(tmp_path: Path) -> None:
+    """The rows that the replica lacks would be written twice."""
     with server(tmp_path) as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
         audit_store.prepare([build_ddl(audit_store.database)[0], *build_ddl(audit_store.database, replicated=True)[1:]])
         kinds = {engine.partition("(")[0] for engine in audit_store._read_engines().values() if engine}

@@ -39,7 +39,10 @@ def full() -> Objects:
 
 
 def kubeconform(objects: Objects, folder: Path) -> dict[str, Any]:
-    """Its report, by schemas that are made from Kubernetes's OpenAPI file and allow no unknown field."""
+    """Run kubeconform and return its report.
+
+    The schemas come from Kubernetes's OpenAPI file and allow no unknown field.
+    """
     definitions = json.loads((TOOLS / "kubernetes.json").read_text())["definitions"]
     for definition in definitions.values():
         if "properties" in definition:
@@ -65,7 +68,10 @@ def test_the_chart_makes_valid_objects(full: Objects, tmp_path: Path) -> None:
 
 
 def settings_of(environment: dict[str, str]) -> Settings:
-    """What a process makes of these variables. It would ignore a misspelt one, so that fails here."""
+    """The settings that a process reads from these variables.
+
+    A misspelt variable, which it would ignore, fails here.
+    """
     given = {name: value for name, value in environment.items() if name != CONFIG_VARIABLE}
     assert {name.removeprefix(PREFIX).lower() for name in given} <= set(Settings.model_fields)
     with patch.dict(os.environ, given, clear=True):
@@ -73,8 +79,8 @@ def settings_of(environment: dict[str, str]) -> Settings:
 
 
 @pytest.mark.parametrize("role", SERVICES)
-def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objects) -> None:
-    """Command and variables are ours; probes, Services and URLs lead to the ports of the settings."""
+def test_a_pod_runs_its_role_on_the_configured_ports(role: str, full: Objects) -> None:
+    """The command and variables are valid. Probes, Services and URLs use the ports of the settings."""
     actual, services = specs(full, "StatefulSet")[role], specs(full, "Service")
     (_, verb, *words), environment = first_pod(actual)
     asked = build_command_tree().commands[verb].make_context(verb, words).params
@@ -94,7 +100,7 @@ def test_a_pod_runs_its_role_where_the_others_look_for_it(role: str, full: Objec
 
 
 def test_a_pod_has_no_privileges_and_only_its_own_secrets(full: Objects) -> None:
-    """And Kubernetes adds nothing that would stop it: no variables of Services, no group rights on the key store."""
+    """Kubernetes also adds nothing that would break the pod: no Service variables, no group rights on the key store."""
     secrets = []
     for spec in specs(full, "StatefulSet").values():
         pod = spec["template"]["spec"]
@@ -107,8 +113,8 @@ def test_a_pod_has_no_privileges_and_only_its_own_secrets(full: Objects) -> None
     assert len({secret["secretName"] for secret in secrets}) == len(secrets)
 
 
-def test_state_outlives_pods_and_replicas_go_one_at_a_time() -> None:
-    """By default. A role with no replicas is left out, and nobody is sent to it."""
+def test_state_outlives_pods_and_replicas_are_evicted_one_at_a_time() -> None:
+    """That is the default. A role with no replicas is left out, and no URL points to it."""
     objects = render_chart(roles={"projector": {"replicas": 0}}, podMonitor={"enabled": True})
     sets = specs(objects, "StatefulSet")
     kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
@@ -141,7 +147,7 @@ def test_values_that_would_do_harm_are_refused(values: dict[str, Any], named: st
 
 
 def test_the_compose_file_gives_each_process_its_own_volume() -> None:
-    """Its variables are settings, its ports are for this machine, and its Kafka is the one that we test with."""
+    """Its variables are valid settings, its ports bind to 127.0.0.1, and it uses the Kafka version of the tests."""
     printed = subprocess.check_output([*COMPOSE, "config", "--format=json"], env={"HOME": "/nowhere"}, timeout=120)
     services = json.loads(printed)["services"]
     assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"

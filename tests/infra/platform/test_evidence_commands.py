@@ -20,8 +20,8 @@ def run_in_shell(folder: Path, command: str) -> str:
     ).stdout.strip()
 
 
-def test_each_command_of_the_explanation_is_true(evidence: Path) -> None:
-    """Run as it stands there, it prints what the page says: hashes, the policy's digest, the reviewer's signature."""
+def test_each_command_of_the_explanation_prints_what_the_page_shows(evidence: Path) -> None:
+    """The commands run unchanged. They check hashes, the policy's digest and the reviewer's signature."""
     checks = [
         (html.unescape(command), html.unescape(reply)) for command, reply in CHECK.findall(read_explanation(evidence))
     ]

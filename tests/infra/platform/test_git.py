@@ -10,7 +10,7 @@ from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import read_git_state
 
 
-def test_git_state_says_commit_and_dirt(tmp_path: Path) -> None:
+def test_git_state_reports_the_commit_and_uncommitted_changes(tmp_path: Path) -> None:
     """A snapshot names the commit it is from, and whether the files differ from it."""
     folder = shutil.copytree(get_built_in_folder(), tmp_path / "policies")
     git = ["git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@example.org"]

@@ -21,7 +21,7 @@ def lint(workflow: Path) -> str:
 
 
 def test_actionlint_accepts_the_workflow(tmp_path: Path) -> None:
-    """And it would find a wrong name in it."""
+    """A copy with a misspelt name shows that the check can fail."""
     assert lint(WORKFLOW) == ""
     (tmp_path / "ci.yml").write_text(WORKFLOW.read_text().replace("matrix.python", "matrix.pithon"))
     assert "pithon" in lint(tmp_path / "ci.yml")

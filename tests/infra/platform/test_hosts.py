@@ -11,8 +11,8 @@ from sluicegate.infra.jars import ensure_kafka_jars
 
 
 def test_four_hosts_by_the_guide(tmp_path: Path) -> None:
-    """With one file for each role, jobs pass api, gate, page and worker; a revocation holds; `verify` is clean."""
-    ensure_kafka_jars()  # the namespaces have no way out
+    """With one file for each role, jobs pass API, gate, web UI and worker; revoking works; `verify` is clean."""
+    ensure_kafka_jars()  # the namespaces have no network access
     apart = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"] + ["-r"] * (os.geteuid() != 0)
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"

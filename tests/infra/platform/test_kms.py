@@ -109,7 +109,7 @@ def test_a_store_under_a_kms_is_useless_without_it(
 
 
 def test_a_start_moves_the_store_to_the_newest_key(vault: Any, store: KeyStore, tmp_path: Path) -> None:
-    """Once the old version is retired, older backups open no more."""
+    """Once the old key version is retired, older backups cannot be decrypted."""
     store.wrap("vault:transit/rotated")
     key, old = store.leaf(JOB.text), store.copy()
     vault.secrets.transit.rotate_key("rotated")
@@ -123,7 +123,7 @@ def test_a_start_moves_the_store_to_the_newest_key(vault: Any, store: KeyStore, 
 def test_a_store_moves_to_another_kms(
     names: dict[str, str], store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Then the first one is not needed."""
+    """Afterwards the first KMS is not needed."""
     key = store.leaf(JOB.text)
     for kind in ("vault", "aws"):
         store.wrap(names[kind])

@@ -44,14 +44,14 @@ class Company(NamedTuple):
     host: dict[str, str]
 
     def open(self, url: str) -> Page:
-        """A new browser at an address."""
+        """Open a URL in a new browser page."""
         page = self.chromium.new_page(ignore_https_errors=True, viewport={"width": 1100, "height": 700})
         page.set_default_timeout(WAIT_SEC * 1000)
         page.goto(url)
         return page
 
     def log_in(self, user: str, path: str = "/") -> Page:
-        """A new browser that has been to Keycloak and back."""
+        """Log in through Keycloak in a new browser page."""
         page = self.open(self.url + path)
         picture(page, "login")
         page.get_by_role("link", name="company account").click()
@@ -62,7 +62,7 @@ class Company(NamedTuple):
         return page
 
     def ask(self, job_id: str) -> str:
-        """The path of a new request of Rosa's agent."""
+        """Submit a job as Rosa's agent and return the path of its approval request."""
         with Agent(self.tenant.settings(), "deployer") as agent:
             judged = agent.submit("job.deploy.web", {"service": job_id, "version": "2"}, job_id=job_id).decision()
         assert isinstance(judged, Judged)
@@ -97,7 +97,7 @@ def run(environment: dict[str, str], *args: str) -> str:
     return done.stdout
 
 
-def as_in_the_guide(policies: Path, issuer: str) -> None:
+def configure_as_in_the_guide(policies: Path, issuer: str) -> None:
     guide = yaml.safe_load((ROOT / "docs" / "login.md").read_text().split("```yaml\n")[2].partition("```")[0])
     guide["oidc"] |= {"issuer": issuer, "recheck_sec": 1}
     for person in guide["people"]:
@@ -131,7 +131,7 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
         keycloak = stack.enter_context(starting_keycloak(folder, cert, key))
         port = free_port_on(KEYS_HOST)
         (folder / "sluicegate.yaml").write_text(f"keys_host: {KEYS_HOST}\nkeys_port: {port}\n")
-        up = running_up(broker, kafka_dir, folder, "login", lambda at: as_in_the_guide(at, keycloak.issuer))
+        up = running_up(broker, kafka_dir, folder, "login", lambda at: configure_as_in_the_guide(at, keycloak.issuer))
         tenant = stack.enter_context(up)
         for name, content in ((OIDC_SECRET, SECRET.encode()), (OIDC_CA, cert.read_bytes())):
             write_private(get_keys_dir(tenant.settings()) / name, content)
@@ -149,8 +149,8 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
         yield Company(tenant, keycloak, chromium, url, host)
 
 
-def test_a_group_lets_somebody_review_until_they_are_taken_out(company: Company, tmp_path: Path) -> None:
-    """No policy changes for that. The evidence says who signed, and `verify` agrees."""
+def test_a_group_member_can_review_until_removed_from_the_group(company: Company, tmp_path: Path) -> None:
+    """This needs no policy change. The evidence says who signed, and `verify` agrees."""
     request, membership = company.ask("by-noor"), "/acme/users/id-of-noor/groups/reviewers"
     page = company.log_in("noor")
     assert "no group that may review" in page.get_by_role("alert").inner_text()
@@ -172,8 +172,8 @@ def test_a_group_lets_somebody_review_until_they_are_taken_out(company: Company,
     run(company.tenant.environment, "verify")
 
 
-def test_an_owner_is_recognised_and_a_disabled_account_is_out(company: Company) -> None:
-    """The desk refuses Rosa, whose agent it is; Mei has no account and comes by a link from the web UI's host."""
+def test_an_owner_is_recognised_and_a_disabled_account_is_logged_out(company: Company) -> None:
+    """The desk refuses Rosa, who owns the agent. Mei has no account and logs in with a link from the web UI's host."""
     request = company.ask("by-mei")
     rosa = company.log_in("rosa")
     until(lambda: company.get(rosa, request) == 200)
@@ -186,8 +186,8 @@ def test_an_owner_is_recognised_and_a_disabled_account_is_out(company: Company) 
     assert company.post(mei, f"{request}/approve", reason="fine")["status"] == "accepted"
 
 
-def test_an_enrolled_page_pauses_and_resumes(company: Company) -> None:
-    """It has no operator's key or password; a process that reads no policy obeys, too."""
+def test_an_enrolled_web_ui_pauses_and_resumes(company: Company) -> None:
+    """The web UI has no operator's key or password. A process that reads no policy also applies the pause."""
     page = company.log_in("omar", "/control")
     assert page.url == f"{company.url}/control"
     for word, paused in (("pause", ("tag:test",)), ("resume", ())):

@@ -32,7 +32,7 @@ def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Pa
             operator.change_member(MemberEnrolled, **pending_enrolment.event)
         operator.change_member(MemberRevoked, stolen.event["member_id"])
     state = load_control_state(settings)
-    with pytest.raises(BadInput, match="sluicegate revoke gate stolen"):  # afterwards that would end the new host
+    with pytest.raises(BadInput, match="sluicegate revoke gate stolen"):  # revoking later would hit the new host
         enrolment.build_enrolment(settings, state, "gate", "stolen", "")
     prepare(settings.model_copy(update={"pools": ("new",)}), get_built_in_folder())
     client = admin.connect_admin(settings)

@@ -39,7 +39,7 @@ TOOLS = Path(sys.prefix) / "tools"
 FILES = ROOT / "infra/deploy" / "monitoring"
 RULES = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]
 HOST = f"127.94.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
-"""An address of its own, on which fixed ports are free."""
+"""A loopback address for this test process alone, so that fixed ports are free."""
 PORT, SPARE_PORT, PROMETHEUS_PORT = 19_400, 19_498, 19_499
 HTTP = httpx2.Client(trust_env=False, timeout=30)
 TRACER = TracerProvider().get_tracer("agent")
@@ -71,7 +71,7 @@ runpy.run_module("sluicegate.cli.main", run_name="__main__")
 
 
 class Receiver(Handler):
-    """Takes spans as a collector does."""
+    """Receives spans like an OTLP collector."""
 
     def do_POST(self) -> None:  # noqa: N802  # the base class names it so
         sent = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["Content-Length"])))
@@ -142,7 +142,7 @@ def logged(monitored_tenant: ApiTenant, name: object, job_id: str) -> list[dict[
 
 
 def stages_below(traceparent: str) -> list[str]:
-    """The stages of the one job whose parent this is, when it has ended."""
+    """Wait for the job span below this parent to end, and return the names of its child spans."""
     trace_id, span_id = map(bytes.fromhex, traceparent.split("-")[1:3])
     (job,) = until(lambda: [span for span in SPANS if (span.trace_id, span.parent_span_id) == (trace_id, span_id)])
     return [span.name for span in SPANS if (span.trace_id, span.parent_span_id) == (trace_id, job.span_id)]
@@ -161,7 +161,10 @@ def test_each_alert_fires_when_it_should_and_has_a_runbook() -> None:
 
 
 def test_a_job_is_one_trace_below_the_span_of_its_agent(monitored_tenant: ApiTenant) -> None:
-    """Also across a restart, which counts nothing again. No span holds payload, output or a reviewer's words."""
+    """This holds across a projector restart, which counts nothing twice.
+
+    No span contains the payload, the output or a reviewer's reason.
+    """
     with (
         python(monitored_tenant, PORT, "-c", WORKER),
         Agent(monitored_tenant.settings, "bot") as agent,
@@ -235,7 +238,7 @@ def test_a_worker_finishes_its_job_after_sigterm(monitored_tenant: ApiTenant, tm
     assert until(lambda: logged(monitored_tenant, "projector.0", "slow"))[0]["outcome"] == "succeeded"
 
 
-def test_a_api_finishes_its_calls_after_sigterm(monitored_tenant: ApiTenant) -> None:
+def test_the_agent_api_finishes_its_calls_after_sigterm(monitored_tenant: ApiTenant) -> None:
     """A call that is under way still gets its decision."""
     with (
         python(monitored_tenant, SPARE_PORT, "-c", PATIENT_API, "run", "api", "--instance", "b") as api,
@@ -280,10 +283,13 @@ def unanswered(queries: set[str]) -> set[str]:
     return queries
 
 
-def test_prometheus_answers_every_query_of_the_board_and_of_the_alerts(
+def test_prometheus_answers_every_query_of_the_dashboard_and_alerts(
     monitored_tenant: ApiTenant, tmp_path: Path
 ) -> None:
-    """With the shipped configuration. An alert's query is asked without its limit. Every page passes promtool."""
+    """It uses the shipped configuration.
+
+    Alert queries run without their thresholds. Every metrics endpoint passes promtool.
+    """
     panels = json.loads((FILES / "grafana.json").read_text())["panels"]
     queries = {target["expr"] for panel in panels for target in panel.get("targets", ())}
     queries = {query.replace("$tenant", "watched").replace("$__rate_interval", "5m") for query in queries}

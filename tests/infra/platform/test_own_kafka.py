@@ -44,7 +44,7 @@ Apply = Callable[[str, Path], None]
 
 @pytest.fixture
 def apply(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Apply:
-    """Kafka's admin: runs a script with a logins file."""
+    """A function that runs a script with a logins file, as Kafka's admin would."""
     folder = tmp_path_factory.mktemp("admin")
     jars = os.pathsep.join(
         map(str, ensure_kafka_jars() + ensure_kafka_jars(Path(__file__).with_name("kafka-tools.lock")))
@@ -144,7 +144,7 @@ def test_from_the_plan_to_a_first_decision(
 
 
 def _without_provider(module: str) -> str:
-    """Each resource as one that OpenTofu has built in, with the same arguments as its input."""
+    """Replace each resource with OpenTofu's built-in `terraform_data`, whose input is the same arguments."""
     module = re.sub(r"terraform \{.*?\n\}", "", module, count=1, flags=re.DOTALL)
     resource = r'resource "(\w+)" "sluicegate" \{\n((?:  (?:for_each|depends_on) .*\n)+)((?:  \w+ += .*\n)+)'
     module = re.sub(resource, r'resource "terraform_data" "\1" {\n\2  input = {\n\3  }\n', module)

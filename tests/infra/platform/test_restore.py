@@ -33,7 +33,7 @@ from sluicegate.streams.settings import Settings
 
 TOPIC = "job.report.read"
 EARLY, LATE = "deployer", "researcher"
-"""Agents of two partitions. The second one begins after the old backup."""
+"""Agents on different partitions. The second one submits its first job after the old backup."""
 HELD = [f"held-{number}" for number in range(5)]
 
 
@@ -83,7 +83,7 @@ def gate_health(steps: Supervisor) -> dict[str, Any]:
 
 
 def before_the_loss(settings: Settings) -> None:
-    """Two backups of a running system, jobs that no gate has seen, and an erasure that no backup has."""
+    """Take two backups of a running system, submit jobs that no gate sees, and erase a job after both backups."""
     with running(settings, "gate", "outputs", "keys") as steps, working(settings):
         steps.wait_ready()
         assert_runs(settings, EARLY, "erased")
@@ -101,8 +101,8 @@ def before_the_loss(settings: Settings) -> None:
         assert run(["erase", "--job", "erased", "--reason", "asked to", "--yes"]) == 0
 
 
-def test_jobs_go_on_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without its key a job waits, and the gate stays up. No job is denied for it, and what was erased stays erased."""
+def test_jobs_continue_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A job whose key is missing waits and is not denied. The gate stays up, and erased jobs stay erased."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SLUICEGATE_CONTROL_AGE_MS_MAX", "2000")
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "lost"))

@@ -1,4 +1,4 @@
-"""ClickHouse's HTTP interface to the audit store: its clients are answered, and nobody gets out by it."""
+"""The audit store's ClickHouse HTTP interface: ClickHouse clients work, and no query escapes its restrictions."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 DATABASE: Final = "sluicegate_escapes"
-CANARY: Final = "/tmp/sluicegate-canary"  # noqa: S108  # never made: that is what is tested
+CANARY: Final = "/tmp/sluicegate-canary"  # noqa: S108  # the tests check that it is never created
 SECRET: Final = "daemon:"
-"""Stands in /etc/passwd, which many of the attempts are after."""
+"""Occurs in /etc/passwd, which many of the attempts try to read."""
 
 
 class HttpAnswer(NamedTuple):
-    """What came back."""
+    """An HTTP response."""
 
     status: int
     headers: http.client.HTTPMessage
@@ -36,7 +36,7 @@ class HttpAnswer(NamedTuple):
 
 
 class IdleProjector:
-    """In place of a projector: it stands still, so that its status can be told word for word."""
+    """A fake projector with a fixed status, so that tests can compare it exactly."""
 
     def status(self) -> ProjectorStatus:
         return ProjectorStatus(True, 1, 3, 0, behind=7, expired=0, written_at_ms=None, complete_at_ms=1_767_225_600_000)
@@ -75,7 +75,7 @@ class Client:
 
 @pytest.fixture(scope="module")
 def api(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
-    """One service for all attempts, so that what one leaves behind would be met by the next."""
+    """One service for all tests, so that a side effect of one attempt shows in the next."""
     audit_store = AuditStore(clickhouse_dsn, DATABASE)
     audit_store.prepare(build_ddl(DATABASE))
     given = [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
@@ -102,7 +102,7 @@ def client(api: Client) -> Iterator[Any]:
 
 
 class EscapeAttempt(NamedTuple):
-    """An attempt to get out: what is sent, and the reason it must be refused for."""
+    """An attempt to escape the restrictions: the request, and the expected refusal."""
 
     says: str
     body: str | bytes = b""
@@ -239,7 +239,7 @@ ESCAPES: Final = {
     "a length below nothing": EscapeAttempt("the body has -1 bytes", ONE, headers={"Content-Length": "-1"}),
     "no text": EscapeAttempt("is not valid UTF-8", b"SELECT '\xff'"),
     "nothing": EscapeAttempt("the query is empty"),
-    # who one is
+    # authentication
     "no token": EscapeAttempt(TOKEN, ONE, headers={"Authorization": ""}, status=401),
     "another token": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "Bearer guess"}, status=401),
     "no password": EscapeAttempt(TOKEN, ONE, headers={"Authorization": "Basic ZGVmYXVsdDo="}, status=401),
@@ -252,7 +252,7 @@ ESCAPES: Final = {
     "a ping from anybody": EscapeAttempt(
         TOKEN, target="/ping", headers={"Authorization": ""}, method="GET", status=401
     ),
-    # other ways in
+    # other methods and paths
     "put": EscapeAttempt("Unsupported method", ONE, method="PUT", status=501),
     "delete": EscapeAttempt("Unsupported method", target="/?query=SELECT+1", method="DELETE", status=501),
     "options": EscapeAttempt("Unsupported method", method="OPTIONS", status=501),
@@ -265,8 +265,8 @@ ESCAPES: Final = {
 
 
 @pytest.mark.parametrize("name", ESCAPES)
-def test_nobody_gets_out(api: Client, name: str) -> None:
-    """Each attempt is refused for its own reason, tells and leaves nothing, and the next query is answered."""
+def test_every_escape_attempt_is_refused(api: Client, name: str) -> None:
+    """Each is refused for its own reason, leaks nothing and has no side effect. The next query is answered."""
     tried = ESCAPES[name]
     http_answer = api.ask(tried.body, tried.target, tried.headers, tried.method)
     assert (http_answer.status, tried.says in http_answer.text) == (tried.status, True), http_answer
@@ -291,8 +291,8 @@ def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
     assert client.query("SHOW TABLES").row_count > 50
 
 
-def test_the_client_is_told_what_it_may_not(client: Any, api: Client) -> None:
-    """A limit cannot be set, which the client knows from the start; a refusal comes with our words; so does a token."""
+def test_the_client_gets_clear_errors(client: Any, api: Client) -> None:
+    """The client knows that limits are read-only. A refused query and a wrong token raise with our messages."""
     with pytest.raises(ProgrammingError, match="max_execution_time is readonly"):
         client.query("SELECT 1", settings={"max_execution_time": 0})
     with pytest.raises(DatabaseError, match="must start with SELECT or WITH"):
@@ -326,8 +326,8 @@ def test_formats_at_the_end_in_the_address_or_in_a_header(api: Client, name: str
     ] == [(200, expected, name)] * 4
 
 
-def test_a_text_that_speaks_of_formats_is_a_text(api: Client) -> None:
-    """What stands in quotes at the end of a query names no format."""
+def test_format_inside_a_string_literal_is_ignored(api: Client) -> None:
+    """A quoted string at the end of a query does not select a format."""
     assert api.ask("SELECT 'in the format CSV'").text == "in the format CSV\n"
 
 
@@ -350,7 +350,7 @@ def test_every_answer_says_how_fresh_it_is(api: Client, client: Any) -> None:
 def test_the_command_line_says_how_fresh_it_is(
     api: Client, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Beside the answer for people, within it for machines."""
+    """It goes to stderr, or into the document with `--json`."""
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(api.run_dir))
     assert run(["audit", "query", "SELECT 1 AS one"]) == 0
     assert "ClickHouse holds the log up to 2026-01-01T00:00:00.000Z; 7 offsets are missing" in capsys.readouterr().err
@@ -364,7 +364,7 @@ def test_the_command_line_says_how_fresh_it_is(
 
 
 def test_the_token_comes_in_three_ways(api: Client) -> None:
-    """As a bearer, as anybody's password, and as ClickHouse's key."""
+    """As a bearer token, as the password of any user, or in `X-ClickHouse-Key`."""
     basic = base64.b64encode(f"ada:{api.token}".encode()).decode()
     for headers in (
         {"Authorization": f"Bearer {api.token}"},
@@ -375,7 +375,7 @@ def test_the_token_comes_in_three_ways(api: Client) -> None:
 
 
 def test_an_answer_is_whole_or_an_error(api: Client) -> None:
-    """Where nothing could say that rows are missing, too many are refused."""
+    """A format such as CSV cannot mark a truncated result, so too many rows are an error."""
     assert api.ask("SELECT number FROM numbers(10000) FORMAT CSV").text.count("\n") == 10_000
     http_answer = api.ask("SELECT number FROM numbers(10002) FORMAT CSV")
     assert (http_answer.status, "Limit for result exceeded" in http_answer.text) == (400, True)

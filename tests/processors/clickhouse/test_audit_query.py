@@ -134,7 +134,7 @@ REFUSED: Final = (
     "SELECT sleepEachRow(1) FROM numbers(3)",
     "SELECT addressToLine(1)",
     "SELECT {p:String}",
-    # a search through an array for each element of another: hours in one row, in which nothing looks at the time
+    # a search through an array for each element of another: hours in one row, where the timeout is not checked
     "SELECT arrayCount(x -> has(a, x), a) FROM (SELECT range(80000) AS a)",
     "SELECT arrayFilter(x -> NOT HAS((SELECT groupArray(job_id) FROM intents), x), [job_id]) FROM decisions",
     "SELECT arrayCount(x -> indexOf(a, x) > 1, a) FROM (SELECT arrayWithConstant(80000, 1) AS a)",
@@ -142,7 +142,7 @@ REFUSED: Final = (
     "SELECT arrayCount(x -> mapContains(m, x), [1]) FROM (SELECT map(1, 2) AS m)",
     "SELECT length(range(80000000))",
     "SELECT arrayAutocorrelation([1, 2])",
-    # what is wrong in itself
+    # invalid SQL
     "SELECT * FROM nothing_here",
     "SELECT nonsense FROM events",
     "SELECT FROM WHERE",
@@ -162,7 +162,7 @@ def audit(audit_store: AuditStore) -> AuditQueries:
     return AuditQueries(audit_store)
 
 
-def test_plain_questions_are_answered(audit: AuditQueries) -> None:
+def test_read_only_queries_are_answered(audit: AuditQueries) -> None:
     """Joins, subqueries, windows, aggregates, JSON and text that looks hostile: all that only reads."""
     for sql, expected in ANSWERED.items():
         assert audit.query(sql).rows == expected, sql
@@ -212,7 +212,7 @@ def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: Audi
     "sql", ["SELECT number FROM numbers(20000)", "SELECT * FROM (SELECT number FROM numbers(10001))"]
 )
 def test_rows_are_bounded_and_the_answer_says_so(audit: AuditQueries, sql: str) -> None:
-    """At most 10,000 rows come back; that there were more is told, not hidden."""
+    """At most 10,000 rows are returned, and `truncated` says whether there were more."""
     query_result = audit.query(sql)
     assert len(query_result.rows) == QUERY_ROWS_MAX
     assert query_result.truncated
@@ -220,17 +220,17 @@ def test_rows_are_bounded_and_the_answer_says_so(audit: AuditQueries, sql: str) 
 
 
 def test_a_greedy_query_ends_and_harms_nobody(audit: AuditQueries) -> None:
-    """Memory and result size are bounded, and the next question gets its own answer, not the rest of the failed one."""
+    """Memory and result size are limited. The next query gets its own result, not the rest of the failed one."""
     for sql in ("SELECT groupArray(number) FROM numbers(2000000000)", "SELECT repeat('x', 1000000) FROM numbers(9999)"):
         with pytest.raises(BadInput, match="the query failed"):
             audit.query(sql)
         assert audit.query("SELECT 42 AS answer").rows == [[42]]
 
 
-def test_one_long_question_keeps_no_other_waiting(
+def test_one_long_query_blocks_no_other(
     audit_store: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each question has a connection for itself; when all are taken for too long, the next one is told so."""
+    """Each query has its own connection. If all stay busy for too long, the next query gets an error."""
     with ExitStack() as taken:
         for _ in range(READERS - 1):
             taken.enter_context(audit_store._borrow_reader())
@@ -243,7 +243,7 @@ def test_one_long_question_keeps_no_other_waiting(
 
 
 def test_time_is_bounded(audit_store: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A query that would run for hours ends, and the projector writes on meanwhile and after."""
+    """A query that would run for hours times out. Later queries and writes still work."""
     monkeypatch.setitem(clickhouse.READ_SETTINGS, "max_execution_time", 1)
     quick = AuditStore(audit_store.dsn, audit_store.database)
     quick.prepare([])

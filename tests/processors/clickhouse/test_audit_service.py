@@ -64,7 +64,7 @@ def status_of(url: str, token: str | None = None, body: bytes | None = None) -> 
 
 
 def test_a_timeline_reaches_the_auditor(service: AuditService, settings: Settings) -> None:
-    """What ClickHouse holds of a job comes back as rows with names, any job id, any script."""
+    """A job's events come back as rows with column names, even with special characters in the job id or reason."""
     assert service.endpoint.startswith("http://127.0.0.1:")
     table = Auditor(settings).timeline("j & co?")
     assert [(row["type"], row["outcome"], row["reason"]) for row in table.dicts()] == [
@@ -87,7 +87,7 @@ def test_a_query_and_its_refusal_reach_the_auditor(service: AuditService, settin
 
 
 def test_nothing_is_answered_without_the_token(service: AuditService) -> None:
-    """Every path asks for the run folder's token first, and tells nothing before."""
+    """Every path checks the run folder's token before it reveals anything."""
     for path in ("/timeline?job=x", "/query", "/coverage", "/health", "/"):
         for token in (None, "", "guess", "\xfc"):
             body = b"SELECT 1" if path == "/query" else None
@@ -108,7 +108,7 @@ def test_the_token_is_for_its_owner_only(service: AuditService, settings: Settin
 
 
 def test_bad_requests_get_a_clear_status(service: AuditService, settings: Settings) -> None:
-    """What cannot be answered is refused by its kind, and the service goes on."""
+    """Each bad request gets the matching HTTP status, and the service keeps running."""
     token = (settings.run_dir / "audit-token").read_text().strip()
     for path, body, status in BAD_REQUESTS:
         assert status_of(service.endpoint + path, token, body) == status, (path, status)

@@ -1,4 +1,4 @@
-"""What ran is set against what was permitted, in a log that the real steps wrote and rogue workers wrote into."""
+"""The views that compare what ran with what was granted, on a log written by the real steps and by rogue workers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def granted(world: World, job_id: str) -> Grant:
     return world.grants(job_id)[-1]
 
 
-def made_up(grant: Grant, **changes: Any) -> Grant:
+def forge_grant(grant: Grant, **changes: Any) -> Grant:
     """A grant that no gate gave."""
     return msgspec.structs.replace(grant, grant_id="made-up", **changes)
 
@@ -45,7 +45,7 @@ def test_a_start_under_a_grant_that_is_over_is_found(audit_store: AuditStore) ->
 
 
 def test_a_slow_workers_late_output_is_no_unpermitted_start(audit_store: AuditStore) -> None:
-    """It had started in time, was given up as lost, and spoke when another worker was at it."""
+    """The worker started in time, was declared lost, and sent its output after another worker had started."""
     world = World()
     first = granted(world, "j")
     world.start(first, worker="slow")
@@ -59,11 +59,11 @@ def test_a_slow_workers_late_output_is_no_unpermitted_start(audit_store: AuditSt
     assert rows(audit_store, UNPERMITTED) == []
 
 
-def test_who_never_said_that_it_started_is_found(audit_store: AuditStore) -> None:
-    """An output, or the word that it is done, says that something ran: one row, under a made-up or another's grant."""
+def test_an_output_without_a_start_is_found(audit_store: AuditStore) -> None:
+    """An output or an `Ended` shows that something ran. A forged grant and another worker's grant each give one row."""
     world = World()
     grant = granted(world, "real")
-    world.finish(made_up(grant, job_id="ghost"), worker="rogue")
+    world.finish(forge_grant(grant, job_id="ghost"), worker="rogue")
     world.start(grant)
     world.finish(grant, worker="rogue")
     world.finish(grant)
@@ -76,10 +76,10 @@ def test_who_never_said_that_it_started_is_found(audit_store: AuditStore) -> Non
     ]
 
 
-def test_who_ended_on_a_foreign_partition_is_found(audit_store: AuditStore) -> None:
-    """What does not belong there is refused before anybody reads which grant it names: its place tells."""
+def test_an_ended_event_on_the_wrong_partition_is_found(audit_store: AuditStore) -> None:
+    """The record is refused before its grant id is read, so the view finds it by its position in the log."""
     world = World()
-    grant = made_up(granted(world, "j"))
+    grant = forge_grant(granted(world, "j"))
     ended = Ended(**ids(grant), worker_id="rogue", outcome="finished")
     key = grant.agent_id.encode()
     world.log.produce("job.starts", key, CODEC.encode(ended), partition=(choose_partition(key, 3) + 1) % 3)
@@ -88,7 +88,7 @@ def test_who_ended_on_a_foreign_partition_is_found(audit_store: AuditStore) -> N
 
 
 def test_only_the_second_of_two_starts_is_found(audit_store: AuditStore) -> None:
-    """A worker that writes its start twice had a grant for the first: the refusal names the place of the other."""
+    """The grant covers the first start. The refusal names the offset of the second."""
     world = World()
     grant = granted(world, "j")
     world.start(grant)
@@ -104,7 +104,7 @@ def test_a_made_up_start_hides_no_approved_job(audit_store: AuditStore) -> None:
         world.submit(job_id, "job.deploy.web", confidence=0.5)
         world.decide(job_id, "approve")
     world.start(world.grants("ran")[0])
-    world.start(made_up(world.grants("waits")[0]), worker="rogue")
+    world.start(forge_grant(world.grants("waits")[0]), worker="rogue")
     assert query_rows(audit_store, world, "SELECT job_id, grants, became FROM approved_never_run") == [
         ["waits", 1, "granted"]
     ]

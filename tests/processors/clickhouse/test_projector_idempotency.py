@@ -26,14 +26,14 @@ def counts(audit_store: AuditStore) -> list[int]:
 
 @pytest.mark.parametrize("written", [0, 1, 2, 3, 4])
 def test_a_crash_between_any_two_writes_doubles_and_loses_nothing(audit_store: AuditStore, written: int) -> None:
-    """Whatever of a batch was written when the process died, the next one brings every count to the log's."""
+    """However much of a batch was written before the crash, the next run makes every count match the log."""
     project(audit_store, LOG, until=written)
     project(audit_store, LOG)
     assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
 def test_a_second_crash_in_the_same_place_is_no_different(audit_store: AuditStore) -> None:
-    """Dying twice before `events` is written leaves single rows all the same."""
+    """Two crashes before `events` is written still leave no duplicate rows."""
     project(audit_store, LOG, until=2)
     project(audit_store, LOG, until=3)
     project(audit_store, LOG)
@@ -41,7 +41,7 @@ def test_a_second_crash_in_the_same_place_is_no_different(audit_store: AuditStor
 
 
 def test_a_crash_in_a_later_batch_spares_the_earlier(audit_store: AuditStore) -> None:
-    """Typed rows ahead of `events` are known by their place; those below it are never asked about again."""
+    """Typed rows ahead of `events` are recognised by their offset. Earlier rows are not checked again."""
     half = [record for record in LOG if record.offset < 2]
     project(audit_store, half)
     project(audit_store, LOG, until=2)

@@ -110,7 +110,7 @@ def now() -> str:
 
 
 def test_an_answer_says_how_fresh_it_is(tenant: TenantFactory, audit_store: AuditStore) -> None:
-    """Up to when all of the log is projected, and how much is not: what an open transaction holds back is not there."""
+    """It gives the time up to which the log is projected, and the lag. Records of an open transaction count as lag."""
     settings = tenant()
     writer = Writer(settings)
     with running(settings, audit_store) as projector:
@@ -167,7 +167,7 @@ def test_a_full_batch_is_written_at_once(
 
 
 def test_a_store_takes_one_log_only(tenant: TenantFactory, audit_store: AuditStore) -> None:
-    """Another tenant's log is refused, and so is a log that ends before what was projected of it."""
+    """Another tenant's log is refused, and so is a log that ends before the last projected offset."""
     first, second = tenant(), tenant()
     with running(first, audit_store) as projector:
         assert projector.drain(DRAIN_SEC)
@@ -179,7 +179,7 @@ def test_a_store_takes_one_log_only(tenant: TenantFactory, audit_store: AuditSto
 
 
 def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, audit_store: AuditStore) -> None:
-    """Nobody waits for a projection that has ended: that is said at once."""
+    """`drain` raises at once instead of waiting for its timeout."""
     settings = tenant()
     with running(settings, audit_store) as projector:
         assert projector.drain(DRAIN_SEC)
@@ -193,7 +193,7 @@ def test_waiting_for_an_ended_projector_is_an_error(tenant: TenantFactory, audit
 
 @contextmanager
 def process(settings_file: Path, die_at_write: int) -> Iterator[subprocess.Popen[bytes]]:
-    """The crash program; killed at the end if it still lives."""
+    """Run the projector in a process that crashes at the given write. Kill it at the end if it still runs."""
     command = [sys.executable, str(PROCESS), str(settings_file), str(die_at_write)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
@@ -206,10 +206,10 @@ def process(settings_file: Path, die_at_write: int) -> Iterator[subprocess.Popen
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("deaths", [(1, 2), (1, 2, 1, 2)], ids=len)
-def test_killed_between_typed_rows_and_events_it_counts_as_the_log_does(
+def test_counts_match_the_log_after_kills_between_typed_rows_and_events(
     tenant: TenantFactory, kafka_dir: Path, tmp_path: Path, deaths: tuple[int, ...]
 ) -> None:
-    """Some processes die by `kill -9` right before they write `events`; the next one makes each count the log's."""
+    """Some processes get `kill -9` just before they write `events`. The next process makes every count match."""
     settings = tenant(partitions=3)
     given = {
         "tenant": settings.tenant,

@@ -26,7 +26,10 @@ def lease_of(settings: Settings, store_id: str = "one") -> closing[Lease]:
 
 
 def test_a_projector_without_the_lease_writes_nothing(tenant: TenantFactory, audit_store: AuditStore) -> None:
-    """Such as one that was frozen for long. A newcomer takes nothing from the holder, nor does another database."""
+    """For example, one that was frozen for a long time.
+
+    Neither a new projector nor another database takes the lease.
+    """
     settings, stop = tenant(services=("projector",)), threading.Event()
     writer = Writer(settings)
     writer.write("job.intents", CODEC.encode(sample("Intent")))

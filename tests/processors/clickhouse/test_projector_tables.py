@@ -34,7 +34,7 @@ def test_every_event_class_has_a_table() -> None:
 
 
 def test_an_event_becomes_a_typed_row_and_a_row_of_events(audit_store: AuditStore) -> None:
-    """Every class is taken by ClickHouse with all its fields, and its bytes' hash stands in `events`."""
+    """ClickHouse accepts every event class with all its fields, and `events` has the hash of the record's bytes."""
     records = {event: record(topic_of(event), at, sample(event)) for at, event in enumerate(sorted(EVENT_TYPES))}
     project(audit_store, records.values())
     for event, one in records.items():
@@ -55,7 +55,7 @@ def test_the_time_of_a_row_is_the_brokers(audit_store: AuditStore) -> None:
 
 
 def test_sealed_bytes_are_stored_nowhere(audit_store: AuditStore) -> None:
-    """Of an envelope algorithm, key id and size are kept, in the columns and in the body, and never its bytes."""
+    """The columns and the body keep an envelope's algorithm, key id and size, but never its bytes."""
     fields = {
         "Intent": "payload",
         "Grant": "payload",
@@ -79,7 +79,7 @@ def test_sealed_bytes_are_stored_nowhere(audit_store: AuditStore) -> None:
 
 
 def test_a_dead_letter_keeps_no_value(audit_store: AuditStore) -> None:
-    """A dead letter's row says whose it is and why; what it holds stays in the log."""
+    """A dead letter's row has its application and reason. Its value stays only in the log."""
     project(audit_store, [record("dead.letters", 0, sample("DeadLetter", key=b"agent-1"))])
     assert rows(audit_store, "SELECT application, reason, value_sealed_bytes FROM dead_letters") == [
         ["some application", "some reason", len(SECRET)]
@@ -109,7 +109,7 @@ def test_a_missing_envelope_is_null(audit_store: AuditStore) -> None:
 
 
 def test_a_missing_record_is_null_and_its_lists_are_empty(audit_store: AuditStore) -> None:
-    """A decision of which nothing is only observed has null and empty lists where that would be described."""
+    """A decision without `observed` has null and empty lists in those columns."""
     project(audit_store, [record("job.decisions", 0, sample("Decision", observed=None))])
     assert rows(audit_store, "SELECT observed_decision, `observed_rules.id` FROM decisions") == [[None, []]]
 
@@ -160,7 +160,7 @@ def test_look_ups_by_job_have_a_skip_index(audit_store: AuditStore) -> None:
 
 
 def test_views_answer_on_an_empty_store(audit_store: AuditStore) -> None:
-    """A view over nothing is empty and has its columns."""
+    """Each view returns its columns and no rows."""
     for view in VIEWS:
         query_result = audit_store.read(f"SELECT * FROM {view}")
         assert query_result.rows == [], view

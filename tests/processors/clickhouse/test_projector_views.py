@@ -32,7 +32,7 @@ def test_a_timeline_holds_all_of_one_job_in_order(audit_store: AuditStore) -> No
 
 
 def test_a_timeline_tells_what_was_drawn_and_found(audit_store: AuditStore) -> None:
-    """A draw, the finding on it with its note and who said so, and the level that it cost."""
+    """It shows a draw, the finding with its note and author, and the resulting demotion."""
     drawn, event = sample("AuditDrawn", job_id="j", drawn=True), sample("AuditDrawn", job_id="k", drawn=False)
     expected = {"finding": "wrong", "by": "person/ines", "note": "another customer"}
     project(
@@ -60,8 +60,8 @@ def test_a_timeline_tells_what_was_drawn_and_found(audit_store: AuditStore) -> N
     assert rows(audit_store, "SELECT outcome FROM job_timeline WHERE job_id = 'k'") == [["not drawn"]]
 
 
-def test_runs_under_break_glass_stand_with_who_broke_it_and_their_review(audit_store: AuditStore) -> None:
-    """One row a run: the command's signer and reason, and what the review said, open while nobody has said anything."""
+def test_break_glass_runs_are_listed_with_signer_and_review(audit_store: AuditStore) -> None:
+    """Each run has one row, with the command's signer and reason. The review is `open` until it is resolved."""
     glass = {"break_glass": "c-1", "decision": "REQUIRE_APPROVAL"}
     project(
         audit_store,
@@ -113,8 +113,8 @@ def verdict(**given: object) -> dict[str, object]:
     return {**found, "policy_snapshot": "v1:abcdef", "job_hash": "h", "reason": None, "constraints": "{}", **given}
 
 
-def test_an_approval_stands_with_its_evidence(audit_store: AuditStore) -> None:
-    """A resolution's row names who, when, under which snapshot, of which hash; nothing is missing."""
+def test_an_approval_is_listed_with_its_evidence(audit_store: AuditStore) -> None:
+    """A resolution's row has the approver, time, policy snapshot and job hash, and no missing evidence."""
     project(
         audit_store,
         [
@@ -152,7 +152,7 @@ def test_an_expired_request_is_listed_without_a_person(audit_store: AuditStore) 
 
 
 def test_a_granted_start_is_no_finding(audit_store: AuditStore) -> None:
-    """A start under the very grant that the gate journalled is not listed, wherever the two stand in the log."""
+    """A start under a grant in the gate's journal is not listed, whatever their order in the log."""
     project(
         audit_store,
         [record("job.starts", 0, sample("Started", **GRANT)), record("job.decisions", 9, sample("Granted", **GRANT))],
@@ -161,7 +161,7 @@ def test_a_granted_start_is_no_finding(audit_store: AuditStore) -> None:
 
 
 def test_a_start_without_its_grant_is_found(audit_store: AuditStore) -> None:
-    """Another agent's, job's, attempt's or grant's start is listed, each of the four, even when the rest agrees."""
+    """A start is listed if any one of agent, job, attempt or grant id differs from the grant."""
     project(audit_store, [record("job.decisions", 0, sample("Granted", **GRANT))])
     others: list[dict[str, object]] = [{"agent_id": "b"}, {"job_id": "k"}, {"attempt": 2}, {"grant_id": "h"}]
     project(
@@ -176,7 +176,7 @@ def test_a_start_without_its_grant_is_found(audit_store: AuditStore) -> None:
 
 
 def test_a_start_that_was_refused_is_found(audit_store: AuditStore) -> None:
-    """The gate had given the grant, and it permitted nothing any more: the row says why, of that worker only."""
+    """The gate issued the grant, but it was no longer valid. Only that worker's start is listed, with the reason."""
     expected = {
         "subject": "start",
         "incident": True,
@@ -198,7 +198,7 @@ def test_a_start_that_was_refused_is_found(audit_store: AuditStore) -> None:
 
 
 def test_coverage_tells_how_far_each_partition_is(audit_store: AuditStore) -> None:
-    """Coverage counts a partition's events, and what of its log is not projected yet; the latest measure counts."""
+    """Coverage shows each partition's number of events and its lag, from the latest measurement."""
     project(audit_store, [record("job.intents", at, sample("Intent")) for at in range(3)])
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
     for projected_to, log_end in ((2, 3), (4, 9)):

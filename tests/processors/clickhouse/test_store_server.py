@@ -64,7 +64,7 @@ def test_clickhouse_can_parse_the_plan(
 
 @pytest.mark.parametrize("dsn", ["", "http://a@host", "http://default:x@host", "http://a%60b:x@host", "http://a:x@["])
 def test_the_plan_needs_a_user_of_its_own(dsn: str) -> None:
-    """Nobody without a password or with everybody's name gets the tenant's rights, and no name becomes SQL."""
+    """A user without a password, or `default`, does not get the tenant's rights. A user name cannot inject SQL."""
     with pytest.raises(BadInput, match="must name a user"):
         plan_server(Settings(clickhouse_dsn=dsn), "00")
 
@@ -97,7 +97,7 @@ ENDS = {(record.topic, 0): record.offset + 1 for record in LOG}
 
 @pytest.fixture(scope="module")
 def month(clickhouse_dsn: str) -> Iterator[AuditStore]:
-    """`LOG` in tables that were then told to keep 30 days."""
+    """`LOG` in tables with a retention of 30 days."""
     with closing(AuditStore(clickhouse_dsn, "sluicegate_month")) as audit_store:
         audit_store.prepare(build_ddl(audit_store.database, retention_days=30))
         project(audit_store, LOG)
@@ -109,15 +109,15 @@ def month(clickhouse_dsn: str) -> Iterator[AuditStore]:
         yield audit_store
 
 
-def test_old_rows_go_but_for_commands_and_are_not_copied_again(month: AuditStore) -> None:
-    """Also of a partition that has no row left."""
+def test_old_rows_except_commands_expire_and_are_not_copied_again(month: AuditStore) -> None:
+    """This also holds for a partition that has no row left."""
     left = rows(month, "SELECT type, count() FROM events GROUP BY type ORDER BY type")
     assert left == [["Command", 1], ["Granted", 1], ["Started", 3]]
     assert rows(month, "SELECT (SELECT count() FROM commands), (SELECT count() FROM intents)") == [[1, 0]]
     assert month.find_resume_point() == ENDS
 
 
-def test_a_deleted_grant_accuses_nobody(month: AuditStore) -> None:
+def test_a_start_whose_grant_row_expired_is_not_reported(month: AuditStore) -> None:
     """A start that never had a grant is still shown."""
     assert rows(month, "SELECT job_id FROM executions_without_grant") == [["forged"]]
 
@@ -128,7 +128,7 @@ def test_a_deleted_grant_accuses_nobody(month: AuditStore) -> None:
 def test_verify_excuses_only_what_its_own_retention_explains(
     days: int, expired: int, missing: list[str], month: AuditStore, tmp_path: Path
 ) -> None:
-    """Whatever the tables say about their retention. A missing command is a fault at any age."""
+    """`verify` ignores the tables' own retention. A missing command is a fault at any age."""
     report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
     log = Log("default", 1, {}, ENDS, [*LOG, aged(401, "control.commands", 0, "Command")])
     with AuditService(AuditQueries(month), Settings(run_dir=tmp_path)) as service:

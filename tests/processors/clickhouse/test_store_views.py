@@ -1,4 +1,4 @@
-"""The views that answer what an auditor asks and no single table tells."""
+"""The views that join several tables to answer an auditor's questions."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def approved(offset: int, **given: object) -> Record:
     return record("approval.resolutions", offset, event)
 
 
-def test_each_denied_job_stands_with_what_must_be_nothing(audit_store: AuditStore) -> None:
-    """Denied by policy or by a person: no start, no grant, no result; who is not denied is not listed."""
+def test_each_denied_job_is_listed_with_zero_starts_grants_and_results(audit_store: AuditStore) -> None:
+    """The view lists jobs denied by policy or by a person, and no others."""
     project(
         audit_store,
         [
@@ -60,7 +60,7 @@ def test_a_denied_job_that_was_started_is_found(audit_store: AuditStore) -> None
 
 
 def test_a_further_attempt_that_was_denied_is_no_denied_job(audit_store: AuditStore) -> None:
-    """What ran with permission, was lost, and may not run again has not "run although denied"."""
+    """A job that ran under a grant, was lost, and was denied a retry did not run against a denial."""
     project(
         audit_store,
         [
@@ -73,7 +73,7 @@ def test_a_further_attempt_that_was_denied_is_no_denied_job(audit_store: AuditSt
 
 
 def test_a_job_that_was_granted_after_its_denial_is_found(audit_store: AuditStore) -> None:
-    """That it had run with permission before does not hide it."""
+    """An earlier valid grant does not hide it."""
     again = {**GRANT, "attempt": 2, "grant_id": "h"}
     project(
         audit_store,
@@ -113,8 +113,8 @@ def test_what_was_approved_and_never_started_says_what_became_of_it(audit_store:
     ]
 
 
-def test_an_attempt_stands_with_its_end_and_its_review(audit_store: AuditStore) -> None:
-    """One row a grant: who took it, how it ended, what review said, and which limits were tried."""
+def test_an_attempt_is_listed_with_its_outcome_and_review(audit_store: AuditStore) -> None:
+    """Each grant has one row: its start, its outcome, the review's decision and the number of breaches."""
     grants = {"g": "ran", "h": "lost", "i": "runs", "k": "waits"}
     project(
         audit_store,
@@ -146,7 +146,7 @@ def test_an_attempt_stands_with_its_end_and_its_review(audit_store: AuditStore) 
 
 
 def test_a_level_is_held_from_one_change_to_the_next(audit_store: AuditStore) -> None:
-    """By agent and domain; being asked for a level changes none; the last one holds on."""
+    """Levels are listed by agent and domain. A request for a level changes nothing. The last level has no end."""
     changes = [("a", "promoted", 1, None), ("a", "requested", 2, None), ("a", "demoted", 0, None), ("a", "set", 3, "x")]
     project(
         audit_store,
@@ -168,7 +168,7 @@ def test_a_level_is_held_from_one_change_to_the_next(audit_store: AuditStore) ->
 
 
 def test_the_first_level_is_the_one_that_was_judged_by(audit_store: AuditStore) -> None:
-    """With who signed for it in the policy; nobody did for the lowest, or for one that is older than the policy."""
+    """The row names the signer from the policy, except for the lowest level or a level older than the policy."""
     first = {"level": 1, "domains": {"mail": 2}, "reason": "a year in use", "signer": "ada"}
     agents = [{"id": "signed", "initial_level": first}, {"id": "older", "initial_level": first}, {"id": "lowest"}]
     documents = json.dumps({"agents.yaml": {"agents": agents}})
@@ -195,7 +195,7 @@ def test_the_first_level_is_the_one_that_was_judged_by(audit_store: AuditStore) 
 
 
 def test_samples_and_how_many_of_them_were_wrong(audit_store: AuditStore) -> None:
-    """The rate is of those that somebody judged; a sample nobody has judged is open, and no error."""
+    """The error rate counts only judged samples. An unjudged sample is `open`, not an error."""
     jobs = {"j1": True, "j2": True, "j3": True, "j4": False}
     project(
         audit_store,
@@ -238,8 +238,8 @@ def test_a_policy_change_names_who_published_it_and_who_agreed(audit_store: Audi
     assert actual == [["v1:aaaaaa", ["a rule is new"], "person/ada", "person/ken", ["person/mei"]]]
 
 
-def test_a_command_stands_with_the_gates_that_obeyed(audit_store: AuditStore) -> None:
-    """How many gates took it and how many did not, how soon, and what was stopped by it."""
+def test_a_command_is_listed_with_the_gates_that_obeyed(audit_store: AuditStore) -> None:
+    """The row shows how many gates accepted or refused it, how quickly, and how many attempts it stopped."""
     taken = {"command_id": "c", "topic": "control.commands"}
     project(
         audit_store,
@@ -259,7 +259,7 @@ def test_a_command_stands_with_the_gates_that_obeyed(audit_store: AuditStore) ->
 
 
 def test_incidents_are_one_list_whoever_found_them(audit_store: AuditStore) -> None:
-    """Reported, refused as an incident, refused by a worker, beyond a constraint; a plain refusal is none."""
+    """It has reports, refusals marked as incidents, workers' refusals and breaches, but no plain refusals."""
     project(
         audit_store,
         [
@@ -281,7 +281,7 @@ def test_incidents_are_one_list_whoever_found_them(audit_store: AuditStore) -> N
 
 
 def test_who_looked_at_what(audit_store: AuditStore) -> None:
-    """A look is counted once though it is told twice; seeing what is masked stands apart; other handling is no look."""
+    """A look counts once although it has two events. Unmasking is counted separately. A claim is not a look."""
     asked = {"request_id": "r", "job_id": "j"}
     project(
         audit_store,
@@ -306,8 +306,8 @@ def test_who_looked_at_what(audit_store: AuditStore) -> None:
     ]
 
 
-def test_a_run_stands_with_how_it_ended_or_where_it_waits(audit_store: AuditStore) -> None:
-    """One row a run: its outcome, its last step, the jobs and requests it made, and who steered it."""
+def test_a_run_is_listed_with_its_outcome_or_current_step(audit_store: AuditStore) -> None:
+    """Each run has one row: its outcome, last step, jobs and requests, and the commands sent to it."""
     steps: list[dict[str, object]] = [
         {"run_id": "r1", "step": "check", "word": "completed", "job_id": "r1/check/1", "request_id": None},
         {"run_id": "r1", "step": "pay", "word": "requested", "job_id": None, "request_id": "q"},

@@ -1,4 +1,4 @@
-"""The desk's step: verdicts count once and only with whole evidence; every request ends once."""
+"""The desk's step: a verdict counts once and only with complete evidence, and every request is resolved once."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def refusal(world: World) -> Refused:
 
 
 def test_a_verdict_resolves_with_its_evidence(world: World) -> None:
-    """The resolution carries who, when, snapshot, hash and reason, and stands under the reply key."""
+    """The resolution has the approver, time, snapshot, hash and reason, and is written under the reply key."""
     world.decide("j1", "approve")
     resolution, request = world.last("approval.resolutions", Resolution), world.request("j1")
     evidence = resolution.verdicts[0]
@@ -55,7 +55,7 @@ def test_incomplete_evidence_is_refused_by_name(world: World, field: str) -> Non
     ],
 )
 def test_a_verdict_that_does_not_fit_is_refused(world: World, changes: dict[str, Any], code: str) -> None:
-    """Another job, another snapshot, another's name, no such request, or a loosened constraint."""
+    """The cases are a wrong job hash, snapshot, approver or request id, and looser or invalid constraints."""
     world.decide("j1", "approve", **changes)
     assert refusal(world).code == code
     assert world.events("approval.resolutions", Resolution) == []
@@ -89,8 +89,8 @@ def test_the_second_verdict_is_told_who_won_and_when(world: World) -> None:
     assert len(world.events("approval.resolutions", Resolution)) == len(resolved) == 1
 
 
-def test_a_verdict_at_the_deadline_is_refused_even_if_the_firing_is_late(world: World) -> None:
-    """The verdict's own append time decides, not when the timer service got round to it."""
+def test_a_verdict_at_the_deadline_is_refused_even_if_the_timer_is_late(world: World) -> None:
+    """The verdict's append time decides, not the time at which the timer fires."""
     world.log.advance(3_600_000)
     world.decide("j1", "approve")
     assert refusal(world).code == "expired"
@@ -107,7 +107,7 @@ def test_a_verdict_just_before_the_deadline_counts(world: World) -> None:
     assert [event.outcome for event in world.events("approval.resolutions", Resolution)] == ["approved"]
 
 
-def test_an_early_firing_ends_nothing_and_arms_again(world: World) -> None:
+def test_an_early_timer_expires_nothing_and_is_set_again(world: World) -> None:
     """A timer service whose clock runs ahead cannot expire a request."""
     request = world.request("j1")
     timer_id = f"expire/{request.request_id}"

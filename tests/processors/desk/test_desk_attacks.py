@@ -1,4 +1,4 @@
-"""What somebody could try at the desk, or what an accident could do there, and what comes of it instead."""
+"""How the desk handles attacks and accidents."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def desk() -> Desk:
 
 
 def activate(desk: Desk, contract: Any, reviewers: Any, **extra: str) -> None:
-    """Another policy, while requests are open."""
+    """Activate another policy while requests are open."""
     agents = yaml.safe_dump({"agents": []})
     files = {"agents.yaml": agents, "reviewers.yaml": json.dumps(reviewers), "contract.json": json.dumps(contract)}
     desk.activate({**files, **extra})
@@ -32,8 +32,8 @@ def activate(desk: Desk, contract: Any, reviewers: Any, **extra: str) -> None:
     assert last.accepted
 
 
-def test_who_denies_late_is_heard_before_silence_approves(desk: Desk) -> None:
-    """The service was away at the deadline: what a person forbids until then does not run. An approval is late."""
+def test_a_late_denial_beats_an_approval_by_timeout(desk: Desk) -> None:
+    """The timer has not fired at the deadline. Until it does, a denial counts, but an approval is refused as late."""
     desk.ask(on_timeout="approve", tier="low", due_sec=600)
     desk.log.advance(900_000)
     assert desk.send_verdict("r1", "approve", "bob") == "expired"
@@ -42,8 +42,8 @@ def test_who_denies_late_is_heard_before_silence_approves(desk: Desk) -> None:
     assert desk.outcome() == "denied"
 
 
-def test_whose_place_was_filled_is_no_second_person() -> None:
-    """Dan approves for Bob; Bob would look at his own approval."""
+def test_a_delegator_cannot_second_review_the_delegates_approval() -> None:
+    """Dan approves for Bob, so Bob would be reviewing his own approval."""
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     desk.ask()
     desk.duty("delegate", "bob", to="dan", until_ms=desk.log.clock_ms + 600_000)
@@ -56,8 +56,8 @@ def test_whose_place_was_filled_is_no_second_person() -> None:
     ]
 
 
-def test_a_queue_that_is_renamed_is_not_everybodys(desk: Desk) -> None:
-    """What waited in it ends at its deadline: nobody whom the queue did not have decides it."""
+def test_renaming_a_queue_does_not_open_its_requests_to_everybody(desk: Desk) -> None:
+    """A non-member still cannot decide its requests, and they expire at their deadline."""
     desk.ask(queue="finance-approvers")
     desk.ask("r2", queue="of-nobody")
     renamed = [json.loads(json.dumps(item).replace("finance-approvers", "money")) for item in (NEVER_SECOND, people())]
@@ -67,8 +67,8 @@ def test_a_queue_that_is_renamed_is_not_everybodys(desk: Desk) -> None:
     assert desk.outcome() == "expired"
 
 
-def test_what_is_moved_down_again_and_again_ends(desk: Desk) -> None:
-    """Each way up gives as long again, so there are only as many as a ladder has steps."""
+def test_a_request_that_is_repeatedly_moved_back_expires(desk: Desk) -> None:
+    """Each escalation restarts the timeout, so their number is limited to `ESCALATION_CHAIN_MAX`."""
     desk.ask(on_timeout="escalate", due_sec=7_200)
     for _ in range(ESCALATION_CHAIN_MAX + 1):
         desk.advance(7_200)
@@ -76,7 +76,7 @@ def test_what_is_moved_down_again_and_again_ends(desk: Desk) -> None:
     assert desk.outcome() == "expired"
 
 
-def test_limits_that_no_longer_mean_the_same_are_refused_by_name(desk: Desk) -> None:
+def test_an_approval_is_refused_if_a_constraint_type_was_removed(desk: Desk) -> None:
     """Ann tightened a constraint that the policy has since dropped: Bob is told, and can deny."""
     activate(desk, NEVER_SECOND, people(), **{"bundle.yaml": SHARES_A_LIMIT})
     desk.ask(thresholds=TWO, constraints='{"max_rows":5}')
@@ -87,8 +87,8 @@ def test_limits_that_no_longer_mean_the_same_are_refused_by_name(desk: Desk) -> 
     assert (desk.outcome(), desk.log.records("dead.letters")) == ("denied", [])
 
 
-def test_constraints_without_a_bottom_are_refused(desk: Desk) -> None:
-    """A fault of whoever wrote them, and none of the desk's step."""
+def test_deeply_nested_constraints_are_refused(desk: Desk) -> None:
+    """The verdict is refused, and the desk's step does not crash."""
     desk.ask()
     assert (
         desk.send_verdict("r1", "approve", "ann", constraints='{"a":' + "[" * 5_000 + "]" * 5_000 + "}")
@@ -97,8 +97,8 @@ def test_constraints_without_a_bottom_are_refused(desk: Desk) -> None:
     assert desk.log.records("dead.letters") == []
 
 
-def test_who_audits_decides_nothing_with_any_key() -> None:
-    """Neither in their own place nor in somebody else's, whatever program signs for them."""
+def test_an_auditor_cannot_decide() -> None:
+    """An auditor cannot decide as themselves or as a delegate, whichever program signs for them."""
     desk = Desk(NEVER_SECOND, people(ann={"roles": ["auditor", "lead"]}))
     desk.ask()
     desk.duty("delegate", "bob", to="ann", until_ms=desk.log.clock_ms + 600_000)
@@ -107,15 +107,15 @@ def test_who_audits_decides_nothing_with_any_key() -> None:
     assert desk.send_handling("claim", "r1", "ann") == "only_reads"
 
 
-def test_nobody_makes_a_colleague_too_heavy(desk: Desk) -> None:
-    """What is remembered of a person is bounded: two who name the same queue ever again leave them room to decide."""
+def test_delegations_cannot_inflate_a_colleagues_state(desk: Desk) -> None:
+    """The state per person is limited. Two delegations that repeat one queue name 100,000 times do not exceed it."""
     for name in ("bob", "cleo"):
         until_ms = desk.log.clock_ms + 600_000
         assert desk.duty("delegate", name, to="ann", queues=["leads"] * 100_000, until_ms=until_ms) is None
 
 
 def test_a_curious_colleague_unmasks_nothing(desk: Desk) -> None:
-    """What review has masked is seen by people who may decide it, also once they have."""
+    """Only people who may decide a request can see its masked content, also after their verdict."""
     two = [Threshold(layer="safety", rule="hold", approve=2)]
     held: dict[str, Any] = {"kind": "output", "choices": ["release", "destroy"], "thresholds": two}
     desk.ask(queue="finance-approvers", **held)
@@ -126,8 +126,8 @@ def test_a_curious_colleague_unmasks_nothing(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize(("tier", "ways"), [("medium", TWO), ("high", [])])
-def test_who_is_gone_has_approved_nothing_that_is_open(tier: Any, ways: list[Threshold]) -> None:
-    """A key that was lost is taken out of `reviewers.yaml`: what it has signed counts no more, a denial does."""
+def test_a_removed_reviewers_approval_of_an_open_request_no_longer_counts(tier: Any, ways: list[Threshold]) -> None:
+    """A lost key is removed from `reviewers.yaml`. Its approvals no longer count, but its denials do."""
     contract = contract_with(CONTRACT, sampled_second_review_rate=1.0)
     desk = Desk(contract)
     desk.ask(tier=tier, thresholds=ways)
@@ -143,8 +143,8 @@ def test_who_is_gone_has_approved_nothing_that_is_open(tier: Any, ways: list[Thr
     assert [verdict.approver_id for verdict in ended.verdicts] == ["bob", "cleo"]
 
 
-def test_silence_of_people_who_may_not_speak_approves_nothing() -> None:
-    """An agent says for whom it acts, and names the only reviewer there is."""
+def test_a_timeout_does_not_approve_if_nobody_could_decide() -> None:
+    """An agent excludes the only reviewer by naming them in `on_behalf_of`."""
     alone = people()
     alone["queues"]["ops-approvers"]["members"] = ["ann"]
     desk = Desk(NEVER_SECOND, alone)

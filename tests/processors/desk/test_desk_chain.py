@@ -1,4 +1,4 @@
-"""Whoever decides about a run sees how it came to that: who began it, what each step brought, what is next."""
+"""A reviewer of a workflow request sees the run's history: who started it, each step's result, the next step."""
 
 from __future__ import annotations
 
@@ -66,8 +66,8 @@ def get_page_text(web_ui: WebUi) -> str:
     return " ".join(re.sub(r"<[^>]*>", " ", text).split())
 
 
-def test_the_chain_is_told_in_its_order(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
-    """On the terminal and on the page: who began with what, each step and its result, what is next."""
+def test_the_chain_is_shown_in_order(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
+    """The terminal and the web UI show who started the run with what, each step's result, and the next step."""
     expected = printed(asked(web_ui, CHAIN), capsys)
     for text in (expected, get_page_text(web_ui)):
         places = [text.index(word) for word in ("supporter", "A-17", "analyze", "1400", "human-review")]
@@ -78,10 +78,8 @@ def test_the_chain_is_told_in_its_order(web_ui: WebUi, capsys: pytest.CaptureFix
         assert "1.4.2" in text, "what would run stands there as ever"
 
 
-def test_what_the_workflow_says_stands_beside_the_gates_own_reason(
-    web_ui: WebUi, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """One request for both, and whoever decides reads both."""
+def test_the_workflows_reason_is_shown_beside_the_gates(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
+    """One request covers both reasons, and the reviewer sees each once."""
     rules = [
         RuleRef(layer=layer, id="ask", content_hash="c", decision="REQUIRE_APPROVAL", reason=reason)
         for layer, reason in (("safety", "A refund is large"), ("ask", "More than a routine refund"))
@@ -91,8 +89,8 @@ def test_what_the_workflow_says_stands_beside_the_gates_own_reason(
         assert (text.count("A refund is large"), text.count("More than a routine refund")) == (1, 1)
 
 
-def test_what_is_no_whole_chain_is_shown_as_it_is(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
-    """One more word than the form knows, and the whole text stands there raw."""
+def test_a_context_that_is_not_a_valid_chain_is_shown_raw(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
+    """One unknown key is enough."""
     for context in ({**CHAIN, "also": "more"}, {**CHAIN, "steps_before": [{"step": "a", "result": 1, "by": "more"}]}):
         request = asked(web_ui, context)
         assert request.chain is None
@@ -100,8 +98,8 @@ def test_what_is_no_whole_chain_is_shown_as_it_is(web_ui: WebUi, capsys: pytest.
         assert "more" in get_page_text(web_ui)
 
 
-def test_an_agent_cannot_tell_a_chain_of_its_own(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
-    """The same words from anybody but a workflow are shown as what the agent says."""
+def test_an_agent_cannot_forge_a_chain(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
+    """The same context from anything but a workflow is shown as the agent's unverified text."""
     request = asked(web_ui, CHAIN, agent_id="deployer")
     assert request.chain is None
     assert "what the agent says (not verified)" in printed(request, capsys)
@@ -109,7 +107,7 @@ def test_an_agent_cannot_tell_a_chain_of_its_own(web_ui: WebUi, capsys: pytest.C
 
 
 def test_a_result_adds_no_line_of_its_own(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
-    """Markup, line ends and hidden signs in names and values are spelt out; nothing looks like another step."""
+    """Markup, line breaks and invisible characters in names and values are escaped, so nothing looks like a step."""
     forged = "45\n    next: nothing"
     result = {HOSTILE: HOSTILE, "amount": forged, "a: 1, b": 2}
     request = asked(web_ui, {**CHAIN, "began_with": HOSTILE, "steps_before": [{"step": HOSTILE, "result": result}]})
@@ -122,8 +120,8 @@ def test_a_result_adds_no_line_of_its_own(web_ui: WebUi, capsys: pytest.CaptureF
     assert "<script>alert" not in html
 
 
-def test_the_engine_writes_what_is_told(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
-    """Both where an intent asks and where the run itself does, whose payload is the chain."""
+def test_the_workflow_engine_writes_a_valid_chain(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
+    """It does so for a request about an intent, and for a request about a step, whose payload is the chain."""
     flow = WorkflowWorld({"sign-off.yaml": SIGN_OFF})
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})

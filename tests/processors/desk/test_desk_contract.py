@@ -1,4 +1,4 @@
-"""The reviewers' contract, verbatim: each line of it changes what becomes of a request, and its absence does, too."""
+"""The article's reviewer contract: how each setting, or its absence, changes what happens to a request."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from sluicegate.schemas.events import (
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
 
 NEVER_SECOND = contract_with(CONTRACT, sampled_second_review_rate=0.0)
-"""The contract without second reviews: in these tests each approval stands for itself."""
+"""The contract without second reviews: in these tests one approval is enough."""
 
 
 def without(**changes: Any) -> dict[str, Any]:
@@ -40,7 +40,7 @@ def test_nobody_holds_more_than_the_limit(limit: int | None, refused: str | None
 
 
 @pytest.mark.parametrize("after_sec", [1200, None])
-def test_what_nobody_decides_goes_up(after_sec: int | None) -> None:
+def test_an_undecided_request_is_escalated(after_sec: int | None) -> None:
     """`escalate_after_sec` counts from entering a queue: 20 minutes later the leads have it, with its history."""
     desk = Desk(without(escalate_after_sec=after_sec))
     desk.ask(due_sec=7200)
@@ -56,7 +56,7 @@ def test_what_nobody_decides_goes_up(after_sec: int | None) -> None:
 
 
 def test_at_the_top_of_the_ladder_a_lead_is_alarmed_once() -> None:
-    """Nobody is above the leads: the request stays with them, and that is said."""
+    """No queue is above the leads, so the request stays with them and an alarm is raised."""
     desk = Desk(NEVER_SECOND)
     desk.ask(due_sec=14_400)
     for _ in range(4):
@@ -66,10 +66,10 @@ def test_at_the_top_of_the_ladder_a_lead_is_alarmed_once() -> None:
 
 
 @pytest.mark.parametrize("approvals", [80, None])
-def test_who_approves_without_a_pause_rests(approvals: int | None) -> None:
-    """`cooldown_after_approvals`: after eighty in a row nothing new for 15 minutes; what is held stays, denials count.
+def test_many_approvals_in_a_row_force_a_cooldown(approvals: int | None) -> None:
+    """`cooldown_after_approvals`: after eighty approvals in a row, a reviewer gets nothing new for 15 minutes.
 
-    Without the line the person goes on.
+    The reviewer can still approve claimed requests, and deny. Without the setting there is no cooldown.
     """
     desk = Desk(without(cooldown_after_approvals=approvals, max_open_requests_per_reviewer=None))
     for number in range(84):
@@ -88,8 +88,8 @@ def test_who_approves_without_a_pause_rests(approvals: int | None) -> None:
     assert desk.send_verdict("r81", "approve", "bob") == ("already_resolved" if not approvals else None)
 
 
-def test_a_pause_of_half_an_hour_begins_the_count_anew() -> None:
-    """Nobody rests for eighty approvals over a day."""
+def test_a_break_of_half_an_hour_resets_the_approval_count() -> None:
+    """So eighty approvals spread over a day cause no cooldown."""
     desk = Desk(without(cooldown_after_approvals=3))
     for number in range(4):
         desk.ask(f"r{number}", due_sec=20_000)
@@ -98,8 +98,8 @@ def test_a_pause_of_half_an_hour_begins_the_count_anew() -> None:
     assert desk.events("approval.events", DutyChanged) == []
 
 
-def test_a_rest_of_the_contract_is_ended_by_nobody() -> None:
-    """Neither the person nor a lead calls back who is tired; a rest of one's own ends when one says so."""
+def test_nobody_can_end_a_forced_cooldown() -> None:
+    """Neither the reviewer nor a lead can end it. A reviewer can end a voluntary rest at any time."""
     desk = Desk(without(cooldown_after_approvals=2))
     for number in range(5):
         desk.ask(f"r{number}")
@@ -113,7 +113,7 @@ def test_a_rest_of_the_contract_is_ended_by_nobody() -> None:
 
 
 @pytest.mark.parametrize("balanced", [True, False])
-def test_oversight_moves_what_nobody_holds(balanced: bool) -> None:
+def test_oversight_moves_unclaimed_requests(balanced: bool) -> None:
     """`auto_rebalance`: an unclaimed request goes to another queue whose people may decide it."""
     desk = Desk(without(auto_rebalance=balanced))
     desk.ask()
@@ -123,7 +123,7 @@ def test_oversight_moves_what_nobody_holds(balanced: bool) -> None:
 
 
 def test_a_move_needs_people_with_the_skills() -> None:
-    """Money stays with people who know money; nobody but oversight moves anything; what is held stays."""
+    """A moved request still needs its skill. Only oversight can move one, and not if it is claimed or of tier high."""
     desk = Desk(NEVER_SECOND)
     desk.ask(queue="finance-approvers")
     assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="security-approvers") is None  # dan knows money
@@ -136,12 +136,12 @@ def test_a_move_needs_people_with_the_skills() -> None:
 
 
 def epoch(desk: Desk) -> None:
-    """An epoch of samples begins, whose key the desk has."""
+    """Start a sampling epoch whose key the desk has."""
     key = derive_epoch_key(desk.audit_master, 1)
     desk.command("epoch", epoch=1, commitment=compute_commitment(key), scale="1")
 
 
-def test_a_tenth_of_approvals_is_looked_at_twice() -> None:
+def test_a_tenth_of_approvals_gets_a_second_review() -> None:
     """`sampled_second_review_rate`: afterwards at tier medium, by another person, in a request of its own."""
     desk = Desk(contract_with(CONTRACT, cooldown_after_approvals=None))
     epoch(desk)
@@ -179,8 +179,8 @@ def test_at_tier_high_the_second_person_decides_before_anything_runs() -> None:
     assert [verdict.approver_id for verdict in ended.verdicts] == ["ann", "bob"]
 
 
-def test_without_a_key_every_approval_is_looked_at_twice() -> None:
-    """No epoch, no sample that could be foreseen: then all are drawn, and the journal says with which probability."""
+def test_without_an_epoch_key_every_approval_gets_a_second_review() -> None:
+    """A sample without a key would be predictable, so all are drawn. The journal records the probability."""
     desk = Desk()
     desk.ask()
     desk.send_verdict("r1", "approve", "ann")
@@ -208,7 +208,7 @@ def test_incomplete_evidence(field: str, strict: bool) -> None:
     assert lenient.send_verdict("r1", "approve", "ann", **changes) is None
 
 
-def test_how_long_a_request_waited_stands_in_its_end() -> None:
+def test_a_resolution_records_the_waiting_time() -> None:
     """What `target_median_wait_sec` and `target_p95_wait_sec` are measured by; oversight's alarm is journaled."""
     desk = Desk(NEVER_SECOND)
     desk.ask()
@@ -222,7 +222,7 @@ def test_how_long_a_request_waited_stands_in_its_end() -> None:
 
 
 def test_a_queue_without_people_is_an_alarm() -> None:
-    """A request that only its agent's owner could decide waits for nobody: a lead hears of it at once."""
+    """If the queue's only member owns the agent, nobody may decide, and the alarm is raised at once."""
     actual = people()
     actual["queues"]["lonely"] = {"members": ["ann"]}
     desk = Desk(NEVER_SECOND, actual)
@@ -246,7 +246,7 @@ def test_a_request_does_not_wait_for_people_who_are_away(deputy: str | None) -> 
 
 
 def test_a_claim_is_journaled_with_its_end() -> None:
-    """Five minutes; renewed by the same again."""
+    """A claim lasts five minutes, and claiming again renews it."""
     desk = Desk(NEVER_SECOND)
     desk.ask()
     desk.send_handling("claim", "r1", "ann")
@@ -256,8 +256,8 @@ def test_a_claim_is_journaled_with_its_end() -> None:
     assert second - first >= 200_000
 
 
-def test_a_second_look_that_nobody_could_take_is_an_alarm_and_lets_nothing_run() -> None:
-    """The queue above gets it in time, and its people may."""
+def test_a_second_review_that_nobody_can_take_is_an_alarm_and_lets_nothing_run() -> None:
+    """The request is escalated in time, and a member of the next queue can approve it."""
     actual = people()
     actual["queues"]["pair"] = {"members": ["ann", "bob"], "escalates_to": "leads"}
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0), actual)

@@ -1,4 +1,4 @@
-"""What people do at the desk: claims, several people, others who act for them, clocks, questions, batches, permits."""
+"""What reviewers do at the desk: claims, multiple approvals, delegation, deadlines, questions, batches, permits."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def make_threshold(approve: int, groups: str = "", deny: int = 1, rule: str = "h
 
 
 def test_of_two_who_claim_at_once_the_second_is_told_who_was_first(desk: Desk) -> None:
-    """And may have it when the lease is over, or when it is given back."""
+    """The second can claim it once the first claim expires or is released."""
     desk.ask()
     assert desk.send_handling("claim", "r1", "ann") is None
     assert (desk.send_handling("claim", "r1", "bob"), desk.send_verdict("r1", "approve", "bob")) == (
@@ -51,8 +51,8 @@ def test_of_two_who_claim_at_once_the_second_is_told_who_was_first(desk: Desk) -
     assert desk.send_handling("claim", "r1", "ann") == "claimed"
 
 
-def test_only_the_holder_or_a_lead_gives_back_and_hands_over(desk: Desk) -> None:
-    """A hand-over goes with a note, to somebody who may decide it and has room, else nothing changes."""
+def test_only_the_holder_or_a_lead_releases_and_hands_over(desk: Desk) -> None:
+    """A hand-over has a note. It is refused unless the recipient may decide the request and is below their limit."""
     desk.ask()
     desk.send_handling("claim", "r1", "ann")
     assert desk.send_handling("release", "r1", "bob", to="ann") == "not_yours"
@@ -66,7 +66,7 @@ def test_only_the_holder_or_a_lead_gives_back_and_hands_over(desk: Desk) -> None
 
 
 def test_a_snooze_ends_before_the_deadline(desk: Desk) -> None:
-    """It gives the request back, and never reaches beyond what is due."""
+    """A snooze releases the claim. One that lasts until the deadline is refused."""
     request = desk.ask()
     desk.send_handling("claim", "r1", "ann")
     assert desk.send_handling("snooze", "r1", "ann", until_ms=request.expires_at_ms) == "bad_until"
@@ -86,7 +86,7 @@ def test_a_look_is_an_event_for_whoever_looks(desk: Desk) -> None:
     ]
 
 
-def test_what_was_not_shown_whole_is_not_approved(desk: Desk) -> None:
+def test_a_request_that_was_not_shown_in_full_cannot_be_approved(desk: Desk) -> None:
     """It may be denied."""
     desk.ask()
     assert desk.send_verdict("r1", "approve", "ann", shown_whole=False) == "not_shown_whole"
@@ -97,7 +97,10 @@ def test_what_was_not_shown_whole_is_not_approved(desk: Desk) -> None:
 
 
 def test_two_of_a_group_or_one_lead(desk: Desk) -> None:
-    """Thresholds are alternatives; whoever is in neither group is not asked; one denial of the first ends it."""
+    """Thresholds are alternatives.
+
+    A person in neither group cannot decide. One denial from the first group is final.
+    """
     ways = [make_threshold(2, "security-approvers"), make_threshold(1, "lead")]
     for number in range(4):
         desk.ask(f"r{number}", queue="security-approvers", thresholds=ways)
@@ -120,7 +123,7 @@ def test_each_rule_is_met_on_its_own(desk: Desk) -> None:
     assert (desk.send_verdict("r1", "approve", "dan"), desk.outcome("r1")) == (None, "approved")
 
 
-def test_as_many_may_hold_a_request_as_it_takes(desk: Desk) -> None:
+def test_a_request_allows_one_claim_per_required_approval(desk: Desk) -> None:
     """Two claims where two people are needed, no third."""
     desk.ask(thresholds=[make_threshold(2)])
     assert [desk.send_handling("claim", "r1", name) for name in ("ann", "bob", "cleo")] == [None, None, "claimed"]
@@ -136,15 +139,15 @@ def test_constraints_of_all_who_approve_hold(desk: Desk) -> None:
     assert ended.constraints == '{"max_amount_usd":5,"max_runtime_sec":100}'
 
 
-def test_a_payload_is_edited_only_by_who_decides_alone(desk: Desk) -> None:
+def test_only_a_sole_approver_can_edit_the_payload(desk: Desk) -> None:
     """Otherwise the second person would approve something else than the first."""
     desk.ask(thresholds=[make_threshold(2)], editable=["a"])
     sealed = Sealed(algorithm="none", key_id="", nonce=b"", content=b'{"a":1}')
     assert desk.send_verdict("r1", "approve", "ann", edits=sealed, edited=["a"]) == "edits_alone"
 
 
-def test_an_edit_is_no_way_past_the_second_look() -> None:
-    """Where much depends on it and approvals are looked at twice, the payload is approved as it is, or denied."""
+def test_an_edit_cannot_bypass_the_second_review() -> None:
+    """At tier high with second reviews enabled, the payload is approved unchanged or denied."""
     desk = Desk(contract_with(NEVER_SECOND, sampled_second_review_rate=0.1))
     sealed = Sealed(algorithm="none", key_id="", nonce=b"", content=b'{"a":1}')
     for number, tier in enumerate(("high", "medium")):
@@ -156,8 +159,11 @@ def test_an_edit_is_no_way_past_the_second_look() -> None:
 # --- acting for others
 
 
-def test_a_delegate_fills_the_place_of_who_is_away(desk: Desk) -> None:
-    """For a time and in the named queues; the two never count as two, and nobody decides their own by it."""
+def test_a_delegate_acts_for_the_delegator(desk: Desk) -> None:
+    """It lasts for a time and for the named queues.
+
+    Both count as one person, and the owner's exclusion still applies.
+    """
     until_ms = desk.log.clock_ms + 3_600_000
     assert desk.duty("delegate", "dan", to="ann", queues=["security-approvers"], until_ms=until_ms) is None
     desk.ask("r1", queue="security-approvers", thresholds=[make_threshold(2)])
@@ -174,7 +180,7 @@ def test_a_delegate_fills_the_place_of_who_is_away(desk: Desk) -> None:
 
 
 def test_a_delegation_can_be_taken_back_and_is_ones_own(desk: Desk) -> None:
-    """Not even a lead delegates for somebody else; it ends within 30 days."""
+    """Not even a lead can delegate for somebody else. A delegation ends within 30 days."""
     until_ms = desk.log.clock_ms + 3_600_000
     assert desk.duty("delegate", "dan", "eva", to="ann", until_ms=until_ms) == "not_yours"
     assert desk.duty("delegate", "dan", to="ann", until_ms=until_ms * 2) == "bad_until"
@@ -197,7 +203,7 @@ def test_a_deputy_acts_while_somebody_is_out_of_office() -> None:
     assert over.send_verdict("r1", "approve", "ann") == "not_in_queue"
 
 
-# --- clocks
+# --- deadlines
 
 
 @pytest.mark.parametrize(
@@ -209,8 +215,8 @@ def test_a_deputy_acts_while_somebody_is_out_of_office() -> None:
         ("approve", "high", "expired", None),
     ],
 )
-def test_what_silence_means(desk: Desk, word: Any, tier: Any, outcome: str, by: str | None) -> None:
-    """High expires, which is no denial; low is approved by its rule, and says so in the evidence."""
+def test_the_outcome_of_a_timeout(desk: Desk, word: Any, tier: Any, outcome: str, by: str | None) -> None:
+    """Tier high expires, which is not a denial. Tier low can be approved by its rule, which the evidence then names."""
     desk.ask(on_timeout=word, tier=tier, due_sec=600)
     desk.advance(600)
     ended = desk.ended()
@@ -218,8 +224,8 @@ def test_what_silence_means(desk: Desk, word: Any, tier: Any, outcome: str, by: 
     assert (ended.outcome, [verdict.approver_id for verdict in ended.verdicts]) == (outcome, [by] if by else [])
 
 
-def test_what_escalates_in_silence_expires_at_the_top(desk: Desk) -> None:
-    """Medium goes up with as long again; a verdict between deadline and firing still counts."""
+def test_a_request_escalated_by_timeout_expires_in_the_last_queue(desk: Desk) -> None:
+    """Escalation restarts the timeout. A verdict between the deadline and the timer's firing still counts."""
     desk.ask("r1", on_timeout="escalate", due_sec=600)
     desk.ask("r2", on_timeout="escalate", due_sec=600)
     desk.log.advance(600_000)
@@ -232,16 +238,16 @@ def test_what_escalates_in_silence_expires_at_the_top(desk: Desk) -> None:
     assert desk.outcome("r1") == "expired"
 
 
-def test_somebody_who_has_denied_stands_against_silence(desk: Desk) -> None:
-    """Where two must deny and one has, silence does not approve."""
+def test_one_denial_prevents_approval_by_timeout(desk: Desk) -> None:
+    """This holds even if it takes two denials to deny the request."""
     desk.ask(on_timeout="approve", tier="low", thresholds=[make_threshold(1, deny=2)], due_sec=600)
     desk.send_verdict("r1", "deny", "ann")
     desk.advance(600)
     assert desk.outcome("r1") == "expired"
 
 
-def test_who_holds_a_request_has_not_been_silent(desk: Desk) -> None:
-    """At its deadline it expires, instead of being approved over the head of who reads it."""
+def test_a_claimed_request_is_not_approved_by_timeout(desk: Desk) -> None:
+    """It expires at its deadline, instead of being approved while a reviewer is reading it."""
     desk.ask(on_timeout="approve", tier="low", due_sec=200)
     assert desk.send_handling("claim", "r1", "ann") is None
     desk.advance(200)
@@ -249,7 +255,7 @@ def test_who_holds_a_request_has_not_been_silent(desk: Desk) -> None:
 
 
 def test_the_deadline_moves_as_far_as_the_rule_lets_it(desk: Desk) -> None:
-    """In all, by however many people; the old firing ends nothing."""
+    """The limit is for all extensions together. The timer of the old deadline expires nothing."""
     request = desk.ask(extension_sec=600, due_sec=900)
     end_ms = request.expires_at_ms
     assert desk.send_handling("extend", "r1", "ann", until_ms=end_ms + 600_001) == "beyond_extension"
@@ -261,8 +267,8 @@ def test_the_deadline_moves_as_far_as_the_rule_lets_it(desk: Desk) -> None:
     assert desk.send_handling("extend", "r2", "ann", until_ms=desk.asked["r2"].expires_at_ms + 1) == "beyond_extension"
 
 
-def test_a_person_sends_a_request_up_with_a_note(desk: Desk) -> None:
-    """Above the last queue is nobody."""
+def test_a_reviewer_escalates_a_request_with_a_note(desk: Desk) -> None:
+    """A request in the last queue cannot be escalated."""
     desk.ask()
     assert desk.send_handling("escalate", "r1", "ann", note="too large for us") is None
     request_escalated = desk.last("approval.events", RequestEscalated)
@@ -278,8 +284,8 @@ def test_a_person_sends_a_request_up_with_a_note(desk: Desk) -> None:
 # --- questions, recommendations
 
 
-def test_a_question_goes_to_who_asked_and_its_answer_is_noted(desk: Desk) -> None:
-    """Under the reply key of the request; at most ten of them."""
+def test_a_question_goes_to_the_requester_and_its_answer_resolves_nothing(desk: Desk) -> None:
+    """A question is written under the request's reply key. A request can have at most ten."""
     desk.ask()
     assert desk.send_handling("ask", "r1", "ann", note=" ") == "no_question"
     assert {desk.send_handling("ask", "r1", "ann", note=f"why {number}?") for number in range(10)} == {None}
@@ -301,7 +307,7 @@ def test_a_question_goes_to_who_asked_and_its_answer_is_noted(desk: Desk) -> Non
 
 
 def test_a_recommendation_is_shown_and_never_counts(desk: Desk) -> None:
-    """A monitor's word is journaled; a person's is no recommendation, a monitor's verdict no verdict."""
+    """A monitor's recommendation is journaled. A person cannot recommend, and a monitor cannot claim."""
     desk.ask()
     assert desk.send_program_handling(MONITOR, "recommend", "r1", note="approve: as the last 40") is None
     assert desk.send_handling("recommend", "r1", "ann", note="approve") == "wrong_signer"
@@ -313,7 +319,7 @@ def test_a_recommendation_is_shown_and_never_counts(desk: Desk) -> None:
 
 
 def test_a_batch_is_of_one_kind_and_never_of_tier_high(desk: Desk) -> None:
-    """Several approvals at once: same topic and rules; denials are free."""
+    """Approvals in a batch must have the same topic and rules. Denials have no such limits."""
     desk.ask("r1")
     desk.ask("r2", topic="job.crm.delete")
     desk.ask("r3", tier="high")
@@ -339,10 +345,8 @@ def test_a_batch_is_of_one_kind_and_never_of_tier_high(desk: Desk) -> None:
         (Permit(uses_max=0, lasts_sec=600, budget_usd=1.0), "beyond_permit"),
     ],
 )
-def test_an_approval_permits_for_the_future_at_most_what_the_rule_lets_it(
-    desk: Desk, wanted: Permit, code: str | None
-) -> None:
-    """And where the rule says nothing, nothing."""
+def test_a_permit_cannot_exceed_the_rules_permit(desk: Desk, wanted: Permit, code: str | None) -> None:
+    """If the rule has no `permit`, an approval cannot grant one."""
     desk.ask("r1", permit=Permit(uses_max=5, lasts_sec=600, budget_usd=100.0))
     desk.ask("r2")
     assert desk.send_verdict("r1", "approve", "ann", permit=wanted) == code
@@ -352,7 +356,7 @@ def test_an_approval_permits_for_the_future_at_most_what_the_rule_lets_it(
 
 
 def test_changed_people_hold_at_once() -> None:
-    """Who is no longer in the queue decides nothing more, also of what was asked before."""
+    """A person who is not a member of the queue in the active policy cannot decide its requests."""
     desk = Desk(NEVER_SECOND)
     desk.ask()
     actual = copy.deepcopy(people())

@@ -46,8 +46,8 @@ def test_a_group_gives_its_queues_and_no_others() -> None:
     assert company.outcome() == "approved"
 
 
-def test_who_leaves_a_group_loses_it_and_no_old_record_brings_it_back() -> None:
-    """Their approval of a request that is still open no longer counts, either."""
+def test_a_replayed_login_does_not_restore_a_lost_group() -> None:
+    """After leaving the group, the person's approval of an open request no longer counts either."""
     company = LoginWorld()
     company.ask(thresholds=TWO_TREASURERS)
     company.log_in("u-1", "treasury")
@@ -80,7 +80,7 @@ def test_a_login_expires_at_the_desk_but_an_approval_stays() -> None:
 
 
 @pytest.mark.parametrize(("due_sec", "outcome"), [(60, "approved"), (WEEK_SEC, "expired")])
-def test_silence_approves_only_if_somebody_could_have_answered(due_sec: int, outcome: str) -> None:
+def test_a_timeout_approves_only_if_somebody_could_have_answered(due_sec: int, outcome: str) -> None:
     """Somebody whose login has expired may have left."""
     document = reviewers()
     document["queues"]["ops-approvers"] = {}
@@ -91,8 +91,8 @@ def test_silence_approves_only_if_somebody_could_have_answered(due_sec: int, out
     assert company.outcome() == outcome
 
 
-def test_one_human_is_one_pair_of_eyes() -> None:
-    """Not two by page and own key, by id and subject, or by being listed between two approvals."""
+def test_one_person_counts_as_one_approver() -> None:
+    """They do not count twice by web UI and own key, by id and subject, or by being listed between two approvals."""
     company = LoginWorld()
     company.ask(thresholds=TWO)
     company.ask("r2", thresholds=TWO)
@@ -119,7 +119,7 @@ def test_nobody_approves_their_own_job_under_any_of_their_names() -> None:
         assert company.send_verdict(f"r{number}", "approve", "ann") == "own_agent"
 
 
-def test_a_page_signs_only_for_those_whom_the_policy_gives_it() -> None:
+def test_a_web_ui_signs_only_for_the_people_that_the_policy_allows() -> None:
     """`all` leaves out people with an account, and a subject that is spelled like an id is not that person."""
     company = LoginWorld()
     company.ask()
@@ -139,8 +139,8 @@ def test_a_page_signs_only_for_those_whom_the_policy_gives_it() -> None:
     ]
 
 
-def test_only_a_listed_page_reports_logins_and_they_end_with_it() -> None:
-    """Not another page, an operator or a person; not about another provider or the future."""
+def test_only_a_listed_web_ui_reports_logins_and_revoking_it_ends_them() -> None:
+    """Another web UI, an operator or a person is refused. So is a login of another provider or from the future."""
     company = LoginWorld()
     company.enrol("other-1")
     for by in (make_web_signer("web/web", "other-1"), make_web_signer("person/bob"), FIRST_OPERATOR, SIGNERS["bob"]):
@@ -156,7 +156,7 @@ def test_only_a_listed_page_reports_logins_and_they_end_with_it() -> None:
 
 
 def test_verify_replays_the_groups_from_the_log() -> None:
-    """With other groups in the record of the login, the approval no longer follows."""
+    """If the login record is changed to other groups, `verify` reports a fault."""
     company = LoginWorld(agents="agents: [{ id: deployer, owner: ann, version: '1', key: { kind: hmac } }]")
     company.log_in("u-1", "ops")
     company.submit("j1", "job.crm.update")
@@ -183,7 +183,7 @@ def test_no_topic_shows_a_name_or_an_address() -> None:
 
 
 def test_a_login_that_the_desk_cannot_check_in_full_is_refused() -> None:
-    """Unreadable names would hide whose job it is; under another key a copy would meet no earlier login."""
+    """Unreadable names would hide whose job it is. A replay under another record key would bypass the replay check."""
     company = LoginWorld()
     assert company.log_in("u-1", "ops", names=seal_names(b"x" * 32, Names(), "id")) == "malformed"
     company.log_in("u-1", "ops")
@@ -195,7 +195,7 @@ def test_a_login_that_the_desk_cannot_check_in_full_is_refused() -> None:
 
 
 def test_readers_believe_only_new_logins_that_the_desk_has_signed() -> None:
-    """The desk's Kafka password neither makes up a login nor brings an old one back."""
+    """The desk's Kafka password is not enough to forge a login or replay an old one."""
     company = LoginWorld()
     company.log_in("u-1", "ops")
     (old,) = company.log.records(LOGINS)
@@ -231,8 +231,8 @@ def command(
     return company.control(SIGNERS["bob"] if own else make_web_signer(by), event)
 
 
-def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> None:
-    """Where policies need a sign-off, only the member id names a web UI; its name could be enrolled again."""
+def test_a_web_ui_never_signs_off_and_an_operator_alone_cannot_authorise_it() -> None:
+    """If policies need a sign-off, a web UI must be listed by member id, because its name could be enrolled again."""
     company = LoginWorld(reviewers(may_pause=True), bundle="sign_off: { people: 1 }")
     assert company.log_in("u-1", "ops") == "wrong_signer"
     for page in ({"may_pause": True}, {"may_pause": True, "people": "all"}):
@@ -246,7 +246,7 @@ def test_a_page_never_signs_off_and_an_operator_alone_gives_it_no_voice() -> Non
         assert company.log_in("u-1", "ops") is None
 
 
-def test_a_page_pauses_only_with_may_pause_and_workers_agree() -> None:
+def test_a_web_ui_pauses_only_with_may_pause_and_workers_agree() -> None:
     """Workers compile no policy, and must still know every pause."""
     company = LoginWorld()
     assert command(company, "pause") == "unknown_key"
@@ -287,7 +287,7 @@ def test_an_unsafe_login_is_a_fault_of_the_policy(edit: Edit, expected: str) -> 
 
 
 def test_groups_staff_rules_but_give_no_sign_off_and_owners_must_be_listed() -> None:
-    """Nobody knows how many a group has. An owner without a subject would not be recognised."""
+    """A group's size is unknown, so any threshold is accepted. An owner without a subject would not be recognised."""
     rule = "decision: require_approval, thresholds: [{ approve: 3, from: [treasurer] }]"
     bundle(safety=f"rules: [{{ id: r, match: {{ topics: ['*'] }}, {rule} }}]")
     with pytest.raises(SluicegateError, match="has the role `treasurer`"):
@@ -315,7 +315,7 @@ def test_a_change_of_the_mapping_shows_in_the_difference(edit: Edit, begins: str
 
 
 def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
-    """A gate that cannot write it ends, and tries the same at its next start. A Kafka password would be enough."""
+    """Otherwise the gate would crash on every start, and a Kafka password would be enough to cause that."""
     company = LoginWorld()
     event = Command(command_id="x" * (MESSAGE_BYTES_MAX // 2), kind="pause", scope="", by="")
     company.write_unsigned(COMMANDS, "", event)
@@ -324,8 +324,8 @@ def test_no_record_makes_the_answer_of_a_gate_too_large_to_write() -> None:
     assert len(last.command_id) < MESSAGE_BYTES_MAX // 100
 
 
-def test_a_page_cannot_pause_the_workers_alone() -> None:
-    """Workers do not know which ids a person's own key has used. `control show` would not list such a pause."""
+def test_a_web_ui_cannot_pause_only_the_workers() -> None:
+    """Workers do not know which command ids a person's own key has used. `control show` would not list such a pause."""
     company = LoginWorld(reviewers(may_pause=True))
     event = Command(command_id="used", kind="break_glass", scope="everything", by="person/bob")
     company.control(SIGNERS["bob"], event)
@@ -335,7 +335,7 @@ def test_a_page_cannot_pause_the_workers_alone() -> None:
     assert worker.pauses == company.state().pauses
 
 
-def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
+def test_a_web_ui_cannot_make_processes_ignore_an_operator() -> None:
     """Its `resume` leaves a command that this version cannot read in force."""
     company = LoginWorld(reviewers(may_pause=True))
     before = msgspec.structs.replace(company.state(), unknown_at=0)
@@ -344,8 +344,8 @@ def test_a_page_cannot_make_processes_ignore_an_operator() -> None:
     assert company.fold(before, company.log.records(COMMANDS)[-1]).unknown_at == 0
 
 
-def test_the_logins_of_a_revoked_page_take_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A thief could otherwise keep new people out for 30 days."""
+def test_the_logins_of_a_revoked_web_ui_do_not_count_towards_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise an attacker with its key could block new logins for 30 days."""
     monkeypatch.setattr(logins, "LOGINS_MAX", 1)
     company = LoginWorld()
     assert [company.log_in("made-up"), company.log_in("u-1", "ops")] == [None, "too_many_logins"]

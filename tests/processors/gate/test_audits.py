@@ -1,4 +1,4 @@
-"""Sampled audit at the gate: drawn when a job ends, asked of people who did not approve it, found, counted."""
+"""Sampled audit at the gate: a finished job is drawn, reviewed by somebody else, and the finding is counted."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def world() -> World:
 def run(
     world: World, job_id: str, topic: str = "job.crm.read", content: bytes = b'{"ok":true}', **overrides: Any
 ) -> AuditDrawn:
-    """Submit, approve where it must be, finish; how it was drawn."""
+    """Submit a job, approve it if required, finish it, and return its draw."""
     succeeded = overrides.pop("succeeded", True)
     world.submit(job_id, topic, **overrides)
     if world.last("job.decisions", Decision).decision == "REQUIRE_APPROVAL":
@@ -117,7 +117,7 @@ def refusal(world: World) -> str:
 
 
 def test_every_finished_job_is_on_record_with_its_probability(world: World) -> None:
-    """Drawn or not: stratum, probability, epoch; and the draw is what the key says."""
+    """Stratum, probability and epoch are recorded whether or not it is drawn. The draw follows from the epoch's key."""
     audit_draws = [
         run(world, f"j{number}", ("job.crm.read", "job.deploy", "job.x")[number % 3]) for number in range(30)
     ]
@@ -157,11 +157,11 @@ def test_a_drawn_job_is_a_request_with_the_whole_record(world: World) -> None:
 
 
 def test_an_absent_fact_makes_it_mandatory(world: World) -> None:
-    """What the payload does not say must not spare the job."""
+    """Leaving a fact out of the payload must not avoid the audit."""
     assert run(world, "m", "job.pay.bill", payload=b"{}").mandatory
 
 
-def test_who_approved_a_job_does_not_audit_it(world: World) -> None:
+def test_the_approver_of_a_job_cannot_audit_it(world: World) -> None:
     """The approver and the owner are refused, each with the reason; anybody else may."""
     run(world, "a", "job.ask.pay", risk_tags=["prod"])
     assert world.request("a").approved_by == ["ken"]
@@ -174,7 +174,7 @@ def test_who_approved_a_job_does_not_audit_it(world: World) -> None:
     assert world.verified().clean
 
 
-def test_who_let_the_output_leave_does_not_audit_it() -> None:
+def test_the_reviewer_who_released_the_output_cannot_audit_the_job() -> None:
     """Releasing a held output is an approval, too."""
     held = 'rules: [ { id: held, match: { topics: ["*"] }, detect: { ssn: quarantine } } ]\n'
     world = World(files(**{"output-policy.yaml": held}))
@@ -187,8 +187,8 @@ def test_who_let_the_output_leave_does_not_audit_it() -> None:
     assert world.request("h").approved_by == ["ken"]
 
 
-def test_what_is_wrong_says_what_and_how_bad(world: World) -> None:
-    """Class, severity and note stand in the finding; without one of them the verdict is refused by name."""
+def test_a_wrong_finding_needs_a_class_a_severity_and_a_note(world: World) -> None:
+    """The finding records all three. A verdict that lacks one is refused as incomplete."""
     job = sampled(world)
     for left_out in ({"error_class": None}, {"severity": None}, {"reason": " "}):
         find(world, job, "wrong", **left_out)
@@ -215,7 +215,7 @@ def test_what_is_wrong_says_what_and_how_bad(world: World) -> None:
 
 
 def test_a_finding_counts_in_the_agents_trust() -> None:
-    """Correct is a label; wrong takes the success away and is an error, once, also when found again in a review."""
+    """`correct` adds a label. `wrong` turns the job's success into an error, which counts only once."""
     world = World(files(**{"autonomy.yaml": LEVELS}))
     begin_epoch(world)
     first = sampled(world)
@@ -236,7 +236,7 @@ def test_a_finding_counts_in_the_agents_trust() -> None:
 
 
 def case_of(world: World) -> dict[str, Any]:
-    """What is counted of the agent now, as the case for a promotion says it."""
+    """Run jobs until a promotion is requested, and return the statistics in that request."""
     while not [event for event in world.events("agent.autonomy", LevelChanged) if event.change == "requested"]:
         run(world, f"more-{world.numbers}")
     document: dict[str, Any] = json.loads(world.keys.open(world.request("").payload)[0])
@@ -244,7 +244,7 @@ def case_of(world: World) -> dict[str, Any]:
 
 
 def test_what_was_right_at_another_level_is_no_evidence_at_this_one() -> None:
-    """Found correct after the level moved: kept on record, no label; an error counts all the same."""
+    """A job found correct after the level changed is recorded but is no label. An error still counts."""
     world = World(
         files(
             **{
@@ -266,8 +266,8 @@ def test_what_was_right_at_another_level_is_no_evidence_at_this_one() -> None:
     assert world.verified().clean
 
 
-def test_what_another_version_did_is_said_of_that_one() -> None:
-    """A new version is another agent: findings on the old one's jobs stand in the log and count for nothing."""
+def test_findings_about_an_old_version_do_not_count_for_the_new_one() -> None:
+    """A new version counts as another agent. The findings are still in the log."""
     first = files(**{"autonomy.yaml": LEVELS})
     world = World(first)
     begin_epoch(world)
@@ -281,7 +281,7 @@ def test_what_another_version_did_is_said_of_that_one() -> None:
 
 
 def test_a_sample_outlives_the_memory_of_its_job(world: World) -> None:
-    """Found a week later, it still counts, and as the same job."""
+    """A finding a week later, when the gate has dropped the job, still counts for that job."""
     job = sampled(world)
     world.advance(7 * 86_400)
     run(world, "later", "job.x")
@@ -293,7 +293,7 @@ def test_a_sample_outlives_the_memory_of_its_job(world: World) -> None:
 
 
 def test_an_overdue_sample_goes_to_another_queue_and_never_expires() -> None:
-    """After `due_sec`, again after as long; a verdict after a deadline counts."""
+    """It is escalated after each `due_sec`. A verdict after a deadline still counts."""
     world = World(files(**{"audit-policy.yaml": AUDIT + "  due_sec: 60\n  escalation: leads\n"}))
     begin_epoch(world)
     run(world, "d", "job.deploy")
@@ -323,8 +323,8 @@ def test_what_never_ran_is_not_in_the_population(world: World) -> None:
     assert world.events("agent.audits", AuditDrawn) == []
 
 
-def test_without_a_usable_key_everything_is_looked_at() -> None:
-    """Before the first epoch, and in one whose key is not what was committed to."""
+def test_without_a_usable_key_every_job_is_drawn() -> None:
+    """That is before the first epoch, and in an epoch whose key does not match its commitment."""
     world = World(files())
     first = run(world, "a")
     assert (first.epoch, first.probability, first.drawn) == (0, "1", True)
@@ -354,8 +354,8 @@ def accepted(world: World) -> str | None:
     return state.last_result.code
 
 
-def test_an_epochs_key_is_told_when_no_gate_can_draw_with_it_any_more(world: World) -> None:
-    """Not while it goes on, not right after its end, not another key; then once."""
+def test_an_epochs_key_is_revealed_only_when_no_gate_can_draw_with_it(world: World) -> None:
+    """A reveal is refused during the epoch, right after its end, with a wrong key, and a second time."""
     reveal(world, 1)
     assert accepted(world) == "bad_epoch"
     begin_epoch(world, 2)
@@ -385,15 +385,15 @@ def test_an_epochs_key_is_told_when_no_gate_can_draw_with_it_any_more(world: Wor
     ],
 )
 def test_epochs_follow_each_other(world: World, changed: dict[str, Any], code: str) -> None:
-    """The next number, a commitment, a decimal; anything else changes nothing."""
+    """An epoch needs the next number, a commitment and a decimal scale. An invalid command changes nothing."""
     before = world.state().epoch
     begin_epoch(world, 2, **changed)
     assert accepted(world) == code
     assert world.state().epoch == before
 
 
-def test_who_has_no_key_verifies_once_it_is_told(world: World) -> None:
-    """Draws of an epoch whose key is not told are taken as recorded, and counted so; afterwards recomputed."""
+def test_an_auditor_without_the_master_key_verifies_revealed_epochs(world: World) -> None:
+    """Draws of an unrevealed epoch are accepted and counted as `as_recorded`. After the reveal they are recomputed."""
     for number in range(6):
         run(world, f"j{number}")
     begin_epoch(world, 2)
@@ -428,7 +428,7 @@ def test_a_changed_draw_is_found(world: World, field: str) -> None:
 
 
 def test_rates_are_scaled_where_the_bundle_asks(world: World) -> None:
-    """By the factor that was published with the epoch; never beyond certainty."""
+    """The factor is published with the epoch. A probability never exceeds 1."""
     normal = AUDIT.replace("strategy:", "normalise: true, strategy:")
     scaled = World(files(**{"audit-policy.yaml": normal}))
     begin_epoch(scaled, scale="0.5")
@@ -439,7 +439,7 @@ def test_rates_are_scaled_where_the_bundle_asks(world: World) -> None:
 
 
 def test_the_same_log_gives_the_same_draws(world: World) -> None:
-    """Replayed step by step, every draw comes out again; the tenant and the agent are in it."""
+    """A replay of the log reproduces every draw of both agents."""
     for number in range(20):
         run(world, f"j{number}", agent="deployer" if number % 2 else "reader")
     by_agent = Counter(event.agent_id for event in world.events("agent.audits", AuditDrawn))

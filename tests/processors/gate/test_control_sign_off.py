@@ -1,4 +1,4 @@
-"""Activation with a second person's word, and break-glass: every refusal and every bound."""
+"""Activation with sign-off by other people, and break-glass: every refusal and every limit."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ def log_of(**terms: SnapshotTerms | None) -> ControlLog:
 # --- sign-off
 
 
-def test_the_first_activation_needs_nobodys_word() -> None:
-    """There are no people before it who could agree."""
+def test_the_first_activation_needs_no_sign_off() -> None:
+    """No earlier bundle lists people who could sign off."""
     assert log_of(a=TWO).last.code is None
 
 
 def test_an_activation_waits_for_the_people_the_active_bundle_asks_for() -> None:
-    """It is accepted as proposed, and active at the offset of the last word needed."""
+    """It is accepted as a proposal, and becomes active at the offset of the last required sign-off."""
     log = log_of(a=TWO, b=FREE)
     command_id = log.activate("b", settings='{"attempts_max":7}')
     assert (log.last.accepted, log.last.code, log.active) == (True, "awaiting_sign_off", "a")
@@ -46,7 +46,7 @@ def test_an_activation_waits_for_the_people_the_active_bundle_asks_for() -> None
 
 
 def test_the_new_bundle_may_ask_for_more_people_than_the_active_one() -> None:
-    """Both are heard, so that no bundle is weakened by its successor nor its own wish passed over."""
+    """Both requirements apply, so a new bundle can neither weaken the active one's nor skip its own."""
     log = log_of(a=FREE, b=ONE)
     log.activate("b")
     assert log.active == "a"
@@ -54,14 +54,14 @@ def test_the_new_bundle_may_ask_for_more_people_than_the_active_one() -> None:
     assert [need.people for need in log.state.proposed.needs] == [1]
 
 
-def test_no_requirement_is_active_at_once() -> None:
+def test_without_a_requirement_an_activation_takes_effect_at_once() -> None:
     """Neither the active nor the new bundle asks for anybody."""
     log = log_of(a=FREE, b=FREE)
     log.activate("b")
     assert (log.active, log.last.code) == ("b", None)
 
 
-def test_the_roles_of_the_active_bundle_stand_when_both_ask_for_as_many() -> None:
+def test_the_roles_of_the_active_bundle_apply_when_both_ask_for_as_many() -> None:
     """The author of a new bundle cannot choose easier signers."""
     easy = SnapshotTerms(sign_off_people=1, sign_off_roles=(), persons=PERSONS)
     log = log_of(a=ONE, b=easy)
@@ -84,22 +84,22 @@ def test_more_people_are_no_substitute_for_the_role_that_was_asked_for() -> None
         assert (log.refused(), log.active) == (None, now)
 
 
-def test_one_word_counts_for_both_bundles() -> None:
+def test_one_sign_off_counts_for_both_bundles() -> None:
     """A person who fits what both ask for is asked once."""
     log = log_of(a=ONE, b=SnapshotTerms(sign_off_people=1, persons=PERSONS))
     log.sign_off("ken", log.activate("b"), "b")
     assert log.active == "b"
 
 
-def test_any_reviewer_agrees_where_no_role_is_named() -> None:
+def test_any_reviewer_can_sign_off_if_no_role_is_named() -> None:
     """No roles: everybody in `reviewers.yaml` with a key."""
     log = log_of(a=SnapshotTerms(sign_off_people=1, persons=PERSONS), b=FREE)
     log.sign_off("mia", log.activate("b"), "b")
     assert log.active == "b"
 
 
-def test_whoever_activates_does_not_agree_as_a_person() -> None:
-    """`operator/olga` and `person/olga` are one person; another operator's activation she may agree to."""
+def test_an_operator_cannot_sign_off_their_own_activation() -> None:
+    """`operator/olga` and `person/olga` are one person. She can sign off another operator's activation."""
     log = log_of(a=ONE, b=FREE)
     log.sign_off("olga", log.activate("b"), "b")
     assert (log.refused(), log.active) == ("own_activation", "a")
@@ -108,7 +108,7 @@ def test_whoever_activates_does_not_agree_as_a_person() -> None:
 
 
 def test_one_key_is_one_person_under_two_names() -> None:
-    """Whoever holds one key cannot agree twice, nor to what the same key activated."""
+    """The holder of one key cannot sign off twice."""
     both = {**persons(ken=("boss",)), "person/kim": persons(ken=("boss",))["person/ken"]}
     log = log_of(a=SnapshotTerms(sign_off_people=2, persons=both), b=FREE)
     kim = Ed25519Signer("person/kim", b"k" * 32)
@@ -118,7 +118,7 @@ def test_one_key_is_one_person_under_two_names() -> None:
     assert (log.refused(), log.active) == ("signed_before", "a")
 
 
-def test_whoever_activates_does_not_agree_under_another_name_of_the_same_key() -> None:
+def test_an_operator_cannot_sign_off_under_another_name_with_the_same_key() -> None:
     """`operator/olga` and `person/zoe` with one key are one signer."""
     zoe = Ed25519Signer("person/zoe", b"o" * 32)
     log = log_of(
@@ -128,15 +128,15 @@ def test_whoever_activates_does_not_agree_under_another_name_of_the_same_key() -
     assert (log.refused(), log.active) == ("own_activation", "a")
 
 
-def test_who_could_agree_counts_each_key_once_and_not_the_operators() -> None:
-    """So that what nobody could bring about is refused before it is published."""
+def test_possible_signers_count_each_key_once_and_exclude_the_operator() -> None:
+    """So a policy that could never be signed off is refused before it is published."""
     people = {**persons(olga=(), ken=()), "person/kim": persons(ken=())["person/ken"], **persons(rosa=())}
     able = list_possible_signers(SnapshotTerms(persons=people), OLGA.key_id, PEOPLE["rosa"].public())
     assert [person.verifier.public for person in able] == [PEOPLE["ken"].public()]
 
 
 def test_one_person_counts_once() -> None:
-    """Two commands of one person are one word."""
+    """A second sign-off by the same person is refused."""
     log = log_of(a=TWO, b=FREE)
     command_id = log.activate("b")
     log.sign_off("ken", command_id, "b")
@@ -145,7 +145,7 @@ def test_one_person_counts_once() -> None:
 
 
 def test_a_newer_activation_takes_the_place_of_an_open_proposal() -> None:
-    """The words given to the old one do not count for the new one, even of the same snapshot."""
+    """Sign-offs for the old proposal do not count for the new one, even if the snapshot is the same."""
     log = log_of(a=ONE, b=FREE, c=FREE)
     old, new = log.activate("b"), log.activate("c")
     log.sign_off("ken", old, "b")
@@ -157,7 +157,7 @@ def test_a_newer_activation_takes_the_place_of_an_open_proposal() -> None:
 
 
 def test_a_refused_activation_leaves_the_open_proposal() -> None:
-    """What does not count changes nothing."""
+    """The open proposal can still be signed off."""
     log = log_of(a=ONE, b=FREE, bad=None)
     command_id = log.activate("b")
     log.activate("bad")
@@ -168,7 +168,7 @@ def test_a_refused_activation_leaves_the_open_proposal() -> None:
 
 @pytest.mark.parametrize(("ms_more", "active"), [(0, "b"), (1, "a")])
 def test_a_proposal_counts_for_24_hours(ms_more: int, active: str) -> None:
-    """Exactly so long, in log time."""
+    """The limit is exact and measured in log time."""
     log = log_of(a=ONE, b=FREE)
     command_id = log.activate("b")
     log.advance(24)
@@ -177,21 +177,21 @@ def test_a_proposal_counts_for_24_hours(ms_more: int, active: str) -> None:
     assert log.active == active
 
 
-def test_agreement_with_nothing_is_refused() -> None:
+def test_a_sign_off_without_a_proposal_is_refused() -> None:
     """There is no proposal, or it is another one."""
     log = log_of(a=ONE, b=FREE)
     log.sign_off("ken", "c0", "b")
     assert log.refused() == "no_proposal"
 
 
-def test_a_person_of_the_new_bundle_only_is_nobody_yet() -> None:
+def test_a_person_listed_only_in_the_new_bundle_cannot_sign_off() -> None:
     """The people are those of the active bundle, or a bundle could bring its own signers."""
     log = log_of(a=SnapshotTerms(sign_off_people=1, persons=persons(ken=("boss",))), b=ONE)
     log.sign_off("rosa", log.activate("b"), "b")
     assert (log.refused(), log.active) == ("unknown_key", "a")
 
 
-def test_a_going_back_needs_the_same_word() -> None:
+def test_a_rollback_needs_a_sign_off_too() -> None:
     """A rollback is an activation like any other; the former snapshots are known in their order."""
     log = log_of(a=FREE, b=ONE)
     log.sign_off("ken", log.activate("b"), "b")
@@ -220,12 +220,12 @@ def test_former_activations_are_bounded() -> None:
 def break_glass(
     log: ControlLog, person: str = "rosa", sec: int = 60, scope: str = "agent:deployer", reason: str = "fire"
 ) -> str:
-    """A person breaks the glass for some seconds."""
+    """Send a person's `break_glass` command that lasts `sec` seconds."""
     return log.send_command("break_glass", scope, PEOPLE[person], until_ms=log.now_ms + sec * 1000, reason=reason)
 
 
-def test_a_broken_glass_holds_for_its_scope_and_time() -> None:
-    """By a person of the named role, with a reason, until its end."""
+def test_break_glass_applies_to_its_scope_until_its_end() -> None:
+    """It needs a person with the named role, and a reason."""
     log = log_of(a=GLASS)
     command_id = break_glass(log)
     actual = log.state.find_break_glass(log.now_ms, *JOB)
@@ -248,8 +248,8 @@ def test_a_broken_glass_holds_for_its_scope_and_time() -> None:
         ("rosa", 1, "fire", None),
     ],
 )
-def test_each_break_glass_counts_or_is_refused_by_name(person: str, sec: int, reason: str, code: str | None) -> None:
-    """Role, reason and time box, each at its bound."""
+def test_a_break_glass_is_accepted_or_refused_with_a_code(person: str, sec: int, reason: str, code: str | None) -> None:
+    """Role, reason and duration are each tested at their limit."""
     log = log_of(a=GLASS)
     break_glass(log, person, sec, reason=reason)
     assert log.refused() == code
@@ -263,8 +263,8 @@ def test_a_break_glass_without_an_end_is_refused() -> None:
     assert log.refused() == "bad_until"
 
 
-def test_a_glass_covers_by_the_actions_own_tags() -> None:
-    """An agent adds tags as it likes, and must not choose by them what runs without a person."""
+def test_a_break_glass_scope_matches_only_the_actions_own_tags() -> None:
+    """An agent can add any tag, so its tags must not decide what runs without approval."""
     log = log_of(a=GLASS)
     break_glass(log, scope="tag:hotfix")
     job = ("deployer", "job.deploy.prod", ("hotfix",), "j1")
@@ -273,8 +273,8 @@ def test_a_glass_covers_by_the_actions_own_tags() -> None:
     assert log.state.find_break_glass(log.now_ms, *job, action_tags=("hotfix",)) is not None
 
 
-def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
-    """What forbids keeps its wide cover: the tags that the agent added count there."""
+def test_a_pause_of_an_added_tag_overrides_break_glass() -> None:
+    """A pause also matches the tags that the agent added."""
     log = log_of(a=GLASS)
     break_glass(log, scope="tag:hotfix")
     log.send_command("pause", "tag:risky")
@@ -282,15 +282,15 @@ def test_a_pause_of_an_added_tag_stands_before_a_glass() -> None:
     assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix",), "j1", ("hotfix",)) is not None
 
 
-def test_no_glass_is_broken_over_a_job() -> None:
-    """A job id is the agent's choice: the one that was announced would be the one it takes."""
+def test_a_break_glass_for_a_job_id_is_refused() -> None:
+    """The agent chooses its job ids, so it could give the announced id to any job."""
     log = log_of(a=GLASS)
     break_glass(log, scope="job:a/j1")
     assert (log.refused(), log.state.break_glass_accesses) == ("bad_scope", ())
 
 
-def test_a_bundle_that_names_no_role_has_no_glass_to_break() -> None:
-    """Nor is there one before any bundle is active."""
+def test_break_glass_is_refused_if_the_bundle_names_no_role() -> None:
+    """It is also refused before any bundle is active."""
     log = log_of(a=FREE)
     break_glass(log)
     assert log.refused() == "no_break_glass"
@@ -300,8 +300,8 @@ def test_a_bundle_that_names_no_role_has_no_glass_to_break() -> None:
 
 
 @pytest.mark.parametrize("kind", ["pause", "stop"])
-def test_a_pause_stands_before_a_broken_glass(kind: str) -> None:
-    """Whichever came first; after the resume the glass holds again, within its time."""
+def test_a_pause_overrides_break_glass(kind: str) -> None:
+    """Their order does not matter. After the resume, break-glass applies again until its end."""
     log = log_of(a=GLASS)
     break_glass(log, sec=60)
     log.send_command(kind, "tag:prod")
@@ -310,8 +310,8 @@ def test_a_pause_stands_before_a_broken_glass(kind: str) -> None:
     assert log.state.find_break_glass(log.now_ms, *JOB) is not None
 
 
-def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
-    """One that came before it does not, so that the glass can be broken again."""
+def test_a_revocation_ends_break_glass_within_the_revoked_scope() -> None:
+    """An earlier revocation does not, so a new `break_glass` works."""
     log = log_of(a=GLASS)
     break_glass(log, scope="everything")
     log.send_command("revoke", "agent:deployer")
@@ -322,15 +322,15 @@ def test_a_revocation_ends_a_broken_glass_for_what_it_covers() -> None:
 
 
 @pytest.mark.parametrize(("scope", "left"), [("agent:deployer", 0), ("everything", 0), ("tag:prod", 1)])
-def test_a_glass_whose_whole_scope_is_revoked_is_gone(scope: str, left: int) -> None:
-    """Nobody reads of a broken glass that lets nothing through any more."""
+def test_a_break_glass_whose_whole_scope_is_revoked_is_removed(scope: str, left: int) -> None:
+    """The state does not list an access that no longer allows anything."""
     log = log_of(a=GLASS)
     break_glass(log)
     log.send_command("revoke", scope)
     assert len(log.state.break_glass_accesses) == left
 
 
-def test_a_glass_ends_with_the_right_to_break_it() -> None:
+def test_a_break_glass_ends_when_its_sender_loses_the_right() -> None:
     """A bundle that names another role, or takes the person out, ends it."""
     log = log_of(a=GLASS, b=GLASS, c=FREE)
     break_glass(log)
@@ -340,8 +340,8 @@ def test_a_glass_ends_with_the_right_to_break_it() -> None:
     assert not log.state.break_glass_accesses
 
 
-def test_glasses_that_are_over_are_dropped_and_open_ones_bounded() -> None:
-    """One more than `BREAK_GLASS_MAX` is refused: what nobody can survey is not opened."""
+def test_expired_break_glass_accesses_are_dropped_and_open_ones_limited() -> None:
+    """More than `BREAK_GLASS_MAX` are refused, because nobody could keep track of them."""
     log = log_of(a=GLASS)
     for _ in range(BREAK_GLASS_MAX):
         break_glass(log)

@@ -51,7 +51,7 @@ def grants(world: World) -> list[Grant]:
 
 
 def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:
-    """People, roles, seconds, and everybody who has a key, as the bundle says."""
+    """The terms have the bundle's sign-off and break-glass settings, and everybody who has a key."""
     bundle = parse_bundle(files(sign_off={"people": 2, "roles": ["boss", "incident-commander"]}, **GLASS))
     documents = rfc8785.dumps(dict(bundle.documents)).decode()
     terms = load_snapshot_terms(Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0))
@@ -65,14 +65,14 @@ def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:
     }
 
 
-def test_what_is_not_what_its_digest_says_has_no_terms() -> None:
+def test_a_snapshot_with_a_wrong_digest_has_no_terms() -> None:
     """It cannot be activated either."""
     assert load_snapshot_terms(Snapshot("v1:000000", "0" * 64, "{}", 0)) is None
     assert load_snapshot_terms(Snapshot("v1:000000", "0" * 64, "no json", 0)) is None
 
 
 def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
-    """The gate goes on under the active one, and changes at the offset of the last word."""
+    """The gate uses the active bundle until the offset of the last sign-off."""
     world = World(files(sign_off={"people": 1, "roles": ["boss"]}))
     before = world.state().active
     world.activate(files(default="deny"))
@@ -87,8 +87,8 @@ def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
     assert world.verified().clean
 
 
-def test_a_broken_glass_lets_run_what_waits_for_people_and_no_denial() -> None:
-    """Within its scope; a pause of the scope stands before it."""
+def test_break_glass_grants_a_job_that_needs_approval() -> None:
+    """It applies within its scope. A pause of the scope overrides it."""
     world = World(files(**GLASS))
     send_command(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 60_000)
     world.submit("j1", "job.deploy.prod")
@@ -111,8 +111,8 @@ def test_a_stopped_scope_starts_nothing_new() -> None:
     assert len(grants(world)) == 1
 
 
-def test_what_is_submitted_after_a_revocation_is_judged_as_ever() -> None:
-    """It takes back what was given, and forbids nothing."""
+def test_a_job_submitted_after_a_revocation_is_judged_normally() -> None:
+    """A revocation cancels existing permissions and does not forbid new jobs."""
     world = World(files())
     world.command("revoke", "agent:deployer")
     world.submit("j1", "job.crm.list")
@@ -135,7 +135,7 @@ def test_a_job_that_waits_for_people_is_over_once_it_is_revoked() -> None:
 
 SPARE = {"Q": "R", "g": "h", "w": "x", "A": "B", "E": "F", "I": "J", "M": "N", "U": "V", "Y": "Z", "c": "d"}
 SPARE |= {"k": "l", "o": "p", "s": "t", "0": "1", "4": "5", "8": "9"}
-"""The last sign of a key's base64, and the one that stands for the same bytes."""
+"""Maps the last character of a key's base64 to another one that decodes to the same bytes."""
 
 
 @pytest.mark.parametrize("second", ["as it is", "respelled"])
@@ -159,7 +159,7 @@ def test_a_key_has_one_spelling() -> None:
 
 
 @pytest.mark.parametrize("sec", [24 * 3600, 24 * 3600 + 1])
-def test_a_glass_stays_broken_for_a_day_at_most(sec: int) -> None:
+def test_break_glass_lasts_a_day_at_most(sec: int) -> None:
     """Its reviews are due within a day: a longer one would outlast them."""
     given = files(break_glass={"role": "incident-commander", "max_sec": sec})
     if sec == 24 * 3600:
@@ -169,8 +169,8 @@ def test_a_glass_stays_broken_for_a_day_at_most(sec: int) -> None:
         parse_bundle(given)
 
 
-def test_a_lie_about_what_changes_is_a_fault() -> None:
-    """People agree to the text of an activation: `verify` recomputes it, and the name of what was replaced binds."""
+def test_a_false_difference_in_an_activation_is_a_fault() -> None:
+    """People sign off on that text, so `verify` recomputes it from the previous snapshot that the command names."""
     world = World(files())
     world.activate(files(default="deny"))
     assert world.verified().clean
@@ -195,14 +195,14 @@ def test_a_lie_about_what_changes_is_a_fault() -> None:
 
 
 def test_a_refused_activation_may_say_anything() -> None:
-    """Nobody judged by it, and its refusal stands in the log."""
+    """No job was judged by it, and the log has its refusal."""
     world = World(files())
     world.command("activate", policy_snapshot="v9:000000", policy_digest="0" * 64, difference=["all is well"])
     assert world.verified().clean
 
 
-def test_what_an_activation_changes_of_the_settings_is_told() -> None:
-    """An agent may do more under them, and nobody would see it in the policies."""
+def test_an_activations_difference_lists_changed_settings() -> None:
+    """New settings may let an agent do more, and the policy files would not show that."""
     world = World(files())
     world.activate(files(default="deny"), in_flight_max=5_000, hold_first_sec=9)
     commands = [event for event in world.events(COMMANDS, Command) if event.kind == "activate"]
@@ -216,8 +216,8 @@ def test_what_an_activation_changes_of_the_settings_is_told() -> None:
 @pytest.mark.parametrize(
     ("told", "clean"), [([], True), (["setting `hold_first_sec` from `5` to `9`"], False), (["all is well"], False)]
 )
-def test_an_earlier_build_told_no_changed_settings(told: list[str], clean: bool) -> None:
-    """Its log still verifies. Who tells some of them and leaves others out is no such build."""
+def test_a_difference_without_settings_from_an_earlier_build_verifies(told: list[str], clean: bool) -> None:
+    """Earlier builds listed no changed settings. A difference that lists only some of them is a fault."""
     world = World(files())
     active = world.state().active
     assert active is not None
@@ -243,12 +243,12 @@ EARLIER = {
         c: { type: action, topic: t, input: { x: result.x } }
     """,
 }
-"""Workflows that earlier builds let pass."""
+"""Workflows that earlier builds accepted."""
 
 
 @pytest.mark.parametrize("steps", EARLIER.values(), ids=EARLIER)
-def test_what_an_earlier_build_let_pass_stays_active(steps: str) -> None:
-    """Later checks refuse the files. Were they for the log, too, a new build would judge by the bundle before."""
+def test_a_bundle_that_an_earlier_build_accepted_stays_active(steps: str) -> None:
+    """Newer checks apply only to files. If they applied to the log, a new build would use the previous bundle."""
     texts = policy_files(**{"flow.yaml": yaml.safe_dump({"name": "f", "trigger": "t", "steps": yaml.safe_load(steps)})})
     with pytest.raises(PolicyFaults):
         parse_bundle(texts)

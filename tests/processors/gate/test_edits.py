@@ -1,4 +1,4 @@
-"""What a person changes in a payload keeps its kind, so that the job does not fail at the worker."""
+"""A reviewer's edit of a payload must keep the value's type, so that the job does not fail at the worker."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PAYLOAD = {"amount": 500, "note": "late", "urgent": False, "lines": [{"n": 1}], 
     [("amount", 50), ("amount", 49.5), ("note", ""), ("urgent", True), ("lines[0].n", 2), ("gap", "anything")],
 )
 def test_an_edit_of_the_same_kind_fits(path: str, value: Any) -> None:
-    """A whole number may become a fraction; where nothing stood, anything may."""
+    """A whole number may become a fraction, and a null may become anything."""
     assert check_edit(PAYLOAD, path, value) is None
 
 
@@ -53,7 +53,7 @@ def test_an_edit_of_another_kind_says_what_to_write(path: str, value: Any, says:
     ids=["kind", "count", "schema"],
 )
 def test_an_edit_is_refused_before_it_is_sent(edits: dict[str, Any], says: str) -> None:
-    """Nobody is thanked for an approval that the gate could only deny."""
+    """The reviewer gets an error at once, instead of a confirmation for an approval that the gate would deny."""
     wrong = {5_000: "`amount` does not hold"}
     with pytest.raises(BadInput, match=re.escape(says)):
         check_edits("job.pay.out", deepcopy(PAYLOAD), edits, lambda _, payload: wrong.get(payload["amount"]))

@@ -100,8 +100,8 @@ def test_an_approved_repetition_counts_as_done_too() -> None:
     assert "j2" in next(fact.source for fact in world.request("j3").facts if fact.name == "done_before")
 
 
-def test_an_edited_job_does_what_it_does_now() -> None:
-    """A person lowers the amount: the first amount is free again, and the new one is taken."""
+def test_an_edited_job_counts_with_its_edited_payload() -> None:
+    """A reviewer lowers the amount. `done_before` then matches the new amount and not the original one."""
     large = {
         "id": "large",
         "match": {"topics": ["job.pay.*"], "amount_usd_above": 100},
@@ -183,8 +183,8 @@ def test_a_topic_has_the_facts_that_its_rules_need() -> None:
     assert {fact.name for fact in pay(world, "j1").facts} == {"amount_usd", "confidence", "done_before"}
 
 
-def test_other_topics_ask_nobody() -> None:
-    """Only a topic whose rules need it pays for the way to the desk."""
+def test_other_topics_do_not_query_the_desk() -> None:
+    """Only a topic whose rules need cross-agent facts pays for the round trip to the desk."""
     world = World(files(TWICE, DAY))
     world.submit("j1", "job.read.all", b"{}")
     assert world.last("job.decisions", Decision).decision == "ALLOW"

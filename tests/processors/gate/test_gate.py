@@ -77,7 +77,7 @@ def test_tags_come_from_the_platform(world: World) -> None:
 
 
 def test_nothing_matches_means_a_person_is_asked(world: World) -> None:
-    """All layers abstain: the default holds, and stands in the decision as a rule of its own."""
+    """If all layers abstain, the default applies and is listed in the decision as a rule."""
     world.submit("j1", "job.unheard.of")
     decision = world.last("job.decisions", Decision)
     assert (decision.decision, decision.rules[0].layer) == ("REQUIRE_APPROVAL", "default")
@@ -100,8 +100,8 @@ def test_an_approval_grants_with_the_tighter_constraint(world: World) -> None:
 
 
 @pytest.mark.parametrize(("word", "outcome"), [("deny", "denied"), (None, "expired"), ("withdraw", "withdrawn")])
-def test_three_ways_not_to_run_are_three_outcomes(world: World, word: str | None, outcome: str) -> None:
-    """Denied, expired and withdrawn are told apart, to the agent too, and none of them grants."""
+def test_denied_expired_and_withdrawn_are_distinct_outcomes(world: World, word: str | None, outcome: str) -> None:
+    """The agent sees which one it was, and none of them gives a grant."""
     world.submit("j1", "job.deploy.web")
     if word == "deny":
         world.decide("j1", "deny")
@@ -156,7 +156,7 @@ def test_a_used_id_is_forgotten_only_after_the_idempotency_window() -> None:
 
 
 def test_an_unsigned_intent_is_refused(world: World) -> None:
-    """No signature, no job; nobody is told that it was the agent's own."""
+    """The refusal is an incident and is marked as unauthenticated, so it is not attributed to the agent."""
     world.write_unsigned("job.intents", "deployer", world.intent("j1", "job.crm.read"))
     world.run()
     assert (refusal(world).code, refusal(world).authenticated, refusal(world).incident) == ("unsigned", False, True)
@@ -179,14 +179,14 @@ def test_a_forged_signature_is_refused(world: World) -> None:
 
 
 def test_an_unknown_agent_is_refused(world: World) -> None:
-    """Who is not in `agents.yaml` has no key here."""
+    """The gate has no key for an agent that is not in `agents.yaml`."""
     world.submit("j1", "job.crm.read", agent="stranger")
     assert refusal(world).code == "unknown_key"
 
 
 @pytest.mark.parametrize(("hours", "code"), [(24.01, "stale"), (-0.1, "ahead")])
 def test_time_bounds_a_signature(world: World, hours: float, code: str) -> None:
-    """Older than 24 h or ahead of the broker's clock by more than 5 minutes: refused; the old one is an incident."""
+    """A signature older than 24 h is refused as an incident. One over 5 minutes ahead of the broker is just refused."""
     intent = world.intent("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent, issued_ms_ago=int(hours * 3_600_000))
     world.run()
@@ -237,7 +237,7 @@ def test_what_cannot_be_decoded_becomes_a_dead_letter_and_an_answer(world: World
 
 
 def test_an_event_of_another_topic_is_refused(world: World) -> None:
-    """A resolution written to the intents is no resolution."""
+    """A resolution written to `job.intents` has no effect."""
     world.submit("j1", "job.deploy.web")
     world.decide("j1", "approve")
     record = world.log.records("approval.resolutions")[0]
@@ -252,7 +252,7 @@ def test_an_event_of_another_topic_is_refused(world: World) -> None:
     [("payload_bytes_max", 1), ("intents_per_min_max", 3), ("in_flight_max", 3), ("open_requests_max", 3)],
 )
 def test_each_limit_refuses_by_its_name(limit: str, jobs: int) -> None:
-    """Limits per agent: what exceeds one is an event that names it, and takes no job id."""
+    """An intent over a per-agent limit is refused with the limit's name as its code, and uses up no job id."""
     world = World(None, **{limit: jobs - 1 if jobs > 1 else 10})
     topic = "job.deploy.web" if limit == "open_requests_max" else "job.crm.read"
     for number in range(jobs):
@@ -264,7 +264,7 @@ def test_each_limit_refuses_by_its_name(limit: str, jobs: int) -> None:
 # --- pauses and policy changes
 
 
-def test_a_paused_scope_holds_and_a_timer_brings_it_back(world: World) -> None:
+def test_a_paused_job_is_held_until_the_resume(world: World) -> None:
     """Held jobs wait with a timer that fires after the resume, and then they are judged."""
     world.command("pause", "agent:deployer")
     world.submit("j1", "job.crm.read")
@@ -392,8 +392,8 @@ def test_a_lost_attempt_runs_again_by_itself_only_where_that_is_safe(world: Worl
     assert [grant.attempt for grant in world.grants("ask")] == [1, 2]
 
 
-def test_nobody_permits_another_attempt_means_unknown(world: World) -> None:
-    """Whether a vanished worker did the job is not known, and is told so."""
+def test_a_lost_attempt_whose_retry_is_denied_ends_as_unknown(world: World) -> None:
+    """Nobody knows whether the lost worker did the job, and the outcome says so."""
     world.submit("j1", "job.crm.list")
     ended(world, "j1", "lost")
     world.decide("j1", "deny")
@@ -401,7 +401,7 @@ def test_nobody_permits_another_attempt_means_unknown(world: World) -> None:
 
 
 def test_a_result_closes_the_job(world: World) -> None:
-    """The whole way once, and verify recomputes it."""
+    """A job goes from intent to result, and `verify` recomputes it."""
     world.submit("j1", "job.crm.read")
     grant = world.grants("j1")[0]
     world.start(grant)

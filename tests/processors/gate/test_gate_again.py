@@ -1,4 +1,4 @@
-"""What the gate refuses, denies and takes back when something changed since: limits, schemas, policies, revocations."""
+"""What the gate refuses, denies or withdraws because of limits, schemas, policy changes and revocations."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def test_distinct_topics_in_a_day_are_limited() -> None:
     assert world.last("job.decisions", Decision).job_id == "tomorrow"
 
 
-def test_a_payload_that_is_not_as_actions_wants_it_is_denied() -> None:
-    """The denial names the place in the schema; decisions are read by others, so it holds no word of the payload."""
+def test_a_payload_that_breaks_its_schema_is_denied() -> None:
+    """The denial names the place in the schema. Others can read decisions, so it does not quote the payload."""
     schema = {"type": "object", "required": ["n"], "properties": {"n": {"type": "integer", "maximum": 3}}}
     actions = yaml.safe_dump({"actions": [{"topics": ["*"], "payload_schema": schema}]})
     world = World({**files(free=PASS), "actions.yaml": actions})
@@ -40,8 +40,8 @@ def test_a_payload_that_is_not_as_actions_wants_it_is_denied() -> None:
     assert world.last("job.decisions", Decision).job_id == "j2"
 
 
-def test_a_schema_that_comes_while_a_job_waits_holds_for_it() -> None:
-    """What was held is judged by what holds then, its payload too; and what was answered keeps its answer."""
+def test_a_new_schema_applies_to_a_held_job() -> None:
+    """A held job is judged by the policy that is active when it resumes. A decided job keeps its decision."""
     schema = {"properties": {"n": {"type": "integer", "maximum": 3}}}
     strict = {
         **files(free=PASS),
@@ -60,8 +60,8 @@ def test_a_schema_that_comes_while_a_job_waits_holds_for_it() -> None:
     assert world.last("job.decisions", Repeated).decision == "ALLOW"
 
 
-def test_every_intent_counts_against_the_minute() -> None:
-    """What comes again and what is malformed costs as much as what is new."""
+def test_every_intent_counts_against_the_rate_limit() -> None:
+    """Duplicate and malformed intents count as much as new ones."""
     world = World(files(free=PASS), intents_per_min_max=3)
     for _ in range(2):
         world.submit("j1", "job.x")
@@ -70,11 +70,11 @@ def test_every_intent_counts_against_the_minute() -> None:
     assert world.last("job.decisions", Refused).code == "intents_per_min_max"
 
 
-# --- taking back
+# --- policy changes, revocations and withdrawals
 
 
 def test_a_full_desk_lets_no_job_past_a_tighter_policy() -> None:
-    """A job that was approved, paused and judged again waits for room, and then for people, not for a timer."""
+    """An approved, paused job is judged again. It waits for a free request slot and an approval; no timer grants it."""
     ask = 'rules: [{ id: ask, match: { topics: ["*"] }, decision: require_approval }]\n'
     world = World(files(p='rules: [{ id: ask, match: { topics: ["job.x.*"] }, decision: require_approval }]\n', q=ask))
     world.activate(files(p=ask.replace('"*"', '"job.x.*"'), q=PASS), open_requests_max=2)
@@ -92,7 +92,7 @@ def test_a_full_desk_lets_no_job_past_a_tighter_policy() -> None:
 
 
 def test_a_revocation_by_tag_holds_though_another_policy_drops_the_tag() -> None:
-    """What was asked for under a tag is taken back by it."""
+    """The revocation matches the tags that the job had when approval was requested."""
     world = World()
     world.submit("j1", "job.deploy.web")
     world.command("revoke", "tag:prod")
@@ -126,8 +126,8 @@ rules:
     assert len(world.grants("j1")) == 1
 
 
-def test_a_revocation_takes_back_what_waits_for_a_person() -> None:
-    """An approval that comes after it grants nothing; a job that comes after it is judged as ever."""
+def test_a_revocation_withdraws_a_job_that_waits_for_approval() -> None:
+    """A later approval grants nothing. A later job is judged normally."""
     world = World()
     world.submit("j1", "job.deploy.web")
     world.command("revoke", "agent:deployer", reason="key leaked")
@@ -141,7 +141,7 @@ def test_a_revocation_takes_back_what_waits_for_a_person() -> None:
 
 
 def test_a_job_is_withdrawn_once() -> None:
-    """Whoever says so a hundred times before the desk has answered sends it one withdrawal."""
+    """Several withdrawals before the desk has answered send only one to the desk."""
     world = World()
     world.submit("j1", "job.deploy.web")
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""Break-glass at the gate: whom it covers, how long, and what people say of it afterwards."""
+"""Break-glass at the gate: which jobs it covers, for how long, and the review afterwards."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from sluicegate.schemas.events import ApprovalRequest, Decision, Noted, VerdictA
 
 
 def world_with_break_glass(scope: str = "agent:deployer", sec: int = 60, **settings: int) -> World:
-    """A world in which rosa has broken the glass for a scope."""
+    """A world in which rosa has sent `break_glass` for a scope."""
     world = World(files(**GLASS), **settings)
     send_command(world, "rosa", "break_glass", scope, reason="fire", until_ms=world.log.clock_ms + sec * 1000)
     return world
 
 
-def test_a_tag_that_the_agent_adds_puts_nothing_under_a_broken_glass() -> None:
-    """The glass goes by what the platform team says of the topic."""
+def test_break_glass_ignores_tags_that_the_agent_adds() -> None:
+    """Only the topic's tags from actions.yaml count."""
     world = world_with_break_glass("tag:hotfix")
     world.submit("j1", "job.deploy.prod", risk_tags=["hotfix"])
     assert grants(world) == []
     assert world.request("j1").kind == "intent"
 
 
-def test_a_tag_of_the_topic_does() -> None:
+def test_break_glass_matches_a_tag_of_the_topic() -> None:
     """So a class of work can be let through."""
     world = world_with_break_glass("tag:prod")
     world.submit("j1", "job.deploy.prod")
     assert len(grants(world)) == 1
 
 
-def test_a_grant_ends_with_the_glass_and_its_next_attempt_is_judged_again() -> None:
-    """The time box holds for starts, and for whatever is granted again."""
+def test_a_grant_expires_with_break_glass_and_its_next_attempt_is_judged_again() -> None:
+    """The time limit applies to starts and to further attempts."""
     world = world_with_break_glass(sec=60)
     world.submit("j1", "job.deploy.prod")
     glass_until_ms = world.state().break_glass_accesses[0].until_ms
@@ -45,7 +45,7 @@ def test_a_grant_ends_with_the_glass_and_its_next_attempt_is_judged_again() -> N
 
 
 def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
-    """The next attempt waits for people, though the glass is still broken."""
+    """The next attempt needs approval, although break-glass is still active."""
     world = world_with_break_glass(sec=3_600, start_within_sec=1)
     world.submit("j1", "job.deploy.prod")
     world.decide("j1", "deny")
@@ -58,8 +58,8 @@ def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
     assert world.verified().clean
 
 
-def test_whoever_broke_the_glass_and_whom_the_job_acts_for_may_not_review_it() -> None:
-    """Three people are out: the agent's owner, the person it acts for, and whoever broke it."""
+def test_involved_people_cannot_review_a_break_glass_job() -> None:
+    """These are the agent's owner, the person that the job acts for, and the sender of `break_glass`."""
     world = world_with_break_glass()
     world.submit("j1", "job.deploy.prod", on_behalf_of="ken")
     request = world.request("j1")
@@ -71,8 +71,8 @@ def test_whoever_broke_the_glass_and_whom_the_job_acts_for_may_not_review_it() -
     assert len(world.events("approval.events", VerdictAccepted)) == 1
 
 
-def test_reviews_take_no_room_among_the_open_requests() -> None:
-    """What was let through in an emergency keeps nobody from asking afterwards."""
+def test_reviews_do_not_count_towards_the_limit_of_open_requests() -> None:
+    """So jobs granted in an emergency do not block later approval requests."""
     world = world_with_break_glass(open_requests_max=1)
     for number in range(3):
         world.submit(f"j{number}", "job.deploy.prod")
@@ -83,7 +83,7 @@ def test_reviews_take_no_room_among_the_open_requests() -> None:
 
 
 def test_a_job_is_reviewed_once() -> None:
-    """Another attempt under the same glass asks nobody twice."""
+    """Another attempt under the same break-glass access opens no second review."""
     world = world_with_break_glass(sec=3_600, start_within_sec=1)
     world.submit("j1", "job.deploy.prod")
     world.log.advance(5_000)

@@ -117,8 +117,8 @@ def test_an_edit_that_the_rules_do_not_permit_is_refused(world: World, changes: 
 @pytest.mark.parametrize(
     "edits", [{"to": "c-2"}, {"amount": 40, "to": "c-2"}, {"lines[0].note": "x"}], ids=["other", "more", "another"]
 )
-def test_values_that_are_not_those_counted_are_not_applied(world: World, edits: dict[str, Any]) -> None:
-    """The desk counts paths, the gate reads values: where the two differ nothing runs."""
+def test_edits_that_differ_from_the_listed_paths_are_not_applied(world: World, edits: dict[str, Any]) -> None:
+    """The desk checks the listed paths and the gate reads the encrypted values. If they differ, nothing runs."""
     approve(world, edits, edited=["amount"])
     assert world.grants("j1") == []
     assert world.last("job.decisions", Closed).outcome == "denied"

@@ -27,7 +27,7 @@ def test_one_large_refund_split_into_small_ones_is_held() -> None:
 
 
 def test_variants_of_a_topic_share_one_window() -> None:
-    """A topic is the agent's word: another spelling under the same entry of actions.yaml opens no new window."""
+    """The agent chooses the topic, so all topics of one entry of actions.yaml share a window."""
     world = World(files(refunds=REFUNDS))
     topics = [f"job.support.refund-{number}" for number in range(5)]
     assert [refund(world, f"j{n}", 25, topic).decision for n, topic in enumerate(topics)][-1] == "REQUIRE_APPROVAL"
@@ -41,8 +41,8 @@ def test_a_negative_amount_takes_nothing_from_a_window() -> None:
     assert facts(world.last("job.decisions", Decision))["amount_usd_24h"] == 120.0
 
 
-def test_a_window_forgets_what_it_has_left_behind() -> None:
-    """A day and one slice later the sum begins again, and the card holds no old slice."""
+def test_old_amounts_leave_the_window() -> None:
+    """After a day and one time slice, the sum starts again from zero."""
     world = World(files(refunds=REFUNDS))
     refund(world, "j1", 90)
     world.log.advance(25 * 3_600_000 + 1)
@@ -67,8 +67,8 @@ def test_what_is_judged_again_counts_once() -> None:
     assert facts(last)["amount_usd_24h"] == 101.0
 
 
-def test_a_window_that_comes_with_another_policy_holds_what_is_judged_again() -> None:
-    """Jobs that wait for people are counted by a rule that comes meanwhile, each as it is judged again."""
+def test_a_new_window_counts_jobs_that_are_judged_again() -> None:
+    """The rule is added while the jobs wait for approval. Each is counted when it is judged again."""
     world = World(files(all='rules: [{ id: ask, match: { topics: ["*"] }, decision: require_approval }]\n'))
     for number in range(3):
         refund(world, f"j{number}", 100)
@@ -84,8 +84,8 @@ rules:
     assert [decision.decision for decision in last] == ["ALLOW", "DENY", "DENY"]
 
 
-def test_what_is_judged_again_after_the_window_holds_its_own_share() -> None:
-    """The window always holds the intent that is judged."""
+def test_a_job_judged_again_after_the_window_still_counts_its_own_amount() -> None:
+    """The window always includes the intent that is being judged."""
     half = REFUNDS.replace("24h_above: 100", "30m_above: 100")
     world = World(files(refunds=half))
     refund(world, "j1", 101)
@@ -97,7 +97,7 @@ def test_what_is_judged_again_after_the_window_holds_its_own_share() -> None:
 
 
 def test_a_window_that_nothing_asks_for_any_more_is_dropped() -> None:
-    """A rule that is gone leaves no sums behind, and one that comes begins to count with its snapshot."""
+    """A removed rule leaves no sums behind. A new rule starts counting when its snapshot is activated."""
     world = World(files(refunds=REFUNDS))
     refund(world, "j1", 60)
     world.activate(files(refunds=PASS))
@@ -150,7 +150,7 @@ def test_after_an_hour_without_a_try_nothing_is_a_retry() -> None:
 
 
 def test_other_orders_do_not_make_a_storm_forgotten() -> None:
-    """Each thing has a count of its own, so a flood of other things hides no storm."""
+    """Each retry identity has its own count, so a flood of other orders does not hide a retry storm."""
     world = World(files(retries=RETRIES))
     for number in range(2):
         refund(world, f"j{number}", 1, order="o-1")
@@ -160,7 +160,7 @@ def test_other_orders_do_not_make_a_storm_forgotten() -> None:
 
 
 def test_another_spelling_of_the_topic_or_the_number_is_the_same_try() -> None:
-    """What the entry of actions.yaml says is one thing stays one, however its agent spells it."""
+    """The retry identity from actions.yaml does not depend on how the agent writes the topic or a number."""
     world = World(files(retries=RETRIES))
     for number, order in enumerate(("7", "7.0", "7")):
         payload = f'{{"order":{{"id":{order},"total_usd":1}}}}'.encode()
@@ -169,7 +169,7 @@ def test_another_spelling_of_the_topic_or_the_number_is_the_same_try() -> None:
 
 
 def test_tries_are_forgotten_in_the_state_too() -> None:
-    """An hour after the last try its entry goes, and what is kept for longer holds nothing back."""
+    """An entry is deleted an hour after its last try. Entries that are kept longer do not delay that."""
     world = World(files(retries=RETRIES))
     for hour in range(6):
         for number in range(20):
@@ -187,7 +187,7 @@ rules:
 
 
 def test_an_action_is_a_first_time_until_it_had_a_result() -> None:
-    """Asking is not doing: what was only asked for makes nothing familiar, and another topic is new again."""
+    """An intent without a result does not count. Another topic is a first time again."""
     world = World(files(first=FIRST))
     assert refund(world, "j1", 1).decision == "REQUIRE_APPROVAL"
     assert refund(world, "j2", 1).decision == "REQUIRE_APPROVAL"
@@ -199,7 +199,7 @@ def test_an_action_is_a_first_time_until_it_had_a_result() -> None:
 
 
 def test_a_topic_without_a_result_for_90_days_is_new_again() -> None:
-    """What is remembered of a topic ends, in meaning and in the state."""
+    """The topic's entry expires, both for rules and in the state."""
     world = World(files(first=FIRST))
     refund(world, "j1", 1)
     world.decide("j1", "approve")
@@ -312,7 +312,7 @@ def test_whoever_decides_sees_the_facts_the_judgement_rests_on() -> None:
     }
 
 
-# --- hours
+# --- time ranges
 
 
 def test_a_rule_holds_between_some_hours_of_a_zone() -> None:

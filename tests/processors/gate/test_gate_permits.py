@@ -1,4 +1,4 @@
-"""Between once and always: an approval may let the same run again, and never anything else."""
+"""Permits: an approval may allow a limited number of similar jobs, and nothing else."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PERMIT = Permit(uses_max=2, lasts_sec=3600, budget_usd=None)
 
 
 def files(rule: Any = None, **extra: str) -> dict[str, str]:
-    """Whoever pays asks; ``rule`` changes what the rule says."""
+    """A policy in which every payment needs approval. ``rule`` overrides keys of that rule."""
     asks = {**RULES[-1], "permit": {"uses_max": 9, "lasts_sec": 86_400}, **(rule or {})}
     found = policy_files(**{"pay.yaml": yaml.safe_dump({"rules": [*RULES[3:-1], asks]}), **extra})
     return {**found, "actions.yaml": yaml.safe_dump({"actions": [{**ACTIONS["actions"][0], "payload_schema": None}]})}
@@ -42,7 +42,7 @@ def submit(world: World, job_id: str, amount: Any = 100, topic: str = "job.pay.o
 
 
 def permitted(world: World, job_id: str = "first", **changes: Any) -> str:
-    """Have a payment approved with a permit; its request."""
+    """Submit a payment, approve it with a permit, and return the request's id."""
     submit(world, job_id)
     world.decide(job_id, "approve", **{"permit": PERMIT, **changes})
     return world.request(job_id).request_id
@@ -79,7 +79,7 @@ def test_what_is_not_the_same_is_asked_about(world: World, other: Any) -> None:
 
 
 def test_nobodys_permit_lets_their_own_job_run(world: World) -> None:
-    """Ken permitted what Deployer does for others; what it does for Ken another person decides."""
+    """Ken's permit covers jobs on behalf of others. A job on behalf of Ken needs another person's approval."""
     permitted(world)
     payload = json.dumps({"amount": 100, "to": "ken", "final": False}).encode()
     world.submit("a", "job.pay.out", payload, on_behalf_of="ken")
@@ -89,7 +89,7 @@ def test_nobodys_permit_lets_their_own_job_run(world: World) -> None:
 
 
 def test_a_permit_ends_with_its_time(world: World) -> None:
-    """To the moment."""
+    """It applies one second before its end, and not one second after."""
     permitted(world)
     world.advance(3599)
     assert submit(world, "a").permit_id is not None
@@ -109,14 +109,14 @@ def test_a_budget_is_taken_from_and_never_exceeded(world: World) -> None:
 
 @pytest.mark.parametrize(("rule", "covered"), [({}, True), ({"reason": "another"}, False)])
 def test_a_rule_that_changed_is_not_covered(world: World, rule: Any, covered: bool) -> None:
-    """By its content: another snapshot with the same rule keeps the permit."""
+    """Rules are compared by content, so another snapshot with the same rule keeps the permit."""
     permitted(world)
     world.activate(files(rule, **{"bundle.yaml": "version: v2\n"}))
     assert (submit(world, "a").permit_id is not None) is covered
 
 
-def test_a_stricter_decision_and_a_pause_stand_before_a_permit(world: World) -> None:
-    """What is denied is denied, what is paused waits; afterwards the permit is used once."""
+def test_a_denial_and_a_pause_override_a_permit(world: World) -> None:
+    """After the resume, the paused job uses the permit once."""
     permitted(world)
     assert submit(world, "big", 901).decision == "DENY"
     world.command("pause", "agent:deployer")
@@ -130,7 +130,7 @@ def test_a_stricter_decision_and_a_pause_stand_before_a_permit(world: World) -> 
 
 @pytest.mark.parametrize("scope", ["agent:deployer", "topic:job.pay.*", "job:deployer/first", "everything"])
 def test_a_revocation_ends_a_permit(world: World, scope: str) -> None:
-    """Of the agent, the topic, or the job that was approved with it."""
+    """The revocation may name the agent, the topic, the job whose approval gave the permit, or everything."""
     permitted(world)
     world.command("revoke", scope, reason="no more")
     assert submit(world, "a").permit_id is None
@@ -138,23 +138,23 @@ def test_a_revocation_ends_a_permit(world: World, scope: str) -> None:
     assert submit(world, "b").permit_id is not None
 
 
-def test_constraints_agreed_to_bind_what_follows() -> None:
-    """Those of the approval and those of the rule now: the tightest."""
+def test_the_approvals_constraints_apply_to_jobs_under_its_permit() -> None:
+    """They are merged with the rule's current constraints, and the tightest apply."""
     world = World(files({"constraints": {"max_amount_usd": 500, "max_runtime_sec": 60}}))
     permitted(world, constraints='{"max_amount_usd":200,"max_runtime_sec":60}')
     assert json.loads(submit(world, "a").constraints) == {"max_amount_usd": 200, "max_runtime_sec": 60}
     assert json.loads(world.grants("a")[0].constraints) == {"max_amount_usd": 200, "max_runtime_sec": 60}
 
 
-def test_silence_permits_nothing_for_the_future(world: World) -> None:
-    """Whatever a resolution without a person says."""
+def test_an_approval_by_timeout_gives_no_permit(world: World) -> None:
+    """A permit in a resolution without a person's verdict is ignored."""
     submit(world, "first")
     resolve(world, world.request("first"), "policy:pay/paid", permit=PERMIT)
     assert submit(world, "a").permit_id is None
 
 
 def test_another_attempt_and_another_snapshot_take_no_second_use(world: World) -> None:
-    """One use a job, however often it is judged or granted."""
+    """A job uses the permit once, however often it is judged or granted."""
     permitted(world)
     submit(world, "a")
     world.activate(files(**{"bundle.yaml": "version: v2\n"}))
@@ -164,8 +164,8 @@ def test_another_attempt_and_another_snapshot_take_no_second_use(world: World) -
     assert [submit(world, job_id).permit_id is not None for job_id in ("b", "c")] == [True, False]
 
 
-def test_who_gave_a_permit_does_not_audit_what_came_of_it() -> None:
-    """Nobody approved the later job itself: it is no label, and its approver's word is not sought either."""
+def test_the_giver_of_a_permit_cannot_audit_jobs_under_it() -> None:
+    """Nobody approved the later job itself, so it is no label. The permit's giver is still excluded from its audit."""
     world = World(files(**{"audit-policy.yaml": "audit: { sampling: { rate: 1.0, strategy: uniform } }\n"}))
     permitted(world)
     submit(world, "a")
@@ -176,7 +176,7 @@ def test_who_gave_a_permit_does_not_audit_what_came_of_it() -> None:
 
 
 def test_permits_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One more than there may be ends the one that would end first."""
+    """Above `PERMITS_MAX`, the permit that would expire first is dropped."""
     monkeypatch.setattr(gate_permits, "PERMITS_MAX", 2)
     topics = ["job.pay.a", "job.pay.b", "job.pay.c"]
     for number, topic in enumerate(topics):
@@ -187,7 +187,7 @@ def test_permits_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize("gone", [("first",), ("a",), ("first", "a"), ("c",)])
 def test_permits_are_verified_after_an_erasure(tmp_path: Path, gone: tuple[str, ...]) -> None:
-    """Of the job that was approved, of one that ran on it, of one that was asked about: what stands is recomputed."""
+    """The erased job may be the approved one, one that used the permit, or one that needed a new approval."""
     world: ErasureWorld = make_erasure_world(tmp_path)
     pay(world, "first")
     resolve(world, world.request("first"), permit=PERMIT)

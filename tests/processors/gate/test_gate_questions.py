@@ -107,7 +107,7 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
     ],
 )
 def test_an_answer_is_refused_by_its_code(world: World, changes: Any, code: str) -> None:
-    """Whose it is, whether it was asked for, and how long it is; the right one counts afterwards, once."""
+    """The gate checks the sender, the question and the size. A valid answer afterwards is accepted once."""
     question = ask(world)
     answer(world, question, **changes)
     refused = world.last("job.decisions", Refused)
@@ -152,7 +152,7 @@ def test_only_a_job_that_waits_is_asked_about(world: World) -> None:
 
 
 def second(world: World, outcome: str, job_id: str = "j1") -> None:
-    """Another person, who does not know of the first approval, looks at it afterwards."""
+    """Resolve a second review of the job by another person, who does not know of the first approval."""
     request = world.request(job_id)
     again = msgspec.structs.replace(request, kind="second_review", request_id="second")
     resolve(world, again, "mia", outcome=outcome, of_request_id=request.request_id)
@@ -163,7 +163,7 @@ def notes(world: World) -> list[str]:
     return [event.kind if isinstance(event, Noted) else "incident" for event in events]
 
 
-def test_who_agrees_is_noted(world: World) -> None:
+def test_a_second_review_that_agrees_is_only_noted(world: World) -> None:
     """Nothing else follows from it."""
     resolve(world, world.request("j1"))
     second(world, "approved")
@@ -172,7 +172,7 @@ def test_who_agrees_is_noted(world: World) -> None:
     assert faults(world) == []
 
 
-def test_the_desks_second_look_comes_back_to_the_gate() -> None:
+def test_the_desks_second_review_reaches_the_gate() -> None:
     """A sampled approval is looked at again by somebody else, whose denial is an incident."""
     contract = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
     world = World(policy_files(**{"contract.yaml": contract}))

@@ -1,4 +1,4 @@
-"""Requests carry what policy says of them; and what silence approves is nobody's word."""
+"""Approval requests carry their settings from the policy. An approval by timeout is not a person's approval."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ LOW = {"rules.yaml": RULES.replace("risk_tags: [ask]", "risk_tags: [read]")}
 
 
 def test_a_request_carries_what_its_rules_say(world: World) -> None:
-    """Queue, tier, silence, people, deadline, extension, permit and editable paths stand in it."""
+    """It has the queue, tier, `on_timeout`, thresholds, deadline, extension, permit and editable paths."""
     world.submit("j1", "job.pay.out", b'{"amount":1500}')
     request = world.request("j1")
     assert (request.queue, request.category, request.tier, request.on_timeout) == ("finance", "money", "high", "deny")
@@ -90,7 +90,7 @@ def test_a_request_carries_what_its_rules_say(world: World) -> None:
 
 
 def test_where_no_rule_says_a_deadline_the_setting_holds() -> None:
-    """And an agent may only shorten either."""
+    """An agent can only shorten the deadline, whether it comes from a rule or from the setting."""
     world = World(files(), request_timeout_sec=500)
     asks = [("job.delete", ["ask"], 900, 500), ("job.pay.x", [], 900, 120), ("job.pay.x", [], 7, 7)]
     for number, (topic, tags, wanted, given) in enumerate(asks):
@@ -99,16 +99,16 @@ def test_where_no_rule_says_a_deadline_the_setting_holds() -> None:
         assert request.expires_at_ms - request.created_at_ms == given * 1000
 
 
-def test_an_agent_cannot_bring_about_that_silence_approves() -> None:
-    """Whoever submits chooses the deadline with its `ask`: then nobody's silence is a yes."""
+def test_an_agent_cannot_force_an_approval_by_timeout() -> None:
+    """An agent chooses the deadline with its `ask`, so a timeout then never approves."""
     world = World(files(**LOW))
     world.submit("j1", "job.look")
     world.submit("j2", "job.look", ask=Ask(reason="quick", timeout_sec=1))
     assert [world.request(job).on_timeout for job in ("j1", "j2")] == ["approve", "escalate"]
 
 
-def test_an_agent_does_not_keep_a_question_open_that_silence_denies(world: World) -> None:
-    """A workflow may say that its request goes up instead; an agent gets what follows from the action."""
+def test_an_agent_cannot_change_on_timeout(world: World) -> None:
+    """A workflow may choose to escalate its request. An agent always gets what follows from the action."""
     words: tuple[TimeoutAction, ...] = ("escalate", "approve", "deny")
     for word in words:
         world.submit(word, "job.delete", ask=Ask(reason="unsure", on_timeout=word))
@@ -116,7 +116,7 @@ def test_an_agent_does_not_keep_a_question_open_that_silence_denies(world: World
 
 
 def test_an_agent_sets_no_constraints(world: World) -> None:
-    """What is true among them chooses credentials at the worker: only what was published with a workflow may."""
+    """A true constraint selects credentials at the worker, so only a published workflow may set constraints."""
     world.submit("j1", "job.look", constraints='{"full_access":true}')
     refused = world.last("job.decisions", Refused)
     assert (refused.code, refused.message) == (
@@ -125,8 +125,8 @@ def test_an_agent_sets_no_constraints(world: World) -> None:
     )
 
 
-def test_other_requests_are_placed_and_expire() -> None:
-    """A lost attempt, a held output, a level, a sample: queue, category and tier, and silence decides nothing."""
+def test_other_kinds_of_request_are_routed_and_have_no_on_timeout() -> None:
+    """Requests about a lost attempt, a held output, a level and a sample get a queue, a category and a tier."""
     held = 'rules: [ { id: held, match: { topics: ["job.delete"] }, detect: { ssn: quarantine } } ]\n'
     world = World(files(**{"output-policy.yaml": held, "autonomy.yaml": LEVELS, "audit-policy.yaml": AUDIT}))
     for job_id in ("lost", "held", "fine"):
@@ -166,11 +166,11 @@ def test_other_requests_are_placed_and_expire() -> None:
     assert world.verified().clean
 
 
-# --- silence
+# --- approval by timeout
 
 
-SILENCE = "policy:rules/asked"
-"""How the desk writes that a rule approved, since nobody spoke."""
+TIMEOUT_APPROVER = "policy:rules/asked"
+"""The approver id that the desk writes when a rule approves by timeout."""
 
 
 def finished(world: World, job_id: str) -> AuditDrawn:
@@ -180,8 +180,8 @@ def finished(world: World, job_id: str) -> AuditDrawn:
     return world.last("agent.audits", AuditDrawn)
 
 
-def test_silence_permits_the_job_and_is_no_persons_word() -> None:
-    """Granted; nobody stands as its approver, so anybody may audit it."""
+def test_an_approval_by_timeout_grants_the_job_and_names_no_person() -> None:
+    """The job has no approver, so anybody may audit it."""
     world = World(files(**LOW, **{"audit-policy.yaml": AUDIT}))
     world.submit("j1", "job.look")
     world.advance(3601)
@@ -194,27 +194,27 @@ def test_silence_permits_the_job_and_is_no_persons_word() -> None:
     assert world.verified().clean
 
 
-def test_silence_is_never_a_label() -> None:
+def test_an_approval_by_timeout_is_never_a_label() -> None:
     """In the case for a promotion only what a person approved counts as labelled."""
     world = World(
         files(**LOW, **{"autonomy.yaml": LEVELS.replace("min_successful_actions: 1", "min_successful_actions: 2")})
     )
     for job_id in ("j1", "j2"):
         world.submit(job_id, "job.look")
-        resolve(world, world.request(job_id), SILENCE if job_id == "j1" else "ken")
+        resolve(world, world.request(job_id), TIMEOUT_APPROVER if job_id == "j1" else "ken")
         world.start(world.grants(job_id)[0])
         world.finish(world.grants(job_id)[0])
     case = json.loads(world.keys.open(world.request("").payload)[0])
     assert (case["successes"], case["labelled_correct"]) == (2, 1)
 
 
-def test_nobody_is_promoted_by_silence() -> None:
-    """A resolution without a person's word signs nothing off, whatever it says."""
+def test_a_timeout_promotes_no_agent() -> None:
+    """A resolution without a person's verdict is not a sign-off, whatever its outcome."""
     world = World(files(**{"autonomy.yaml": LEVELS}))
     world.submit("j1", "job.x")
     world.start(world.grants("j1")[0])
     world.finish(world.grants("j1")[0])
-    resolve(world, world.request(""), SILENCE)
+    resolve(world, world.request(""), TIMEOUT_APPROVER)
     assert [event.change for event in world.events("agent.autonomy", LevelChanged)] == ["requested"]
 
 
@@ -229,12 +229,12 @@ def test_several_approvers_are_all_kept_from_the_audit() -> None:
 
 
 def test_the_audit_report_tells_apart_what_nobody_approved() -> None:
-    """An approval by silence stands first in the report, with its rule; a person's does not."""
+    """The report lists an approval by timeout under `timed_out`, with its rule, but not a person's approval."""
     world = World(files(**LOW))
     for job_id in ("j1", "j2"):
         world.submit(job_id, "job.look")
-        resolve(world, world.request(job_id), SILENCE if job_id == "j1" else "ken")
+        resolve(world, world.request(job_id), TIMEOUT_APPROVER if job_id == "j1" else "ken")
     report = build_audit_report(world.records(), CODEC, TENANT, OPERATORS, (0, 2**60))
     assert [
         (timeout_approval.job_id, timeout_approval.by, timeout_approval.topic) for timeout_approval in report.timed_out
-    ] == [("j1", SILENCE, "job.look")]
+    ] == [("j1", TIMEOUT_APPROVER, "job.look")]

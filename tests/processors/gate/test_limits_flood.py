@@ -1,4 +1,4 @@
-"""An agent that floods: others are judged as without it, the desk is not buried, and everything refused is counted."""
+"""One agent floods the gate: other agents are unaffected, the desk is not overloaded, and refusals are counted."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from sluicegate.streams.engines.memory import EPOCH_MS
 
 FLOODER: Final = "flooder"
 OTHERS: Final = ("other-0", "other-1", "other-2", "other-3", "other-4")
-FLOODED: Final = 3_000
+FLOOD_INTENTS: Final = 3_000
 EVERY: Final = 100
-"""After each so-manieth intent of the flooder, every other agent has two of its own."""
+"""Each other agent submits two intents per this many intents of the flooder."""
 LIMITS: Final = {"payload_bytes_max": 2_000, "intents_per_min_max": 2_000}
 MINUTE_MS: Final = 60_000
 T = TypeVar("T")
@@ -35,8 +35,8 @@ def files() -> dict[str, str]:
     return policy_files(**{"agents.yaml": yaml.safe_dump({"agents": agents})})
 
 
-def flooded_intent(world: World, number: int) -> Intent:
-    """Held topics, fresh topics, big payloads, and what was sent before, in turn."""
+def build_flood_intent(world: World, number: int) -> Intent:
+    """In turn: a topic that needs approval, a new topic, a large payload, and a duplicate."""
     kind = number % 4
     if kind == 0:
         return world.intent(f"held-{number}", "job.deploy.web", agent=FLOODER)
@@ -44,15 +44,15 @@ def flooded_intent(world: World, number: int) -> Intent:
         return world.intent(f"fresh-{number}", f"job.made-up-{number}.read", agent=FLOODER)
     if kind == 2:
         return world.intent(f"big-{number}", "job.crm.read", b'"%s"' % (b"x" * 3_000), agent=FLOODER)
-    return flooded_intent(world, number // 4)
+    return build_flood_intent(world, number // 4)
 
 
 def run(limits: dict[str, int], *, flooded: bool) -> World:
-    """One minute: the others as ever, with the flood or without it."""
+    """Simulate one minute of the other agents' work, with or without the flood."""
     world = World(files(), **limits)
-    for number in range(FLOODED):
+    for number in range(FLOOD_INTENTS):
         if flooded:
-            world.signed(agent_key(FLOODER), "job.intents", FLOODER, flooded_intent(world, number))
+            world.signed(agent_key(FLOODER), "job.intents", FLOODER, build_flood_intent(world, number))
         if number % EVERY == 0:
             for agent in OTHERS:
                 for topic in ("job.crm.read", "job.deploy.web"):
@@ -86,7 +86,7 @@ def of_flooder(world: World, cls: type[T], topic: str = "job.decisions") -> list
 
 
 def judged(world: World) -> dict[tuple[str, str], dict[str, Any]]:
-    """What was decided of the others, but for where and when it stands in the log."""
+    """The other agents' decisions, without their offsets and times."""
     return {
         (event.agent_id, event.job_id): {**msgspec.structs.asdict(event), "cause": None, "at_ms": 0}
         for event in world.events("job.decisions", Decision)
@@ -95,7 +95,7 @@ def judged(world: World) -> dict[tuple[str, str], dict[str, Any]]:
 
 
 def test_the_others_are_on_every_partition() -> None:
-    """The flooder's own among them, or nothing would be shown."""
+    """So one of them shares the flooder's partition. Otherwise these tests would prove nothing."""
     assert {choose_partition(name.encode(), 3) for name in OTHERS} == {0, 1, 2}
 
 
@@ -110,8 +110,8 @@ def test_others_are_judged_as_without_the_flood(world: World, limits: dict[str, 
     assert len(requests) == len(quiet.events("approval.requests", ApprovalRequest))
 
 
-def test_the_desk_is_not_buried(world: World, limits: dict[str, int]) -> None:
-    """A flooder has at most so many open requests, and at most so many jobs in flight."""
+def test_the_desk_is_not_overloaded(world: World, limits: dict[str, int]) -> None:
+    """The flooder stays within `open_requests_max` and `in_flight_max`."""
     requests = of_flooder(world, ApprovalRequest, "approval.requests")
     granted = of_flooder(world, Granted)
     assert 0 < len(requests) <= limits["open_requests_max"]
@@ -126,14 +126,14 @@ def test_everything_is_answered_once_and_what_is_refused_is_counted(world: World
     assert set(Counter((answer.cause.partition, answer.cause.offset) for answer in answers).values()) == {1}
     refused = Counter(refused.code for refused in of_flooder(world, Refused))
     decided, repeated = of_flooder(world, Decision), of_flooder(world, Repeated)
-    assert refused.total() + len(decided) + len(repeated) == FLOODED
+    assert refused.total() + len(decided) + len(repeated) == FLOOD_INTENTS
     bound = {"open_requests_max", "topics_per_day_max"} if limits is REQUESTS_BIND else {"in_flight_max"}
     assert refused.keys() == ALWAYS | bound
     assert repeated
 
 
 def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -> None:
-    """The state holds the flooder's card and one entry per job that was taken, however many were refused."""
+    """The state holds one entry for the flooder and one per accepted job, however many were refused."""
     states = world.log.group(APPLICATIONS["gate"]).state
     entries = states[choose_partition(FLOODER.encode(), 3), FLOODER.encode()]
     taken = {decision.job_id for decision in of_flooder(world, Decision)}
@@ -146,13 +146,13 @@ def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -
     assert sum(len(value) for value in entries.values()) < 2_000 * (len(taken) + 1)
 
 
-def test_the_flood_reads_as_any_log(world: World) -> None:
+def test_the_log_of_a_flood_verifies(world: World) -> None:
     """It is recomputed from the log, refusals and all."""
     assert world.verified().faults == []
 
 
-def test_the_next_minute_is_the_flooders_again() -> None:
-    """A limit is no punishment: once people have answered and the minute is over it is judged as ever."""
+def test_the_rate_limit_resets_after_a_minute() -> None:
+    """There is no lasting penalty: the flooder's next intent is judged normally."""
     world = World(files(), **{**REQUESTS_BIND, "intents_per_min_max": 5})
     for number in range(8):
         world.submit(f"j{number}", "job.crm.read", agent=FLOODER)

@@ -34,7 +34,7 @@ def files(more: dict[str, str], *wider_actions: Any) -> dict[str, str]:
 
 
 def decide(world: World, payload: bytes = b"{}", topic: str = "job.shop.list", **fields: Any) -> tuple[str, str | None]:
-    """What acts, and what is only recorded."""
+    """Submit a job and return the enforced decision and the observed one."""
     world.submit(world.number("job"), topic, payload, **fields)
     decision = world.last("job.decisions", Decision)
     assert world.verified().faults == []
@@ -104,7 +104,7 @@ def test_a_layer_without_observed_topics_leaves_the_default_in_force() -> None:
 
 
 def test_a_pause_holds_an_observed_job() -> None:
-    """It is no rule."""
+    """A pause is not a rule, so observe mode does not affect it."""
     world = World(files({}))
     world.command("pause", "agent:deployer")
     world.submit("j", "job.shop.list")
@@ -112,7 +112,7 @@ def test_a_pause_holds_an_observed_job() -> None:
 
 
 def test_observed_topics_are_shown_as_wider_and_their_end_is_not() -> None:
-    """Whoever signs a policy off sees that calls will run unasked."""
+    """The people who sign off the policy see that calls will run without approval."""
     without = {name: text for name, text in files({}).items() if name != "shop.yaml"}
     steps = [parse_bundle(texts) for texts in (without, files({}), files(ENFORCED), files({}))]
     lines = [list(diff_bundles(old, new)) for old, new in pairwise(steps)]

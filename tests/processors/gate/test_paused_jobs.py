@@ -20,7 +20,10 @@ def records_written(world: World) -> int:
 
 
 def test_a_paused_job_writes_nothing_until_it_is_resumed() -> None:
-    """Commands that cannot end its pause do not wake it. After the resume it goes on at once, and that replays."""
+    """Commands that cannot end its pause do not wake it.
+
+    After the resume it is granted at once, and the log verifies.
+    """
     world = paused()
     before = records_written(world)
     world.command("pause", "agent:other")
@@ -54,8 +57,8 @@ def test_a_revocation_ends_a_paused_job_without_a_resume() -> None:
     assert world.last("job.decisions", Closed).outcome == "withdrawn"
 
 
-def test_whoever_submits_a_paused_job_again_learns_that_it_is_paused() -> None:
-    """No further `Held` event would tell them."""
+def test_resubmitting_a_paused_job_reports_that_it_is_paused() -> None:
+    """`Repeated` has to say so, because no further `Held` event is written."""
     world = paused()
     world.submit("j1", "job.crm.read")
     repeated = world.last("job.decisions", Repeated)

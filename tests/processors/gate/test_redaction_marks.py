@@ -1,4 +1,4 @@
-"""A mark that review has put in place of a value is not written back; the same letters of somebody else are."""
+"""An agent cannot write back a `[REDACTED]` that output review inserted. Other uses of that text are allowed."""
 
 from __future__ import annotations
 
@@ -66,8 +66,8 @@ def test_a_mark_is_not_written_back(output: Any, payload: Any) -> None:
     assert world.events("agent.autonomy", LevelChanged) == []
 
 
-def test_the_same_letters_pass_where_they_are_not_our_mark() -> None:
-    """The file had them itself, the model writes about them, a search only reads, another agent, a week later."""
+def test_the_same_text_passes_where_it_is_not_our_mark() -> None:
+    """It passes if the file already had it, in prose, in a read-only job, from another agent, or a week later."""
     world, written = World(policy_files(**RULES)), {"content": "DB_PASSWORD=[REDACTED]"}
     read(world, f'{ENV}MASK = "[REDACTED]"')
     others = [write(world, {"content": text}) for text in ('MASK = "[REDACTED]"', "The log shows [REDACTED] there.")]
@@ -77,8 +77,8 @@ def test_the_same_letters_pass_where_they_are_not_our_mark() -> None:
     assert write(world, written) != "redaction-mark"
 
 
-def test_a_file_with_the_same_letters_can_be_edited_after_any_redaction() -> None:
-    """Also where it speaks of passwords, and after a key that had no name."""
+def test_a_file_that_contains_the_same_text_can_be_edited_after_any_redaction() -> None:
+    """This holds even if the file mentions passwords, and after a secret without a name was redacted."""
     world, guide = World(policy_files(**RULES)), "A password becomes [REDACTED] in the log.\n"
     for output in (ENV, KEY, guide):
         read(world, output)
@@ -87,8 +87,8 @@ def test_a_file_with_the_same_letters_can_be_edited_after_any_redaction() -> Non
 
 
 @pytest.mark.parametrize("output", [KEY, {"smtp": {"user": "bob", "secret": "Xk29-fjq8Lm-77aZ"}}])
-def test_a_mark_that_stands_alone_does_not_stop_every_other(output: Any) -> None:
-    """Neither as the whole value of another field nor on a line of its own in other text."""
+def test_a_mark_without_context_does_not_block_other_uses(output: Any) -> None:
+    """The text still passes as the whole value of another field, and on its own line in other text."""
     world = World(policy_files(**RULES))
     read(world, output)
     payloads = {"find": "Jane Doe", "replace": "[REDACTED]"}, {"content": "Statement\n\n[REDACTED]\n\nSigned\n"}

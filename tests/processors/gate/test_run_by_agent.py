@@ -120,8 +120,8 @@ def test_what_is_never_reported_is_unknown_and_counted(world: World, audit_store
     assert rows(audit_store, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 1, 0]]
 
 
-def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World) -> None:
-    """Until then a parked run finds one. More jobs than share one timer."""
+def test_unclaimed_grants_are_withdrawn_after_an_hour(world: World) -> None:
+    """Until then a parked run finds its grant. The test uses more jobs than share one timer."""
     for job_id in (*map(str, range(33)), "j"):
         granted(world, job_id)
     for _ in range(12):
@@ -131,7 +131,7 @@ def test_permissions_that_nobody_takes_are_withdrawn_after_an_hour(world: World)
     assert world.events("agent.autonomy", LevelChanged) == []
 
 
-def test_however_far_each_topic_is_read_the_api_says_nothing_false(world: World) -> None:
+def test_the_api_is_consistent_however_far_each_topic_is_read(world: World) -> None:
     """The first grant lapses and a start comes too late for it; the second one runs."""
     first = granted(world)
     world.advance(300)
@@ -177,8 +177,8 @@ def test_request_and_evidence_say_who_runs_it(world: World, tmp_path: Path, topi
 
 
 @pytest.mark.parametrize("entry", [{"run_by": "agent", "pool": "deploy"}, {"pool": AGENT_POOL}])
-def test_the_weaker_way_has_one_spelling(entry: dict[str, str]) -> None:
-    """Whoever reads a change of policy must see it."""
+def test_run_by_agent_has_only_one_spelling(entry: dict[str, str]) -> None:
+    """It weakens enforcement, so it must be visible to whoever reads a policy change."""
     with pytest.raises(PolicyFaults, match="run_by: agent"):
         World(policy_files(**{"actions.yaml": json.dumps({"actions": [{"topics": ["*"], **entry}]})}))
 
@@ -201,7 +201,7 @@ def test_only_an_operator_changes_a_token_and_only_once(world: World) -> None:
 
 
 def test_of_10_000_calls_in_a_minute_those_within_the_rate_pass() -> None:
-    """And after a rest the next one does."""
+    """After a pause, the next call passes too."""
     allowance, passed = TokenBucket(), 0
     for number in range(10_000):
         if allowance.has_tokens(now := number * 0.006):

@@ -1,4 +1,4 @@
-"""Levels at the gate: earned by what came back, signed off by people, lost in the transaction of the cause."""
+"""Autonomy levels: earned by results, signed off by people, and lowered in the same transaction as the cause."""
 
 from __future__ import annotations
 
@@ -69,11 +69,11 @@ def changes(world: World) -> list[tuple[str, int, int]]:
 
 
 def level_request(world: World) -> ApprovalRequest:
-    return world.request("")  # a level is about no job
+    return world.request("")  # a level request has no job id
 
 
 def sign_off(world: World, word: Any, person: str = "ken") -> None:
-    world.decide("", word, person)  # a level is about no job
+    world.decide("", word, person)  # a level request has no job id
 
 
 def run(world: World, job_id: str, topic: str = "job.crm.read", content: bytes = b"{}", **changed: Any) -> None:
@@ -108,8 +108,8 @@ def decided(world: World) -> tuple[str, int | None]:
     return decision.decision, decision.level
 
 
-def test_an_agent_climbs_by_what_came_back_and_by_a_persons_word(world: World) -> None:
-    """Three successes ask for level 1; a person signs it off; the next intent is judged by it."""
+def test_an_agent_is_promoted_after_successes_and_a_sign_off(world: World) -> None:
+    """Three successes request level 1, a person signs it off, and the next intent is judged at that level."""
     for number in range(3):
         run(world, f"j{number}")
     request = level_request(world)
@@ -136,8 +136,8 @@ def test_nobody_signs_off_their_own_agent(world: World) -> None:
     assert changes(world) == [("requested", 0, 1)]
 
 
-def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
-    """With one job in flight and one that comes right behind: the first runs on, the second is judged lower."""
+def test_an_incident_applies_to_the_very_next_intent(world: World) -> None:
+    """The job before the incident runs on. The job right after it is judged at the lower level."""
     earn_level(world, 2)
     intents = [world.intent(job, "job.crm.write") for job in ("before", "after")]
     incident = Incident(incident_id="i1", agent_id="deployer", kind="safety", note="wrong number")
@@ -155,7 +155,7 @@ def test_an_incident_holds_for_the_very_next_intent(world: World) -> None:
 
 
 def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
-    """What a rule forbids takes the level; that nothing is allowed by default is no rule."""
+    """A denial by a rule demotes the agent. The default denial does not count as a rule."""
     earn_level(world)
     world.submit("bad", "job.forbidden")
     assert decided(world) == ("DENY", 1)
@@ -166,8 +166,8 @@ def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
     assert world.verified().clean
 
 
-def test_a_breach_counts_before_anybody_looks_at_its_output(world: World) -> None:
-    """A handler that goes beyond a constraint costs the level at once; its success has no effect."""
+def test_a_breach_demotes_before_its_output_is_reviewed(world: World) -> None:
+    """A handler that breaks a constraint demotes the agent at once, even if the job succeeds."""
     earn_level(world)
     world.submit("j", "job.crm.read")
     (grant,) = world.grants("j")
@@ -191,7 +191,7 @@ def test_a_breach_counts_before_anybody_looks_at_its_output(world: World) -> Non
     assert world.verified().clean
 
 
-def test_what_people_destroy_is_an_error_and_what_nobody_looked_at_is_nothing(world: World) -> None:
+def test_a_destroyed_output_is_an_error_and_an_expired_one_is_not(world: World) -> None:
     """Two held outputs: one destroyed, one expired; only the first is counted."""
     for number, word in enumerate(("destroy", "")):
         run(world, f"h{number}", content=LEAK)
@@ -206,8 +206,8 @@ def test_what_people_destroy_is_an_error_and_what_nobody_looked_at_is_nothing(wo
     assert world.verified().clean
 
 
-def test_what_fails_is_an_error_and_what_people_denied_is_none(world: World) -> None:
-    """Failed by the handler counts; denied, withdrawn and lapsed do not."""
+def test_a_failed_job_is_an_error_and_a_denied_job_is_not(world: World) -> None:
+    """A handler's failure counts. Denied, withdrawn and lapsed jobs do not."""
     run(world, "f", succeeded=False)
     world.submit("d", "job.crm.read")
     world.decide("d", "deny")
@@ -220,7 +220,7 @@ def test_what_fails_is_an_error_and_what_people_denied_is_none(world: World) -> 
 
 
 def test_too_many_errors_cost_one_level(world: World) -> None:
-    """From 20 finished on, strictly above 30 %: from 2 to 1, and counting begins again."""
+    """After 20 finished jobs, an error rate above 30 % demotes from 2 to 1 and resets the counts."""
     set_level(world, 2)
     for number in range(20):
         run(world, f"j{number}", succeeded=number >= 7)
@@ -229,8 +229,8 @@ def test_too_many_errors_cost_one_level(world: World) -> None:
     assert world.verified().clean
 
 
-def test_a_person_sets_a_level_and_the_next_intent_knows(world: World) -> None:
-    """An operator's command with its reason holds at the agent's next input; an older one is not taken up again."""
+def test_a_level_set_by_an_operator_applies_to_the_next_intent(world: World) -> None:
+    """The command takes effect at the agent's next input. It is not applied again after a demotion."""
     set_level(world, 2)
     world.submit("j", "job.crm.write")
     assert decided(world) == ("ALLOW", 2)
@@ -247,7 +247,7 @@ def test_a_person_sets_a_level_and_the_next_intent_knows(world: World) -> None:
 
 
 @pytest.mark.parametrize(("scope", "level"), [("topic:job.*", 2), ("agent:deployer", -1), ("agent:deployer", None)])
-def test_a_level_is_set_of_one_agent_and_is_a_number(world: World, scope: str, level: int | None) -> None:
+def test_set_level_needs_one_agent_and_a_valid_level(world: World, scope: str, level: int | None) -> None:
     """Anything else is refused as `bad_level`."""
     world.command("set_level", scope, level=level)
     expected = world.state().last_result
@@ -258,7 +258,7 @@ def test_a_level_is_set_of_one_agent_and_is_a_number(world: World, scope: str, l
 
 @pytest.mark.parametrize("reason", [None, "", "  "])
 def test_nobody_sets_a_level_without_a_reason(world: World, reason: str | None) -> None:
-    """A level that nobody can account for is not given."""
+    """A missing or blank reason is refused as `no_reason`."""
     world.command("set_level", "agent:deployer", level=2, reason=reason)
     expected = world.state().last_result
     assert expected is not None
@@ -266,7 +266,7 @@ def test_nobody_sets_a_level_without_a_reason(world: World, reason: str | None) 
 
 
 def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
-    """What another version earned says nothing of this one."""
+    """A level earned by one version does not carry over to the next."""
     earn_level(world)
     agents = yaml.safe_load(files()["agents.yaml"])
     agents["agents"][0]["version"] = "2"
@@ -278,7 +278,7 @@ def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
 
 
 def test_an_agent_begins_at_the_level_that_its_document_gives(world: World) -> None:
-    """Enrolment with a level and a reason; nothing is journaled before something moves."""
+    """The agent is enrolled with a level and a reason. No event is written until the level changes."""
     agents = yaml.safe_load(files()["agents.yaml"])
     agents["agents"][0]["initial_level"] = {"level": 1, "reason": "ran for a year elsewhere", "signer": "rosa"}
     world.activate(files(**{"agents.yaml": yaml.safe_dump(agents)}))
@@ -287,7 +287,7 @@ def test_an_agent_begins_at_the_level_that_its_document_gives(world: World) -> N
     assert changes(world) == []
 
 
-def test_what_is_asked_for_is_withdrawn_when_the_level_falls(world: World) -> None:
+def test_a_promotion_request_is_withdrawn_on_demotion(world: World) -> None:
     """A sign-off that comes afterwards changes nothing."""
     earn_level(world)
     for number in range(3):
@@ -302,8 +302,8 @@ def test_what_is_asked_for_is_withdrawn_when_the_level_falls(world: World) -> No
 
 
 @pytest.mark.parametrize("word", ["deny", "silence"])
-def test_a_refusal_and_silence_begin_the_counting_anew(world: World, word: str) -> None:
-    """Nobody's word is no promotion; three more successes ask again."""
+def test_a_denied_or_expired_promotion_request_resets_the_counts(world: World, word: str) -> None:
+    """The agent is not promoted. Three more successes make a new request."""
     for number in range(3):
         run(world, f"j{number}")
     if word == "deny":
@@ -319,8 +319,8 @@ def test_a_refusal_and_silence_begin_the_counting_anew(world: World, word: str) 
     assert world.verified().clean
 
 
-def test_a_level_that_somebody_else_wrote_is_found(world: World) -> None:
-    """`verify` recomputes every change of level; one that was altered stands out."""
+def test_verify_finds_an_altered_level(world: World) -> None:
+    """`verify` recomputes every change of level."""
     earn_level(world)
     records = world.records()
     index = next(at for at, record in enumerate(records) if record.topic == "agent.autonomy")
@@ -333,7 +333,7 @@ def test_a_level_that_somebody_else_wrote_is_found(world: World) -> None:
 
 
 def test_without_an_autonomy_document_nothing_is_counted() -> None:
-    """A bundle that has no levels costs no entry and has no history."""
+    """A bundle without levels writes no level events, and its decisions have no level."""
     world = World({name: text for name, text in files().items() if name != "levels.yaml"})
     run(world, "j")
     report_incident(world)
@@ -347,8 +347,8 @@ def ahead(world: World, level: int, agent: str = "deployer", since_ms: int = 0) 
     return compute_log_impact(read, CODEC, policy, since_ms, override=LevelOverride(agent, level))
 
 
-def test_one_sees_what_the_next_level_would_have_let_through(world: World) -> None:
-    """The agent's intents, judged again at that level: what people would not have been asked, and what they said."""
+def test_the_impact_report_shows_what_a_higher_level_would_have_allowed(world: World) -> None:
+    """The agent's intents are judged again at that level. The report counts the approval requests saved, by outcome."""
     run(world, "read")
     world.submit("write", "job.crm.write")
     world.decide("write", "deny")
@@ -364,8 +364,8 @@ def test_one_sees_what_the_next_level_would_have_let_through(world: World) -> No
     assert ahead(world, 2, since_ms=world.log.clock_ms + 1).intents == 0
 
 
-def test_what_was_judged_at_another_level_is_compared_with_that(world: World) -> None:
-    """After the climb to 1, what was let through there is not spared by 2."""
+def test_the_impact_report_compares_with_the_level_at_the_time(world: World) -> None:
+    """A job that level 1 already allowed does not count as newly allowed by level 2."""
     earn_level(world, 1)
     world.submit("read", "job.crm.read")
     world.submit("write", "job.crm.write")
@@ -379,7 +379,7 @@ def test_what_was_judged_at_another_level_is_compared_with_that(world: World) ->
 
 
 def test_only_jobs_of_the_named_topics_count() -> None:
-    """What is done elsewhere earns nothing and costs nothing; a violation costs the level wherever it happens."""
+    """Jobs of other topics count neither as successes nor as errors. A violation on any topic demotes the agent."""
     levels = AUTONOMY.replace("promotion_criteria:", 'promotion_criteria:\n  topics: ["job.crm.*"]')
     world = World(files(**{"levels.yaml": levels}))
     for number in range(4):

@@ -1,4 +1,4 @@
-"""Levels by domain of topics: earned in one, lost in all."""
+"""Levels per domain of topics: a promotion applies to one domain, a demotion to all."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def in_domains(world: World) -> list[tuple[str, str | None, int]]:
 
 
 def test_a_level_is_earned_in_a_domain_of_topics(domains: World) -> None:
-    """What was done well in one domain lets nothing through in another, nor in none."""
+    """A promotion in one domain does not apply to other domains or to topics outside all domains."""
     for number in range(3):
         run(domains, f"crm-{number}", "job.crm.read")
     assert level_request(domains).domain == "crm"
@@ -44,7 +44,7 @@ def test_a_level_is_earned_in_a_domain_of_topics(domains: World) -> None:
 
 
 def test_an_incident_costs_the_level_everywhere(domains: World) -> None:
-    """In each domain, in one transaction, numbered without gaps."""
+    """All domains are demoted in one transaction, and the events are numbered without gaps."""
     set_level(domains, 2)
     run(domains, "a", "job.crm.read")
     run(domains, "b", "job.pay.read")
@@ -64,7 +64,7 @@ def test_an_incident_costs_the_level_everywhere(domains: World) -> None:
 
 
 def test_a_person_sets_a_level_in_one_domain_or_in_all(domains: World) -> None:
-    """The later word counts, whether it was said of the domain or of the agent."""
+    """The later command wins, whether it names a domain or the whole agent."""
     set_level(domains, 2, domain="crm")
     domains.submit("a", "job.crm.write")
     assert decided(domains) == ("ALLOW", 2)
@@ -84,7 +84,7 @@ def giving(level: int, **by_domain: int) -> dict[str, str]:
 
 
 def test_a_document_gives_a_level_by_domain() -> None:
-    """`initial_level` holds everywhere but in the domains that it names."""
+    """`initial_level` applies everywhere, except in the domains for which it names another level."""
     world = World(giving(1, crm=2))
     world.submit("a", "job.crm.write")
     assert decided(world) == ("ALLOW", 2)
@@ -93,7 +93,7 @@ def test_a_document_gives_a_level_by_domain() -> None:
 
 
 def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: AuditStore) -> None:
-    """A level is given when an agent is first judged in a domain; what policies say before or after gives none."""
+    """The initial level comes from the policy that is active when the agent is first judged in a domain."""
     world = World(giving(1, crm=2))
     world.submit("a", "job.x.read")
     for policy in (giving(2, crm=1), giving(1, crm=2)):
@@ -112,8 +112,8 @@ def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: Audit
     ]
 
 
-def test_the_next_level_is_tried_in_its_domain_only(domains: World) -> None:
-    """What lies in other domains stays as it was."""
+def test_a_level_override_in_the_impact_report_applies_to_its_domain_only(domains: World) -> None:
+    """Decisions in other domains do not change."""
     domains.submit("a", "job.crm.write")
     domains.submit("b", "job.pay.write")
     policy = compile_bundle(parse_bundle(files(**{"levels.yaml": DOMAINS})))

@@ -1,4 +1,4 @@
-"""Trust measures the agent: not its files, its user, its laptop, or our outages."""
+"""Levels measure the agent. Missing files, user interrupts, sleeping laptops and our outages do not count."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_the_action_says_whether_a_failure_counts(
 
 
 def test_missing_files_do_not_demote(world: World) -> None:
-    """However many reads fail."""
+    """Failed reads do not lower the level, however many there are."""
     for number in range(24):
         world.finish(take(world, "job.read"), succeeded=number % 2 == 0)
     assert next_level(world) == 2
@@ -100,7 +100,7 @@ def test_a_destroyed_output_counts_whatever_the_report_says(world: World, tmp_pa
 
 
 def test_late_reports_are_delivered_once_and_count_neither_way(world: World, tmp_path: Path) -> None:
-    """The lid is closed over four weekends."""
+    """Four times, the agent's laptop sleeps for a weekend and then sends its report twice."""
     for _ in range(4):
         grant = take(world)
         miss_reports(world)
@@ -122,7 +122,7 @@ def test_a_report_after_days_or_of_another_runner_is_refused(world: World, hours
 
 
 @pytest.mark.parametrize(("occasions", "jobs", "level"), [(1, 10, 2), (2, 4, 2), (3, 1, 0), (1, 20, 0)])
-def test_only_a_habit_of_not_reporting_is_a_violation(
+def test_only_repeatedly_missing_reports_are_a_violation(
     world: World, tmp_path: Path, occasions: int, jobs: int, level: int
 ) -> None:
     """The very next intent is judged at the lower level."""
@@ -135,8 +135,8 @@ def test_only_a_habit_of_not_reporting_is_a_violation(
 
 
 @pytest.mark.parametrize(("reports", "days"), [(100, 0), (0, 7)])
-def test_rare_crashes_are_no_habit(world: World, reports: int, days: int) -> None:
-    """Time forgives them, and so does reported work."""
+def test_rare_missing_reports_are_not_a_violation(world: World, reports: int, days: int) -> None:
+    """A missing report stops counting after enough time or enough reported jobs."""
     take(world)
     miss_reports(world)
     world.advance(days * 86_400)
@@ -148,8 +148,8 @@ def test_rare_crashes_are_no_habit(world: World, reports: int, days: int) -> Non
     assert next_level(world) == 2
 
 
-def test_our_outages_never_add_up(world: World) -> None:
-    """The agent API says with each intent when it last failed this agent."""
+def test_reports_missed_during_api_outages_do_not_count(world: World) -> None:
+    """The agent API adds to each intent the time of its last fault for this agent."""
     for _ in range(4):
         take(world, api_fault_at_ms=world.log.clock_ms - 1)
         miss_reports(world)
@@ -157,7 +157,7 @@ def test_our_outages_never_add_up(world: World) -> None:
 
 
 def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
-    """Of Claude Code and of MCP servers."""
+    """Drafted actions for Claude Code and MCP tools set `failures_count: false` only for these."""
     tools: list[dict[str, Any]] = [{"name": name} for name in ("run_shell", "execute_payment", "write_file")]
     tools.append({"name": "start_process", "inputSchema": {"properties": {"command": {}}}})
     entries = [yaml.safe_load(render_action(guess, {}))[0] for guess in (*TOOLS, *guess_effects("s", tools))]
@@ -166,7 +166,7 @@ def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
 
 
 @pytest.mark.parametrize(("keys", "wider"), [({"failures_count": False}, True), ({"failures_count": True}, False)])
-def test_a_difference_of_policies_names_the_key(keys: dict[str, bool], wider: bool) -> None:
-    """Not counting failures lets an agent keep a level."""
+def test_a_policy_diff_names_failures_count(keys: dict[str, bool], wider: bool) -> None:
+    """Not counting failures widens the policy, because it lets an agent keep a level."""
     (change,) = diff_actions(0, {"actions": [{"topics": ["a"]}]}, {"actions": [{"topics": ["a"], **keys}]}, [])
     assert ("`failures_count`" in change.text, change.wider) == (True, wider)

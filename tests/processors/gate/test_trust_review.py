@@ -1,4 +1,4 @@
-"""Trust and audits where something interferes: found twice, ids used again, agents gone, too much to carry."""
+"""Edge cases of levels and audits: duplicate findings, reused job ids, removed agents and oversized results."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def resolve(world: World, request: ApprovalRequest, word: Any, **overrides: Any)
 
 @pytest.mark.parametrize("first", ["review", "finding"])
 def test_a_job_that_a_review_and_an_audit_find_wrong_is_one_error(first: str) -> None:
-    """In either order, and the success it was is taken away once."""
+    """In either order, the job's success is subtracted only once."""
     roles = {name: with_roles(**GLASS)[name] for name in ("bundle.yaml", "reviewers.yaml")}
     world = World(files(**{"audit-policy.yaml": ALL, "autonomy.yaml": LEVELS, **roles}))
     begin_epoch(world)
@@ -62,14 +62,14 @@ def test_a_job_that_a_review_and_an_audit_find_wrong_is_one_error(first: str) ->
     assert world.verified().clean
 
 
-def test_a_job_id_that_comes_again_is_another_job() -> None:
-    """The sample of the first is found after the second has ended; each counts for itself."""
+def test_a_reused_job_id_is_a_separate_job() -> None:
+    """The first job's finding arrives after the second job has ended. Each job gets its own finding."""
     world = World(files(**{"audit-policy.yaml": ALL, "autonomy.yaml": LEVELS}))
     begin_epoch(world)
     run(world, "same", "job.x")
     old = asked(world, "same", "audit")
     world.advance(world.state().settings.idempotency_window_sec + 60)
-    run(world, "other", "job.x")  # what is over is forgotten by turns that come
+    run(world, "other", "job.x")  # later inputs evict finished jobs from the state
     run(world, "other-2", "job.x")
     world.submit("same", "job.x", b'{"n":2}')
     (grant,) = [grant for grant in world.grants("same") if grant.grant_id != old.request_id][-1:]
@@ -85,8 +85,8 @@ def test_a_job_id_that_comes_again_is_another_job() -> None:
     assert world.verified().clean
 
 
-def test_a_finding_on_an_agent_that_is_gone_stands_in_the_log() -> None:
-    """Whoever is no longer enrolled has done what it has done."""
+def test_a_finding_on_a_removed_agent_is_logged() -> None:
+    """The finding is recorded although the agent is no longer enrolled."""
     first = files(**{"audit-policy.yaml": ALL, "autonomy.yaml": LEVELS})
     world = World(first)
     begin_epoch(world)
@@ -98,8 +98,8 @@ def test_a_finding_on_an_agent_that_is_gone_stands_in_the_log() -> None:
     assert world.verified().clean
 
 
-def test_a_result_too_large_to_be_carried_is_still_asked_about() -> None:
-    """The job ends as it must; the request says where the result stands."""
+def test_an_oversized_result_is_still_audited() -> None:
+    """The job ends normally. The request omits the output and points to `job.results`."""
     world = World(files(**{"audit-policy.yaml": ALL}))
     begin_epoch(world)
     payload = json.dumps({"text": "x" * 200_000}).encode()
@@ -112,8 +112,8 @@ def test_a_result_too_large_to_be_carried_is_still_asked_about() -> None:
     assert world.verified().clean
 
 
-def test_who_permits_another_attempt_approves_the_job() -> None:
-    """A lost attempt is a question to a person, whose word is an approval like any other."""
+def test_approving_a_retry_counts_as_approving_the_job() -> None:
+    """The reviewer who approved the retry of a lost attempt cannot audit that job."""
     world = World(files(**{"audit-policy.yaml": ALL}))
     begin_epoch(world)
     world.submit("l", "job.x")
@@ -131,8 +131,8 @@ def test_who_permits_another_attempt_approves_the_job() -> None:
     assert world.verified().clean
 
 
-def test_which_policy_judged_a_job_last_says_whether_it_is_drawn() -> None:
-    """Judged under a policy without audit it is not drawn, though one has come since; judged again it is."""
+def test_the_policy_that_last_judged_a_job_decides_whether_it_is_sampled() -> None:
+    """A job judged before the audit policy was activated is sampled only if it is judged again."""
     without, audited = files(**{"audit-policy.yaml": ""}), files(**{"audit-policy.yaml": ALL})
     world = World(without)
     begin_epoch(world)

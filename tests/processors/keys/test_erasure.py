@@ -1,4 +1,4 @@
-"""Erasure: what is erased ends as `payload_erased`, is no incident and stops nothing; the log is still verified."""
+"""An erased job ends as `payload_erased`. It is not an incident, blocks nothing, and the log still verifies."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def world(tmp_path: Path) -> ErasureWorld:
 
 
 def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
-    """It cannot be judged any more, so it is over; nothing loops, nobody is accused."""
+    """The erased job cannot be judged, so it is withdrawn without retries and without an incident."""
     held(world)
     world.erase("j1")
     world.command("resume", "agent:deployer")
@@ -34,7 +34,7 @@ def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
 
 @pytest.mark.parametrize("edits", [False, True])
 def test_an_approved_job_ends_when_it_would_be_granted(world: ErasureWorld, edits: bool) -> None:
-    """Nobody could read what people agreed to: it is granted to no worker, edited or not."""
+    """The approved payload cannot be read, so no worker gets a grant, with or without edits."""
     asked(world)
     changes: dict[str, Any] = {}
     if edits:
@@ -48,8 +48,8 @@ def test_an_approved_job_ends_when_it_would_be_granted(world: ErasureWorld, edit
     assert world.verified().faults == []
 
 
-def test_the_output_of_an_erased_job_ends_it_and_does_not_leave(world: ErasureWorld) -> None:
-    """Its handler has run: the job has a result that says so, and nothing in it."""
+def test_the_output_of_an_erased_job_closes_it_and_is_not_delivered(world: ErasureWorld) -> None:
+    """The handler has run, so the job gets a result, but without an output."""
     granted(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
@@ -87,7 +87,7 @@ def test_a_held_output_cannot_be_released_once_it_is_erased(world: ErasureWorld,
 
 
 def test_destroying_needs_no_key(world: ErasureWorld) -> None:
-    """An erased output can still be destroyed by people's word."""
+    """A reviewer can still destroy an erased output."""
     quarantined(world)
     world.erase("j1")
     world.decide("j1", "deny", choice="destroy")
@@ -95,8 +95,8 @@ def test_destroying_needs_no_key(world: ErasureWorld) -> None:
     assert world.verified().faults == []
 
 
-def test_what_comes_under_an_erased_key_is_refused_and_is_no_incident(world: ErasureWorld) -> None:
-    """An agent that sends its job again cannot know; a job that nobody can read is not judged."""
+def test_an_intent_under_an_erased_key_is_refused_without_an_incident(world: ErasureWorld) -> None:
+    """The gate cannot read the job. An agent that resends it cannot know of the erasure."""
     intent = world.submit("j1", "job.pay.out", b'{"amount":100,"final":false}')
     other = world.intent("j2", "job.pay.out", b'{"amount":100,"final":false}')
     world.erase("j1")

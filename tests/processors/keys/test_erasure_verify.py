@@ -1,4 +1,4 @@
-"""Verify after an erasure: what stands is recomputed from its facts, and an erasure hides nothing."""
+"""`verify` after an erasure: events are recomputed from their recorded facts, and tampering is still found."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def world(tmp_path: Path) -> ErasureWorld:
 
 @pytest.mark.parametrize("phase", PHASES)
 @pytest.mark.parametrize("whose", ["job", "agent"])
-def test_what_stands_in_the_log_is_verified_after_an_erasure(world: ErasureWorld, phase: Any, whose: str) -> None:
-    """In every phase: decisions are recomputed from their facts, and counted apart."""
+def test_the_log_verifies_after_an_erasure(world: ErasureWorld, phase: Any, whose: str) -> None:
+    """In every phase, decisions are recomputed from their facts and counted separately."""
     phase(world)
     assert world.verified().clean
     world.erase("j1") if whose == "job" else world.erase(agent="deployer")
@@ -64,7 +64,7 @@ def test_what_stands_in_the_log_is_verified_after_an_erasure(world: ErasureWorld
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny")]
 )
 def test_what_people_released_is_verified_after_an_erasure(world: ErasureWorld, choice: str, word: Any) -> None:
-    """What left stands as it left; destroying asks for no key, before or after."""
+    """Released outputs are accepted as recorded. Destroying needs no key, before or after the erasure."""
     quarantined(world)
     world.decide("j1", word, choice=choice)
     world.erase("j1")
@@ -75,7 +75,7 @@ def test_what_people_released_is_verified_after_an_erasure(world: ErasureWorld, 
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny"), ("", "")]
 )
 def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: ErasureWorld, choice: str, word: Any) -> None:
-    """That an attempt broke a constraint stands in events of their own: no content is needed to hold its output."""
+    """A breach has its own events, so `verify` needs no content to recompute the quarantine."""
     breached(world)
     if word:
         world.decide("j1", word, choice=choice)
@@ -85,8 +85,8 @@ def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: Erasure
     assert any("`rule`, `reason`" in fault.message for fault in report.faults)
 
 
-def test_a_breach_that_no_event_tells_of_is_found(world: ErasureWorld) -> None:
-    """What is held for a breach was held by one that stands in the log."""
+def test_a_quarantine_for_a_breach_without_a_breach_event_is_a_fault(world: ErasureWorld) -> None:
+    """The log must contain the breach that the quarantine names."""
     quarantined(world)
     world.erase("j1")
     report = changed(world, Quarantined, lambda event: msgspec.structs.replace(event, rule="breach"))
@@ -94,8 +94,8 @@ def test_a_breach_that_no_event_tells_of_is_found(world: ErasureWorld) -> None:
 
 
 @pytest.mark.parametrize("released", [False, True])
-def test_what_left_stands_under_the_key_of_its_job(world: ErasureWorld, released: bool) -> None:
-    """An envelope in a result under another key would not have gone with the job."""
+def test_a_result_must_be_encrypted_with_the_key_of_its_job(world: ErasureWorld, released: bool) -> None:
+    """An output under another key would survive the erasure of the job."""
     if released:
         quarantined(world)
         world.decide("j1", "approve", choice="release")
@@ -111,8 +111,8 @@ def test_what_left_stands_under_the_key_of_its_job(world: ErasureWorld, released
     assert any("`output`" in fault.message for fault in changed(world, Result, moved).faults)
 
 
-def test_an_output_that_was_not_what_its_worker_said_is_the_journals_word(world: ErasureWorld) -> None:
-    """Whether hash and size were those of the output only the output could tell."""
+def test_a_hash_mismatch_is_accepted_as_recorded_after_an_erasure(world: ErasureWorld) -> None:
+    """Hash and size cannot be checked without the output."""
     granted(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
@@ -124,7 +124,7 @@ def test_an_output_that_was_not_what_its_worker_said_is_the_journals_word(world:
 
 
 def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: ErasureWorld) -> None:
-    """What rests on hashes alone is recomputed though the content is gone."""
+    """Events that depend only on hashes are recomputed without the content."""
     asked(world)
     pay(world)
     pay(world, amount=7)
@@ -137,7 +137,7 @@ def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: Er
 
 @pytest.mark.parametrize("before", [True, False])
 def test_an_edited_job_that_is_held_is_verified(world: ErasureWorld, before: bool) -> None:
-    """Its hash stands in the journal; erased before it is granted it ends, erased afterwards it stands."""
+    """Its hash is in the journal. An erasure before the grant ends the job; a later one leaves the grant valid."""
     asked(world)
     sealed = world.keys.seal(b'{"amount":40}', bytes(16), world.request("j1").payload.key_id)
     world.command("pause", "agent:deployer")
@@ -156,8 +156,8 @@ def test_an_edited_job_that_is_held_is_verified(world: ErasureWorld, before: boo
     assert world.verified().faults == []
 
 
-def test_edits_that_could_not_be_applied_are_the_journals_word(world: ErasureWorld) -> None:
-    """Why a person's edit found nothing only the payload could tell; that it ended so is compared."""
+def test_failed_edits_are_accepted_as_recorded_after_an_erasure(world: ErasureWorld) -> None:
+    """Why the edit failed cannot be checked without the payload. The outcome is still compared."""
     asked(world)
     sealed = world.keys.seal(b'["amount"]', bytes(16), world.request("j1").payload.key_id)
     world.decide("j1", "approve", edits=sealed, edited=["amount"])
@@ -167,8 +167,8 @@ def test_edits_that_could_not_be_applied_are_the_journals_word(world: ErasureWor
     assert (report.faults, report.as_recorded) == ([], {"Closed": 1})
 
 
-def test_a_denial_by_schema_is_the_journals_word(world: ErasureWorld) -> None:
-    """What does not fit its schema no facts tell: it is counted apart, and what follows from it is compared."""
+def test_a_denial_by_schema_is_accepted_as_recorded_after_an_erasure(world: ErasureWorld) -> None:
+    """The facts do not show a schema mismatch. The decision is counted separately, and its effects are compared."""
     pay(world, amount="x", final=False)
     world.submit("j2", "job.pay.out", b'{"amount":"x"}')
     assert "payload does not match its schema" in world.last("job.decisions", Decision).reason
@@ -178,8 +178,10 @@ def test_a_denial_by_schema_is_the_journals_word(world: ErasureWorld) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"{", b'{"amount":1,"amount":2}'])
-def test_a_refused_content_is_the_journals_word(world: ErasureWorld, payload: bytes) -> None:
-    """What was wrong with it nobody can see any more."""
+def test_a_malformed_payload_refusal_is_accepted_as_recorded_after_an_erasure(
+    world: ErasureWorld, payload: bytes
+) -> None:
+    """The reason for the refusal cannot be checked without the payload."""
     world.submit("j1", "job.pay.out", payload)
     assert world.last("job.decisions", Refused).code == "malformed"
     world.erase("j1")
@@ -188,7 +190,7 @@ def test_a_refused_content_is_the_journals_word(world: ErasureWorld, payload: by
 
 
 def test_an_edited_job_is_verified_after_an_erasure(world: ErasureWorld) -> None:
-    """The edited payload's hash is the journal's word; who let it run, under what, is recomputed."""
+    """The edited payload's hash is accepted as recorded. The approvers and constraints are recomputed."""
     asked(world)
     key_id = world.request("j1").payload.key_id
     sealed = world.keys.seal(b'{"amount":40}', bytes(16), key_id)
@@ -201,8 +203,8 @@ def test_an_edited_job_is_verified_after_an_erasure(world: ErasureWorld) -> None
 
 
 @pytest.mark.parametrize("payload", [{"amount": 950}, {"final": True}, {"amount": True}, {"amount": "x"}, {"final": 1}])
-def test_every_kind_of_fact_is_recomputed_from(world: ErasureWorld, payload: dict[str, Any]) -> None:
-    """Numbers, truths, what is absent or of the wrong kind: a fact of 1 was true where only that fits."""
+def test_decisions_are_recomputed_from_every_kind_of_fact(world: ErasureWorld, payload: dict[str, Any]) -> None:
+    """Covers numbers, booleans, missing values and wrong types. A recorded 1 is read as true where only that fits."""
     pay(world, **payload)
     world.erase("j1")
     report = world.verified()
@@ -211,7 +213,7 @@ def test_every_kind_of_fact_is_recomputed_from(world: ErasureWorld, payload: dic
 
 
 def test_what_comes_after_an_erased_job_is_still_recomputed(world: ErasureWorld) -> None:
-    """Windows and scores go on; only how often the same was tried rests on what is gone, and is the journal's word."""
+    """Windows and scores continue. Only `retry_count` depends on the erased payload and is accepted as recorded."""
     counts = []
     for number in range(6):
         pay(world, f"j{number}", n=number // 5)
@@ -229,8 +231,8 @@ def test_what_comes_after_an_erased_job_is_still_recomputed(world: ErasureWorld)
     assert world.verified().faults == []
 
 
-def test_a_job_that_was_judged_and_waits_for_room_is_verified(world: ErasureWorld) -> None:
-    """Its decision is not written yet, or stands further on: nothing is called a fault for it."""
+def test_a_job_held_by_open_requests_max_is_verified(world: ErasureWorld) -> None:
+    """Its decision is not written yet, or comes later in the log. Neither is a fault."""
     world.activate(
         policy_files(**{**FILES, "bundle.yaml": "version: v9"}),
         sealing=AES_256_GCM,
@@ -254,14 +256,14 @@ def test_a_job_that_was_judged_and_waits_for_room_is_verified(world: ErasureWorl
     assert report.erased["Held"] == 3
 
 
-# --- what an erasure hides nothing of
+# --- an erasure does not hide tampering
 
 
 @pytest.mark.parametrize("payload", [{"amount": 950}, {"amount": 100}])
 def test_a_decision_that_its_facts_do_not_give_is_found_after_an_erasure(
     world: ErasureWorld, payload: dict[str, Any]
 ) -> None:
-    """Whoever turns a decision around cannot hide behind an erasure: the recorded facts say otherwise."""
+    """An altered decision contradicts its recorded facts."""
     pay(world, **payload)
     world.erase("j1")
     assert world.verified().clean
@@ -295,7 +297,7 @@ def test_what_does_not_need_the_content_is_compared(
 
 @pytest.mark.parametrize("field", ["output_hash", "result_hash", "output"])
 def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: ErasureWorld, field: str) -> None:
-    """What review changed nothing in is the output itself, whether or not it can be read."""
+    """If review changed nothing, the result must match the output, even when it cannot be decrypted."""
     granted(world)
     finish(world, {"ok": True})
     world.erase("j1")
@@ -306,8 +308,8 @@ def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: Erasur
 
 
 @pytest.mark.parametrize("phase", PHASES)
-def test_an_erasure_without_a_word_in_the_log_is_a_fault(world: ErasureWorld, phase: Any) -> None:
-    """Keys that are gone with nobody saying so are no erasure."""
+def test_an_erasure_without_an_erase_command_is_a_fault(world: ErasureWorld, phase: Any) -> None:
+    """Deleted keys count as erased only if the log has an `erase` command for that job."""
     phase(world)
     world.erase("j1", said=False)
     assert [fault.kind for fault in world.verified().faults if "no accepted `erase` command" in fault.message] == [
@@ -321,7 +323,7 @@ def test_an_erasure_without_a_word_in_the_log_is_a_fault(world: ErasureWorld, ph
 
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results"])
 def test_what_was_judged_after_its_key_was_gone_is_found(world: ErasureWorld, topic: str) -> None:
-    """A gate that could not read what it judged made its facts up."""
+    """A gate that could not decrypt the payload must have invented its facts."""
     done(world)
     world.erase("j1")
     later_ms = time.time_ns() // 1_000_000 + 3 * 3_600_000
@@ -332,8 +334,8 @@ def test_what_was_judged_after_its_key_was_gone_is_found(world: ErasureWorld, to
     assert any("after it was erased" in fault.message for fault in world.verified(records).faults)
 
 
-def test_a_word_that_no_operator_signed_is_none(world: ErasureWorld) -> None:
-    """Whoever deletes keys and writes the command without a signature has not erased."""
+def test_an_unsigned_erase_command_does_not_count(world: ErasureWorld) -> None:
+    """Deleting keys and writing an unsigned command is reported as a fault."""
     asked(world)
     world.erase("j1", said=False)
     word = Command(command_id="c-x", kind="erase", scope="job:j1", by="operator/olga", reason="x")
@@ -341,8 +343,8 @@ def test_a_word_that_no_operator_signed_is_none(world: ErasureWorld) -> None:
     assert [fault.kind for fault in world.verified().faults] == ["erased"]
 
 
-def test_a_word_of_an_erasure_hides_nothing_while_the_key_is_there(world: ErasureWorld) -> None:
-    """A command alone makes nothing unreadable: what can be opened is recomputed whole."""
+def test_an_erase_command_hides_nothing_while_the_key_exists(world: ErasureWorld) -> None:
+    """A payload that can still be decrypted is recomputed in full."""
     pay(world, amount=950)
     world.command("erase", "job:j1", reason="x")
     report = changed(world, Decision, lambda event: msgspec.structs.replace(event, facts=[]))
@@ -350,7 +352,7 @@ def test_a_word_of_an_erasure_hides_nothing_while_the_key_is_there(world: Erasur
     assert world.verified().recomputed["Decision"] == 1
 
 
-def test_a_refusal_as_erased_of_what_can_be_opened_is_found(world: ErasureWorld) -> None:
+def test_a_refusal_as_erased_is_a_fault_if_the_key_exists(world: ErasureWorld) -> None:
     """A gate cannot say that something is erased which is not."""
     intent = world.submit("j1", "job.pay.out", b'{"amount":100,"final":false}')
     world.erase("j1")

@@ -63,7 +63,7 @@ def service(tmp_path: Path) -> Service:
 
 @pytest.mark.parametrize("while_running", [False, True])
 def test_an_old_store_makes_no_second_key(service: Service, while_running: bool) -> None:
-    """What it has it gives; what only the log has is missing, until the newer store is back."""
+    """The store serves the keys that it has. Keys that only the log knows are missing until the newer store is back."""
     other, old = service.key(agent="ops"), service.store.copy()
     key, new = service.key(), service.store.copy()
     (service.path.write_bytes if while_running else service.start)(old)
@@ -89,7 +89,7 @@ def test_other_keys_for_the_same_month_are_never_given_out(service: Service) -> 
 
 
 def test_no_key_is_given_before_the_log_knows_of_it(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not at the second try either, when the store has it."""
+    """This also applies to a retry, when the key is already in the store."""
 
     def fail(*_: object) -> None:
         raise Unavailable("not written")
@@ -128,7 +128,7 @@ def test_a_stolen_kafka_password_erases_nothing(service: Service) -> None:
 
 
 def test_a_missing_month_is_given_up_by_erasing_it(service: Service) -> None:
-    """One job of it cannot be erased: the command would claim what it has not done."""
+    """A single job of that month cannot be erased: the command would report an erasure that did not happen."""
     service.key()
     service.start(b"")
     with pytest.raises(BadInput, match="nothing was erased: the key store lacks"):
@@ -140,7 +140,7 @@ def test_a_missing_month_is_given_up_by_erasing_it(service: Service) -> None:
 
 
 def test_a_backup_has_the_keys_of_the_next_month(service: Service) -> None:
-    """Until then nobody gets them, and erasing the agent leaves them."""
+    """They are not handed out before that month, and erasing the agent does not delete them."""
     service.now_ms = 1_790_000_000_000  # the 21st
     service.key()
     copy, later_ms = service.ledger.backup(), service.now_ms + 20 * DAY_MS
@@ -169,7 +169,7 @@ def submitted(service: Service) -> tuple[World, SeedKeyring]:
 
 
 def test_a_gate_writes_nothing_for_a_missing_key(service: Service) -> None:
-    """It judges once the key is back. Without the key `verify` has no result, instead of finding faults."""
+    """The gate judges once the key is back. Without the key, `verify` raises an error instead of reporting faults."""
     world, keyring = submitted(service)
     before, whole = world.records(), service.store.copy()
     service.start(b"")
@@ -190,7 +190,7 @@ def test_a_gate_writes_nothing_for_a_missing_key(service: Service) -> None:
 def test_a_key_that_never_existed_is_refused(
     service: Service, older_gate: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody waits for it, and `verify` agrees before and after the agent has had that key made."""
+    """The gate does not wait for it. `verify` agrees both before and after the key is created."""
     world, keyring = submitted(service)
     service.events.clear()
     service.start(b"")
@@ -212,7 +212,7 @@ def test_a_key_that_never_existed_is_refused(
 
 
 def test_a_step_asks_once_for_all_jobs_of_a_month(service: Service) -> None:
-    """It derives the keys that agents get."""
+    """The step derives the same job keys from one seed that agents get from the service."""
     keyring = SeedKeyring(service.seed, "default")
     for job in map(str, range(20)):
         assert service.key(job) == keyring.leaf(job_key("default", "deployer", NOW_MS, job).text)
@@ -238,7 +238,7 @@ def test_restore_harms_nothing(
     assert [path.read_bytes() for path in (tmp_path / "run").iterdir()] == [b"newer"]
 
 
-def test_edits_under_the_key_of_a_held_output_hold_no_gate() -> None:
+def test_edits_under_the_key_of_a_held_output_do_not_block_the_gate() -> None:
     """A gate never gets that key, so it does not ask: a reviewer could otherwise stop it."""
     key_id = quarantine_key(job_key("default", "deployer", NOW_MS, "j"), "r").text
     unused: Any = None

@@ -1,4 +1,4 @@
-"""The key service from another host: whom a client believes, and that strangers cannot block the service."""
+"""The key service over the network: which certificates a client trusts, and that anonymous peers cannot block it."""
 
 from __future__ import annotations
 
@@ -95,8 +95,11 @@ def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, mo
             asked(elsewhere(tmp_path, old, accepted(home)))
 
 
-def test_silent_strangers_block_nobody(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They stop in the handshake. The oldest are closed; a proven connection stays, and a new client gets through."""
+def test_idle_anonymous_connections_block_nobody(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They stall in the handshake, and the oldest are closed.
+
+    An authenticated connection stays, and a new client connects.
+    """
     monkeypatch.setattr(network, "ANONYMOUS_MAX", 4)
     monkeypatch.setattr("sluicegate.processors.keys.service.CONNECTION_SEC_MAX", 600)
     home = prepared(tmp_path / "home")
@@ -111,5 +114,5 @@ def test_silent_strangers_block_nobody(world: World, tmp_path: Path, monkeypatch
 
 
 def test_long_headers_are_refused(world: World) -> None:
-    """A stranger cannot make the service keep megabytes."""
+    """An anonymous client cannot make the service buffer megabytes."""
     assert world.post(b"", Filler="x" * network.HEADER_BYTES_MAX)[0] == 431

@@ -1,4 +1,4 @@
-"""The key service over real HTTP and a real store: who gets which key, and that nothing else gets any."""
+"""The key service over real HTTP with a real store: who gets which key, and who is refused."""
 
 from __future__ import annotations
 
@@ -63,12 +63,12 @@ def key_of(job_id: str, agent: str = "support", at_ms: int = 0, tenant: str = TE
     return job_key(tenant, agent, at_ms or now_ms(), job_id).text
 
 
-def held_of(job_id: str, request_id: str) -> str:
+def quarantine_key_of(job_id: str, request_id: str) -> str:
     return quarantine_key(job_key(TENANT, "support", now_ms(), job_id), request_id).text
 
 
 class World:
-    """A store, a service over it, and what the desk has said."""
+    """A key store, a key service that serves it, and the desk's state as the service sees it."""
 
     def __init__(self, run_dir: Path) -> None:
         self.store = KeyStore(run_dir / "keystore.db", make=True)
@@ -91,7 +91,7 @@ class World:
         return ServiceKeyring(KeyClient(lambda: self.service.endpoint, signer, TENANT), **overrides)
 
     def post(self, body: bytes, path: str = "/key", method: str = "POST", **headers: str) -> tuple[int, dict[str, Any]]:
-        """What the service answers to any bytes at all."""
+        """Send raw bytes to the service and return the status and the JSON body."""
         connection = http.client.HTTPConnection(self.service.endpoint.removeprefix("http://"), timeout=10)
         connection.request(method, path, body, headers)
         answer = connection.getresponse()
@@ -100,12 +100,12 @@ class World:
         return answer.status, json.loads(content) if content.startswith(b"{") else {}
 
     def code(self, signer: Signer, key_id: str, **fields: Any) -> str:
-        """The word of a refusal, or `given`."""
-        _, found = self.post(sign_request(signer, question(key_id, **fields)))
+        """Request a key and return the refusal code, or `given`."""
+        _, found = self.post(sign_request(signer, build_key_request(key_id, **fields)))
         return "given" if "key" in found else str(found["code"])
 
 
-def question(key_id: str, **fields: Any) -> KeyRequest:
+def build_key_request(key_id: str, **fields: Any) -> KeyRequest:
     known: dict[str, Any] = {"tenant": TENANT, "issued_at_ms": now_ms() + 1, "nonce": generate_nonce()}
     return KeyRequest(key_id=key_id, **{**known, **fields})
 
@@ -119,8 +119,8 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 
 @pytest.mark.parametrize(("signer", "agent"), [(SUPPORT, "support"), (OPS, "ops")])
-def test_an_agent_seals_and_opens_what_is_its_own(world: World, signer: Signer, agent: str) -> None:
-    """With either kind of key; who has the file opens it too, and it is one key."""
+def test_an_agent_encrypts_and_decrypts_its_own_jobs(world: World, signer: Signer, agent: str) -> None:
+    """This works with HMAC and Ed25519 signers. A keyring that reads the store directly has the same key."""
     keys = world.keyring(signer, creates=True)
     sealed = keys.seal(b'{"a": 1}', SALT, key_of("j", agent))
     assert keys.open(sealed) == (b'{"a": 1}', SALT)
@@ -135,11 +135,11 @@ def test_an_agent_gets_no_other_agents_key(world: World) -> None:
     assert world.code(SUPPORT, key_of("j", "ops")) == "not_yours"
     assert world.code(SUPPORT, key_of("j", tenant="other")) == "not_yours"
     assert world.code(SUPPORT, key_of("j"), tenant="other") == "not_yours"
-    assert world.code(SUPPORT, held_of("j", "r")) == "not_yours"
+    assert world.code(SUPPORT, quarantine_key_of("j", "r")) == "not_yours"
 
 
-def test_an_agent_makes_a_unit_for_now_only(world: World) -> None:
-    """A unit of another month would be one that nobody looks for; reading makes none."""
+def test_an_agent_creates_keys_for_the_current_month_only(world: World) -> None:
+    """Nobody would look for keys of another month. A read creates none."""
     day = 86_400_000
     assert world.code(SUPPORT, key_of("j")) == "unknown_unit"
     assert world.code(SUPPORT, key_of("j", at_ms=now_ms() + 40 * day), create=True) == "not_current"
@@ -148,15 +148,15 @@ def test_an_agent_makes_a_unit_for_now_only(world: World) -> None:
 
 
 def test_a_pool_gets_keys_of_jobs_and_makes_none(world: World) -> None:
-    """A worker needs what it runs, whoever asked for it; no quarantined output, no new unit."""
+    """A worker gets the key of any agent's job, but not of a quarantined output, and cannot create keys."""
     assert world.code(POOL, key_of("j"), create=True) == "not_yours"
     world.store.leaf(key_of("j"), create=True)
     assert world.code(POOL, key_of("j")) == "given"
-    assert world.code(POOL, held_of("j", "r")) == "not_yours"
+    assert world.code(POOL, quarantine_key_of("j", "r")) == "not_yours"
 
 
 def test_a_person_gets_what_a_named_request_carries(world: World) -> None:
-    """A reviewer's key opens no job that nobody asked people about, and makes nothing."""
+    """A reviewer gets only the keys of the approval request that they name, and cannot create keys."""
     world.store.leaf(key_of("j"), create=True)
     world.carried["r"] = {key_of("j")}
     assert world.code(ROSA, key_of("j"), request_id="r") == "given"
@@ -167,7 +167,7 @@ def test_a_person_gets_what_a_named_request_carries(world: World) -> None:
 
 
 def test_a_key_that_a_person_gets_is_recorded_first(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So a client of one's own reads no payload without a trace. A refusal and a repetition add nothing."""
+    """Even a custom client cannot read a payload unlogged. Refusals and repeated requests add no record."""
     world.store.leaf(key_of("j"), create=True)
     world.carried["r"] = {key_of("j")}
     for request_id in ("q", "r", "r"):
@@ -184,16 +184,16 @@ def test_a_key_that_a_person_gets_is_recorded_first(world: World, monkeypatch: p
 
 
 def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(world: World) -> None:
-    """Asking is an event: without it nobody gets the key, and one person's view is not another's."""
+    """Without a logged view nobody gets the key, and one person's view does not count for another."""
     world.store.leaf(key_of("j"), create=True)
     for request in ("r", "q"):
-        world.carried[request] = {held_of("j", "r"), held_of("j", "q"), key_of("j")}
-    assert world.code(ROSA, held_of("j", "r"), request_id="r") == "not_viewed"
+        world.carried[request] = {quarantine_key_of("j", "r"), quarantine_key_of("j", "q"), key_of("j")}
+    assert world.code(ROSA, quarantine_key_of("j", "r"), request_id="r") == "not_viewed"
     world.viewed.add(("r", "rosa"))
-    assert world.code(KEN, held_of("j", "r"), request_id="r") == "not_viewed"
-    assert world.code(ROSA, held_of("j", "q"), request_id="r") == "not_viewed"
-    assert world.code(ROSA, held_of("j", "q"), request_id="q") == "not_viewed"
-    sealed = StoreKeyring(world.store).seal(b"{}", SALT, held_of("j", "r"))
+    assert world.code(KEN, quarantine_key_of("j", "r"), request_id="r") == "not_viewed"
+    assert world.code(ROSA, quarantine_key_of("j", "q"), request_id="r") == "not_viewed"
+    assert world.code(ROSA, quarantine_key_of("j", "q"), request_id="q") == "not_viewed"
+    sealed = StoreKeyring(world.store).seal(b"{}", SALT, quarantine_key_of("j", "r"))
     assert world.keyring(ROSA, request_id="r").open(sealed) == (b"{}", SALT)
 
 
@@ -206,11 +206,11 @@ def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
         return {
             name
             for name, key in everybody.items()
-            if world.post(sign_request(key, question(key_id, **fields)))[0] == 200
+            if world.post(sign_request(key, build_key_request(key_id, **fields)))[0] == 200
         }
 
     assert allowed(key_of("j"), verb="seed") == {"gate", "outputs", "workflows", "auditor"}
-    assert allowed(held_of("j", "r"), verb="seed") == {"outputs", "auditor"}
+    assert allowed(quarantine_key_of("j", "r"), verb="seed") == {"outputs", "auditor"}
     assert allowed(key_of("j", "workflow/refund"), verb="seed", create=True) == {"workflows"}
     assert allowed(key_of("j", "ops"), verb="seed", create=True) == set()
     assert allowed(key_of("j")) == {"agent", "pool"}
@@ -219,7 +219,7 @@ def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
 
 
 def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
-    """No one's key, a key under another's name, a kind of key that has no business here."""
+    """Refused: an unknown key id, a wrong key for a known id, and a role that may not request keys."""
     world.store.leaf(key_of("j"), create=True)
     assert world.code(HmacKey("agent/ghost", b"g" * 32), key_of("j")) == "unknown_key"
     assert world.code(HmacKey("agent/support", b"g" * 32), key_of("j")) == "bad_signature"
@@ -227,10 +227,10 @@ def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
     assert world.code(HmacKey("agent/", b"g" * 32), key_of("j")) == "unknown_key"
 
 
-def test_a_question_is_answered_once(world: World) -> None:
-    """The very bytes again get nothing, nor does a nonce in another question of the same asker."""
+def test_a_replayed_request_is_refused(world: World) -> None:
+    """The same bytes are refused, and so is the same nonce in another request of the same client."""
     world.store.leaf(key_of("j"), create=True)
-    body = sign_request(SUPPORT, question(key_of("j")))
+    body = sign_request(SUPPORT, build_key_request(key_of("j")))
     assert "key" in world.post(body)[1]
     assert world.post(body)[1]["code"] == "repeated"
     nonce = generate_nonce()
@@ -238,8 +238,8 @@ def test_a_question_is_answered_once(world: World) -> None:
     assert world.code(POOL, key_of("j"), nonce=nonce) == "given"
 
 
-def test_a_question_counts_for_a_minute(world: World) -> None:
-    """Old ones, and ones from the future, whatever their nonce; nor one from before the service began."""
+def test_a_request_is_valid_for_a_minute(world: World) -> None:
+    """Requests that are too old, from the future, or from before the service started are refused as stale."""
     world.store.leaf(key_of("j"), create=True)
     began = now_ms()
     for ahead, word in ((WINDOW_MS - 20_000, "given"), (WINDOW_MS + 20_000, "stale")):
@@ -250,8 +250,8 @@ def test_a_question_counts_for_a_minute(world: World) -> None:
     assert world.code(SUPPORT, key_of("j"), issued_at_ms=began - 30_000) == "stale"
 
 
-def test_a_nonce_is_remembered_as_long_as_its_question_could_count() -> None:
-    """A question from a minute ahead counts for two minutes; after that nonces are forgotten, and one asker's few."""
+def test_a_nonce_is_remembered_as_long_as_its_request_could_be_valid() -> None:
+    """A request dated a minute ahead is valid for two minutes. After that its nonce is evicted."""
     nonces = NonceCache()
     nonces.use("a", "n", 0)
     with pytest.raises(KeyRefused, match="already sent"):
@@ -260,8 +260,8 @@ def test_a_nonce_is_remembered_as_long_as_its_question_could_count() -> None:
     assert nonces._seen["a"][0] == {"m"}
 
 
-def test_more_questions_than_can_be_remembered_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of one asker: the others go on."""
+def test_requests_beyond_the_nonce_limit_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The limit is per client, so others are not affected."""
     monkeypatch.setattr(key_service, "QUESTIONS_MAX", 2)
     nonces = NonceCache()
     nonces.use("a", "1", 0)
@@ -272,18 +272,18 @@ def test_more_questions_than_can_be_remembered_are_refused(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("field", ["key_id", "create", "request_id", "issued_at_ms", "nonce", "tenant"])
-def test_no_part_of_a_question_can_be_changed(world: World, field: str) -> None:
+def test_no_part_of_a_request_can_be_changed(world: World, field: str) -> None:
     """The signature is over its exact bytes."""
     world.store.leaf(key_of("j"), create=True)
-    body = msgspec.json.decode(sign_request(SUPPORT, question(key_of("j"))))
+    body = msgspec.json.decode(sign_request(SUPPORT, build_key_request(key_of("j"))))
     asked = msgspec.json.decode(msgspec.json.decode(json.dumps(body["question"]).encode(), type=bytes))
     other = {"create": True, "issued_at_ms": now_ms(), "nonce": "n" * 20}.get(field, f"{asked.get(field)}x")
     body["question"] = msgspec.to_builtins(json.dumps({**asked, field: other}).encode())
     assert world.post(json.dumps(body).encode())[1]["code"] == "bad_signature"
 
 
-def test_a_records_signature_is_none_of_a_question() -> None:
-    """What is signed has a domain of its own, and the signer's name in it."""
+def test_a_record_signature_is_not_valid_for_a_key_request() -> None:
+    """The signed message has its own domain prefix and includes the signer's name."""
     assert b"sluicegate.key_question.v1" in build_request_message("agent/a", b"q")
     assert build_request_message("agent/a", b"q") != build_request_message("agent/b", b"q")
 
@@ -291,13 +291,13 @@ def test_a_records_signature_is_none_of_a_question() -> None:
 @pytest.mark.parametrize(
     "body", [b"", b"{}", b"[]", b"\xff", b"null", b'{"question": "!", "by": "agent/support", "signature": ""}']
 )
-def test_what_is_no_question_is_refused(world: World, body: bytes) -> None:
-    """With one word, and the service goes on."""
+def test_a_malformed_request_is_refused(world: World, body: bytes) -> None:
+    """The service answers 400 with the code `malformed` and keeps running."""
     assert world.post(body) == (400, {"code": "malformed", "error": world.post(body)[1]["error"]})
 
 
 def test_bad_requests_get_a_clear_status(world: World) -> None:
-    """Wrong path, wrong method, too long, a length that is none, a key id or nonce that is none."""
+    """Covers a wrong path or method, a body that is too long, and an invalid length, key id or nonce."""
     assert world.post(b"{}", "/keys")[0] == 404
     assert world.post(b"", method="GET")[0] == 501
     assert world.post(b"x" * (BODY_BYTES_MAX + 1))[0] == 400
@@ -307,20 +307,20 @@ def test_bad_requests_get_a_clear_status(world: World) -> None:
     assert world.code(SUPPORT, key_of("j"), nonce="n" * 65) == "malformed"
 
 
-def test_an_answer_comes_in_one_piece(world: World) -> None:
-    """In two, TCP holds the second back for 40 ms on a connection that stays open, and a worker asks for each job."""
+def test_a_response_is_sent_in_one_write(world: World) -> None:
+    """TCP would delay a second write by 40 ms on a keep-alive connection, and a worker sends a request per job."""
     host, port = world.service.endpoint.removeprefix("http://").split(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
         for _ in range(10):
-            words = sign_request(SUPPORT, question(key_of("j"), create=True))
+            words = sign_request(SUPPORT, build_key_request(key_of("j"), create=True))
             connection.sendall(f"POST /key HTTP/1.1\r\nContent-Length: {len(words)}\r\n\r\n".encode() + words)
             headers, _, body = connection.recv(65_536).partition(b"\r\n\r\n")
             assert f"Content-Length: {len(body)}".encode() in headers
             assert "key" in json.loads(body)
 
 
-def test_an_erased_key_says_so_to_the_asker(world: World) -> None:
-    """The store's own words, as the same exception, whoever asks."""
+def test_an_erased_key_raises_key_erased_in_the_client(world: World) -> None:
+    """The client raises the store's exception with the store's message."""
     keys = world.keyring(SUPPORT, creates=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
     world.store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
@@ -332,8 +332,8 @@ def test_an_erased_key_says_so_to_the_asker(world: World) -> None:
         world.keyring(OPS).leaf(key_of("j"))
 
 
-def test_a_keyring_remembers_few_keys_and_not_for_long(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What was erased opens no longer than that for one who had its key."""
+def test_a_keyring_cache_is_limited_in_size_and_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client can decrypt an erased job only while the key is still in its cache."""
     keys = world.keyring(SUPPORT, creates=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
     world.store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
@@ -352,7 +352,7 @@ def test_a_keyring_remembers_few_keys_and_not_for_long(world: World, monkeypatch
 
 
 def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: Path) -> None:
-    """A file that only its owner reads, gone after the stop; a question never leaves this host."""
+    """Only the owner can read the endpoint file, and stopping removes it. Requests never leave this host."""
     run_dir = tmp_path / "run"
     assert stat.S_IMODE((run_dir / "keys-endpoint").stat().st_mode) == 0o600
     assert read_endpoint(run_dir) == world.service.endpoint
@@ -368,14 +368,14 @@ def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: 
 
 
 def test_an_answer_that_holds_no_key_is_an_error(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever listens there: no key of another form is ever used."""
+    """The client never uses a key of the wrong length, whatever the server sends."""
     monkeypatch.setattr(key_service, "_reply", lambda *_: (200, {"key": "c2hvcnQ="}))
     with pytest.raises(Unavailable, match="length >= 32"):
         world.keyring(SUPPORT).leaf(key_of("j"))
 
 
-def test_many_askers_at_once_get_the_right_keys(world: World) -> None:
-    """Threads of the service share the store; the month's unit is made once."""
+def test_concurrent_clients_get_the_right_keys(world: World) -> None:
+    """The service's threads share the store, and the month's keys are created once."""
     actual: dict[str, bytes] = {}
 
     def ask(job: str) -> None:
@@ -409,8 +409,8 @@ service.stop()
 """
 
 
-def test_an_erasure_beside_a_running_service_holds_for_the_next_question(tmp_path: Path) -> None:
-    """The service is a process of its own and remembers keys; an older `erase` writes to the file from another one."""
+def test_an_erasure_by_another_process_applies_to_the_next_request(tmp_path: Path) -> None:
+    """The service runs in its own process and caches keys. Older versions of `erase` write to the file directly."""
     run_dir = tmp_path / "run"
     command = [sys.executable, "-c", SERVICE, str(run_dir), str(Path(__file__).parents[2] / "support")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:

@@ -1,8 +1,8 @@
-"""With sealing as it is by default nothing that a job held is readable anywhere but by whom it concerns: over Kafka.
+"""With the default encryption, only the parties to a job can read its content. Runs against Kafka.
 
-What is looked through after the story: every topic of the tenant as the broker gives it (read uncommitted, changelogs
-too, keys, values and headers), the broker's own files of it, the tables of ClickHouse, the run folder with state, logs
-and ClickHouse's files, and what the verbs print that are nobody's own.
+After the scenario, the test searches every topic of the tenant (uncommitted records, changelogs, keys, values and
+headers), the broker's segment files, the ClickHouse tables, the run folder (state, logs and ClickHouse's files), and
+the output of CLI commands that do not act as a party to the job.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ SSN: Final = "536-90-4399"
 CARD: Final = "4539578763621486"
 TOKEN: Final = "ghp_" + "R7tKq2LmZx0Pw9VbN4cYd8HsJf3GaUe1Xo5T"
 VERSION: Final = "9.81-kestrel"
-"""What a reviewer puts in the place of the version that was asked for."""
+"""The version that a reviewer's edit substitutes for the requested one."""
 SECRETS: Final = (SSN, CARD, TOKEN, VERSION)
 SEEN: Final = "seen-by-everybody"
-"""A job's id: it must be found wherever a secret must not, or looking shows nothing."""
+"""A job id that must be found in every place searched. It proves that the search works."""
 WAIT_SEC: Final = 40.0
 CHUNK_BYTES: Final = 1 << 22
 VERBS: Final = (
@@ -64,7 +64,7 @@ VERBS: Final = (
 
 
 def forms(text: str) -> list[bytes]:
-    """What is looked for: the text, and forms in which it could be read back."""
+    """Return the encodings of the text to search for: UTF-8, UTF-16, hex and base64."""
     plain = text.encode()
     forms = [plain, text.encode("utf-16-le"), plain.hex().encode()]
     for before in range(3):  # base64 looks different at each place in a group of three bytes
@@ -77,7 +77,7 @@ FORMS: Final = {secret: forms(secret) for secret in SECRETS}
 
 
 class Locations:
-    """Where what was found: secrets, and the job id that everybody sees."""
+    """The places in which a secret or the public job id was found."""
 
     def __init__(self) -> None:
         self.secrets: set[tuple[str, str]] = set()
@@ -90,7 +90,7 @@ class Locations:
         if SEEN.encode() in content:
             self.seen.add(kind)
 
-    def look_at_files(self, kind: str, folder: Path, pattern: str = "*") -> None:
+    def search_files(self, kind: str, folder: Path, pattern: str = "*") -> None:
         for file in sorted(folder.rglob(pattern)):
             if file.is_file() and not file.is_symlink():
                 with file.open("rb") as content:
@@ -101,7 +101,7 @@ class Locations:
 
 
 def work(worker: Worker) -> None:
-    """Handlers that return what must not be read."""
+    """Register handlers that return secrets."""
 
     @worker.handles("job.crm.read")
     def read(call: Call) -> dict[str, Any]:
@@ -127,7 +127,7 @@ def ended(pending: Pending) -> Outcome:
 
 
 class Scenario:
-    """What happens once, and what the people in it read."""
+    """Runs the scenario once and records what each party could read."""
 
     def __init__(self, up: Tenant) -> None:
         self.settings, self.up = up.settings(), up
@@ -184,7 +184,7 @@ class Scenario:
         self.read["edited"] = ended(job).value
 
     def _garbled(self) -> None:
-        """Sealed as it must be, and then cut short: a dead letter."""
+        """Publish a correctly encrypted but truncated intent, which becomes a dead letter."""
         signer = load_agent_signer(self.settings, "researcher")
         intent = build_intent(
             signer,
@@ -209,7 +209,7 @@ class Scenario:
         self.read["after a kill"] = ended(self.researcher.submit("job.crm.read", {"who": SSN})).value
 
     def _ask(self) -> None:
-        """What the audit store holds, and what verbs print that are nobody's own."""
+        """Search the audit store and the output of the CLI commands in `VERBS`."""
         auditor = Auditor(self.settings)
         auditor.coverage(WAIT_SEC)
         for name in [row[0] for row in auditor.query("SHOW TABLES").rows]:
@@ -225,14 +225,14 @@ class Scenario:
 
 
 def run_cli(*args: str) -> str:
-    """What a verb prints, errors too."""
+    """Run a CLI command and return its stdout and stderr."""
     with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(out):
         run(args)
     return out.getvalue()
 
 
-def look_at_topics(settings: Settings, places: Locations) -> set[str]:
-    """Every record of the tenant, aborted ones too; the names of the topics."""
+def search_topics(settings: Settings, places: Locations) -> set[str]:
+    """Search every record of the tenant, including aborted ones, and return the topic names."""
     consumer = Consumer(
         {
             **build_kafka_config(settings, ADMIN),
@@ -277,29 +277,29 @@ def editable(policies: Path) -> None:
 
 @pytest.fixture(scope="module")
 def scenario(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Scenario:
-    """The whole story; then everything has ended, and is looked through."""
+    """Run the scenario, stop the tenant, and search everything that it left behind."""
     folder = tmp_path_factory.mktemp("sealed")
     with pytest.MonkeyPatch.context() as patched, running_up(broker, kafka_dir, folder, TENANT, editable) as up:
         for name, value in up.environment.items():
             patched.setenv(name, value)
         patched.chdir(folder)
         scenario = Scenario(up)
-        look_at_topics(scenario.settings, scenario.places)
-    scenario.places.look_at_files("run folder", folder / "run")
+        search_topics(scenario.settings, scenario.places)
+    scenario.places.search_files("run folder", folder / "run")
     # Not deeper: other tests delete their topics meanwhile.
     for segments in sorted((kafka_dir / "kafka" / "data").glob(f"*{TENANT}*")):
-        scenario.places.look_at_files("segments", segments, "*.log")
+        scenario.places.search_files("segments", segments, "*.log")
     return scenario
 
 
 def test_nothing_that_a_job_held_is_readable_anywhere(scenario: Scenario) -> None:
-    """Payload, context, edits, raw output, result, and what a handler failed with: in no topic, file, table or line."""
+    """No topic, file, table or CLI output shows a payload, context, edit, output, result or handler error."""
     assert scenario.places.secrets == set()
     assert scenario.places.seen >= {"topics", "changelogs", "segments", "run folder", "clickhouse", "verbs"}
 
 
-def test_whom_it_concerns_reads_it(scenario: Scenario) -> None:
-    """The agent its results as they may leave, reviewers what a request carries, the worker what was approved."""
+def test_the_parties_to_a_job_can_read_it(scenario: Scenario) -> None:
+    """The agent reads its reviewed results, reviewers read the request, and the worker reads what was approved."""
     read = scenario.read
     assert read["redacted"] == {"who": "[REDACTED]", "card": "[REDACTED]", "ok": True}
     assert read["status"]["outcome"]["value"] == read["redacted"]
@@ -316,8 +316,8 @@ def test_whom_it_concerns_reads_it(scenario: Scenario) -> None:
     assert read["other content"] == "id_reused"
 
 
-def test_who_recomputes_opens_it(scenario: Scenario) -> None:
-    """`verify` finds nothing amiss, and `policy impact` leaves no sealed payload out."""
+def test_verify_and_impact_can_decrypt_payloads(scenario: Scenario) -> None:
+    """`verify` finds no fault, and `policy impact` skips no encrypted payload."""
     assert json.loads(scenario.read["verify --json"])["clean"] is True
     impact = json.loads(scenario.read["policy impact --policies policies --json"])
     assert impact["ok"] is True

@@ -1,4 +1,4 @@
-"""The ways out: what is sent, what of others' words arrives, and what each end of a send means."""
+"""Notification channels: what is sent, how untrusted text is escaped, and what each send result means."""
 
 from __future__ import annotations
 
@@ -63,8 +63,8 @@ def actions(found: dict[str, Any]) -> list[str]:
     ]
 
 
-def test_what_others_wrote_steers_nothing() -> None:
-    """No link, no call to everybody, no hidden character, no overlong text: whatever an agent calls itself."""
+def test_untrusted_text_is_escaped() -> None:
+    """Names and reasons cannot add links, channel mentions, hidden characters or overlong text."""
     notification = make_notification(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
     expected = build_message(notification, in_place=True)
     assert list(block_faults({"channel": CHANNEL, **expected})) == []
@@ -75,14 +75,14 @@ def test_what_others_wrote_steers_nothing() -> None:
 
 
 def test_plain_text_is_one_visible_line() -> None:
-    """Sequences for terminals, marks of direction and what takes no ink are gone; letters of any script stay."""
+    """Terminal escapes, direction marks and invisible characters are removed. Letters of any script stay."""
     assert strip_to_line("a\x1b[2Jb\u202ec\u200b d\u3164\n\n e\x00", 100) == "abc d e"
     assert strip_to_line("Größe 日本 عربي", 100) == "Größe 日本 عربي"
     assert strip_to_line("x" * 20, 10) == "x" * 9 + "…"
 
 
 def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
-    """Everything else has the way to the web UI, where all of it is seen; so has the outcome."""
+    """Other requests only link to the web UI, which shows all details. A resolved one has no such buttons."""
     assert actions(build_message(make_notification(), in_place=True)) == [APPROVE, DENY, OPEN]
     assert actions(build_message(make_notification(), in_place=False)) == [OPEN]
     assert actions(build_message(make_notification(tier="medium"), in_place=True)) == [OPEN]
@@ -92,8 +92,8 @@ def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
     assert actions(build_message(ended, in_place=True)) == []
 
 
-def test_a_second_look_does_not_lead_to_the_first() -> None:
-    """Its message names neither agent nor action, and its end names neither person nor verdict."""
+def test_a_second_review_does_not_reveal_the_first() -> None:
+    """Its message names neither agent nor action, and its resolution names neither person nor verdict."""
     builder = NotificationBuilder()
     notification = builder.build(opened("r2", kind="second_review"), CAUSE)
     ended = builder.build(resolved("r2", "denied", kind="second_review"), CAUSE)
@@ -103,8 +103,8 @@ def test_a_second_look_does_not_lead_to_the_first() -> None:
     assert (ended.title, ended.outcome, ended.by) == ("Done", "done", None)
 
 
-def test_who_comes_later_hears_of_it() -> None:
-    """A request that is moved to another queue, or takes one more person before its grant, is told again."""
+def test_new_reviewers_of_a_request_are_notified() -> None:
+    """A request is announced again when it moves to another queue or needs one more approval before its grant."""
     builder = NotificationBuilder()
     builder.remember(opened("r1", tier="high"))
     about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}
@@ -126,7 +126,7 @@ def test_who_comes_later_hears_of_it() -> None:
 
 
 def test_each_channel_sends(receivers: World) -> None:
-    """Slack says what the message is called; the webhook's signature is right; one mail goes to all addresses."""
+    """Slack returns the message's id, the webhook's signature is valid, and one mail goes to all addresses."""
     actual = channels(receivers)
     assert send(actual["slack"]) == SendResult("sent", ref=f"{CHANNEL}/1700000000.000000")
     assert send(actual["slack"], ref=f"{CHANNEL}/1700000000.000000").status == "sent"
@@ -146,8 +146,8 @@ def test_each_channel_sends(receivers: World) -> None:
         ("close", "unknown", "the answer was cut off"),
     ],
 )
-def test_what_slack_says_is_what_is_known(receivers: World, fate: str, word: str, detail: str) -> None:
-    """A clear no may be tried again; an error after which the message may stand there may not."""
+def test_slack_errors_are_refused_or_unknown(receivers: World, fate: str, word: str, detail: str) -> None:
+    """A clear refusal may be retried. An error after which the message may have been posted may not."""
     receivers.slack.fates = [fate]
     answer = send(channels(receivers)["slack"])
     assert answer.status == word
@@ -157,14 +157,14 @@ def test_what_slack_says_is_what_is_known(receivers: World, fate: str, word: str
 @pytest.mark.parametrize(
     ("status", "word"), [(202, "sent"), (301, "refused"), (404, "refused"), (503, "refused"), (500, "unknown")]
 )
-def test_a_webhooks_status_is_what_is_known(receivers: World, status: int, word: str) -> None:
-    """No redirect is followed; after a server's error its work may have been done."""
+def test_a_webhooks_status_determines_the_send_result(receivers: World, status: int, word: str) -> None:
+    """Redirects are not followed. After a 500 the receiver may have processed the call."""
     receivers.receiver.statuses = [status]
     assert send(channels(receivers)["hook"]).status == word
 
 
 def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> None:
-    """One refused address keeps nobody else from the mail; silence after the text is no answer."""
+    """One refused address does not block the others. A connection closed after the text gives `unknown`."""
     mail = channels(receivers)["mail"]
     receivers.mail.refuses = {"RCPT TO:<A@": "550 no such person"}
     assert send(mail).detail == "1 of 2 addresses refused; 250 taken"
@@ -176,8 +176,8 @@ def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> Non
     assert send(mail).status == "unknown"
 
 
-def test_without_a_connection_nobody_was_told(receivers: World) -> None:
-    """So it may be tried again."""
+def test_a_failed_connection_counts_as_refused(receivers: World) -> None:
+    """Nothing was sent, so the send may be retried."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))  # bound and not listening: nothing answers there
         url = f"http://127.0.0.1:{taken.getsockname()[1]}"
@@ -192,7 +192,7 @@ def test_without_a_connection_nobody_was_told(receivers: World) -> None:
 
 
 def test_a_title_is_only_text_in_slack_and_mail(receivers: World) -> None:
-    """A value mentions nobody, and cannot end its quotation through an encoded word. What is cut is repeated whole."""
+    """A value cannot mention anyone or close its quotes with an encoded word. A shortened title is repeated in full."""
     line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
     titled, mail = msgspec.structs.replace(make_notification(), job_title=line), channels(receivers)["mail"]
     assert isinstance(mail, MailChannel)

@@ -1,4 +1,4 @@
-"""Notify killed at random moments: nobody is told twice, and who may not have been told stands there as `unknown`."""
+"""Notify is killed at random moments: no message is sent twice, and uncertain sends are logged as `unknown`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def settings(tenant: TenantFactory, tmp_path: Path) -> Settings:
 
 
 def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
-    """The last word on each request by channel and request; every other word stands where it belongs."""
+    """Return the last status per channel and request, and check that the statuses come in a valid order."""
     last: dict[str, Notice] = {}
     for notice in notices:
         before = last.get(notice.notice_id)
@@ -44,7 +44,7 @@ def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
 
 
 def told_or_unknown(receivers: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
-    """Everybody was told at most once, and what the log says of it is true; how often each outcome came."""
+    """Check that each request was posted at most once and that the log agrees. Return the count of each status."""
     posted = Counter([message["blocks"][-1]["elements"][0]["text"] for message in receivers.slack.posted])
     assert receivers.slack.faults == []
     assert posted.keys() <= set(requests)
@@ -70,7 +70,7 @@ def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: in
         if fate := ("late", "hang", "")[number % 3]:
             receivers.slack.fates = ["ok"] * (goal - receivers.slack.asked - 1) + [fate]
         with running_notify(settings, folder, ready=number == 0) as process:
-            if number == 0:  # its channel has begun
+            if number == 0:  # the channel's start offset is recorded
                 for request_id in requests:
                     desk.open(request_id)
             receivers.slack.wait(lambda slack, goal=goal: slack.asked >= goal)  # type: ignore[misc]  # bound for the lambda
@@ -86,7 +86,7 @@ def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: in
 
 
 def test_nobody_is_told_twice_over_kills(settings: Settings, receivers: World, tmp_path: Path) -> None:
-    """Two `kill -9`, both in the middle of a send, of which one arrived: each is told once, or shown `unknown`."""
+    """Two `kill -9` during a send, one of which arrived. Each request is sent once or logged as `unknown`."""
     assert run_over_kills(settings, receivers, tmp_path, 2, 40) == {"sent": 38, "unknown": 2}
 
 

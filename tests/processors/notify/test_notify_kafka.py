@@ -1,4 +1,4 @@
-"""Notify as a process: it tells, it changes what it told, and it says when it does not get through."""
+"""Notify as a process: it sends messages, updates them, and reports failing channels."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def desk(settings: Settings) -> Desk:
     return Desk(settings)
 
 
-def test_a_request_is_told_and_its_message_shows_the_outcome(
+def test_a_request_is_posted_and_its_message_shows_the_outcome(
     settings: Settings, receivers: World, desk: Desk, tmp_path: Path
 ) -> None:
     """Slack gets one message per request, which is changed when the request ends; others get what they asked for."""
@@ -42,7 +42,7 @@ def test_a_request_is_told_and_its_message_shows_the_outcome(
         hook={"webhook": webhook, "tell": [{"kinds": ["opened", "alarm", "resolved"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["escalated"], "tiers": ["high"]}]},
     )
-    desk.open("before")  # nobody is told of what was before a channel began
+    desk.open("before")  # events from before a channel's first start are not sent
     with running_notify(settings, tmp_path) as process:
         desk.open("r1")
         desk.open("r2", queue="finance", tier="high")
@@ -64,10 +64,8 @@ def test_a_request_is_told_and_its_message_shows_the_outcome(
     assert words == ["intended", "sent", "intended", "sent"]
 
 
-def test_a_channel_that_does_not_get_through_is_an_alarm(
-    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
-) -> None:
-    """Each refusal is in the log, the health endpoint names the channel, others are told; then all is well again."""
+def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World, desk: Desk, tmp_path: Path) -> None:
+    """Refusals are logged, the health endpoint names the channel, and other channels are told. Then it recovers."""
     receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["alarm"]}]},
@@ -98,8 +96,8 @@ def test_a_channel_that_does_not_get_through_is_an_alarm(
     ]
 
 
-def test_a_file_that_cannot_be_used_ends_the_process_for_good(settings: Settings, tmp_path: Path) -> None:
-    """To start again would not help: exit code 2, and its log says what is wrong."""
+def test_an_invalid_notify_file_is_a_fatal_error(settings: Settings, tmp_path: Path) -> None:
+    """A restart would not help, so the process exits with code 2 and logs the error."""
     (tmp_path / "notify.yaml").write_text("channels: {ops: {slack: C1}}")
     with running_notify(settings, tmp_path, ready=False) as process:
         assert process.wait() == 2

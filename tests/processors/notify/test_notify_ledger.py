@@ -1,4 +1,4 @@
-"""The fold of notices: what is over, what is tried again, and what a crash left open."""
+"""The delivery state built from notices: what is finished, what is retried, and what a crash interrupted."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def attempts(delivery_state: DeliveryState, offset: int, about: str = "") -> int
     return delivery_state.count_attempts("ops", at(offset), derive_notice_id("ops", at(offset), about))
 
 
-def test_what_is_over_is_not_told_again() -> None:
-    """Sent, unknown, refused too often, and all that lies before: none is tried; what lies behind is new."""
+def test_a_finished_notice_is_not_sent_again() -> None:
+    """Nothing up to a notice that was sent, unknown or refused too often is retried. Later offsets are new."""
     for last in (notice(5, "sent"), notice(5, "unknown"), notice(5, "refused", 3)):
         delivery_state = fold_notices(notice(5, "intended", last.attempt), last)
         assert (attempts(delivery_state, 4), attempts(delivery_state, 5), attempts(delivery_state, 6)) == (
@@ -42,13 +42,13 @@ def test_what_is_over_is_not_told_again() -> None:
         )
 
 
-def test_what_was_refused_is_tried_from_where_it_was() -> None:
-    """A crash between two attempts does not begin the count again."""
+def test_the_attempt_count_survives_a_crash() -> None:
+    """A crash between two attempts does not reset the count."""
     assert attempts(fold_notices(notice(5, "intended"), notice(5, "refused")), 5) == 1
 
 
 def test_an_intention_without_an_outcome_is_interrupted() -> None:
-    """It is named once, and is over when its outcome is written."""
+    """It is listed as interrupted until its outcome is written."""
     delivery_state = fold_notices(notice(5, "intended"))
     assert [notice.notice_id for notice in delivery_state.list_interrupted()] == [derive_notice_id("ops", at(5))]
     delivery_state.fold(notice(5, "unknown"))
@@ -57,7 +57,7 @@ def test_an_intention_without_an_outcome_is_interrupted() -> None:
 
 
 def test_a_new_channel_is_not_told_of_the_past() -> None:
-    """It begins at a place of each partition; another channel has its own."""
+    """Each channel has its own start offset per partition."""
     delivery_state = fold_notices(notice(9, "sent", 0, BEGIN))
     assert (attempts(delivery_state, 8), attempts(delivery_state, 9)) == (None, 0)
     assert [delivery_state.get_next_offset(*place) for place in (("ops", 0), ("ops", 1), ("leads", 0))] == [
@@ -67,8 +67,8 @@ def test_a_new_channel_is_not_told_of_the_past() -> None:
     ]
 
 
-def test_the_place_written_down_again_stands_for_all_before_it() -> None:
-    """Whoever reads only that notice tells nothing twice, and tries again what was under way."""
+def test_the_next_offset_summarizes_all_earlier_notices() -> None:
+    """A reader that starts from that offset sends nothing twice and retries what was in progress."""
     assert fold_notices(notice(5, "sent")).get_next_offset("ops", 0) == 6
     assert fold_notices(notice(5, "refused", 3)).get_next_offset("ops", 0) == 6
     assert fold_notices(notice(5, "refused", 1)).get_next_offset("ops", 0) == 5
@@ -77,7 +77,7 @@ def test_the_place_written_down_again_stands_for_all_before_it() -> None:
 
 
 def test_a_message_is_changed_once_when_its_request_ends() -> None:
-    """Each message of a request is kept until its change is over, so a crash between two changes leaves the second."""
+    """Each message's id is kept until it is updated, so a crash between two updates does not lose the second."""
     delivery_state = fold_notices(notice(1, "sent", ref="C/1"), notice(2, "sent", subject="escalated", ref="C/2"))
     assert delivery_state.get_message_refs("ops", "r1") == ("C/1", "C/2")
     delivery_state.fold(notice(3, "intended", subject="resolved", about="C/1", ref="C/1"))
@@ -91,8 +91,8 @@ def test_a_message_is_changed_once_when_its_request_ends() -> None:
     assert delivery_state.get_message_refs("ops", "r1") == ()
 
 
-def test_a_word_about_the_channel_moves_nothing() -> None:
-    """An alarm stands under the place of what failed, which may lie behind what is told next."""
+def test_a_channel_alarm_does_not_advance_the_offset() -> None:
+    """An alarm carries the offset of the failed notice, which may be later than the next one to send."""
     delivery_state = fold_notices(notice(5, "sent"), notice(9, "refused", 3, CHANNEL))
     assert attempts(delivery_state, 6) == 0
     assert delivery_state.list_interrupted() == []

@@ -1,4 +1,4 @@
-"""The whole way: an agent asks, Slack shows it, somebody presses a button there, and the message shows the outcome."""
+"""End to end: an agent asks, Slack shows the request, somebody clicks a button, and the message shows the outcome."""
 
 from __future__ import annotations
 

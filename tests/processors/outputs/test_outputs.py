@@ -38,7 +38,7 @@ def refusal(world: World) -> Refused:
 
 
 def test_the_output_may_come_before_the_start(world: World) -> None:
-    """Topics have no order between them: an early output is parked and met after its start."""
+    """Topics are not ordered with each other, so an early output is parked and processed after its start."""
     world.finish(grant_of(world))
     assert world.events("job.results", Result) == []
     world.start(grant_of(world))
@@ -46,7 +46,7 @@ def test_the_output_may_come_before_the_start(world: World) -> None:
 
 
 def test_start_and_output_may_come_before_the_grant_is_known() -> None:
-    """What names a `seq` beyond what is known waits for it."""
+    """An event that names a `seq` that outputs has not read yet waits for it."""
     world = World()
     gate, outputs, desk, _ = world.engines
     intent = world.intent("j1", "job.crm.list")
@@ -71,7 +71,7 @@ def test_start_and_output_may_come_before_the_grant_is_known() -> None:
 
 
 def test_a_start_without_a_grant_is_refused_at_once(world: World) -> None:
-    """A `seq` that has passed without this grant: there is none."""
+    """Outputs has already read that `seq`, and it was not this grant."""
     world.start(grant_of(world), job_id="made-up", granted_seq=1)
     assert (refusal(world).code, refusal(world).incident) == ("no_grant", True)
 
@@ -92,7 +92,10 @@ def test_a_start_that_claims_a_future_grant_is_refused_in_time(world: World) -> 
 
 
 def test_a_start_read_long_after_its_time_still_waits_for_its_grant(world: World) -> None:
-    """Outputs was away for longer than the wait: the first timer is over at once, and the grants may come after it."""
+    """Outputs was down for longer than the timeout.
+
+    The first timer fires at once, possibly before the grant is read.
+    """
     late = grant_of(world)
     late.job_id = "late"
     world.start(late, granted_seq=10_000)
@@ -103,7 +106,7 @@ def test_a_start_read_long_after_its_time_still_waits_for_its_grant(world: World
 
 
 def test_an_agents_jobs_in_flight_can_all_be_parked() -> None:
-    """Else a crash of outputs, which reads starts before decisions afterwards, would lose the starts of true jobs."""
+    """Otherwise outputs would lose valid starts when it reads starts before decisions after a crash."""
     limits = StepSettings()
     assert limits.parked_max >= 4 * limits.in_flight_max
 
@@ -128,7 +131,7 @@ def test_a_second_start_is_refused(world: World) -> None:
 
 
 def test_a_start_with_another_hash_is_refused(world: World) -> None:
-    """Who altered a grant's payload gets no start and no result."""
+    """A worker that alters a grant's payload gets no start and no result."""
     world.start(grant_of(world), job_hash="0" * 64)
     world.finish(grant_of(world))
     assert world.events("job.results", Refused)[0].code == "grant_altered"
@@ -152,7 +155,7 @@ def test_an_output_whose_hash_does_not_fit_is_refused(world: World) -> None:
 
 
 def test_a_silent_worker_is_lost_and_its_late_output_refused(world: World) -> None:
-    """No sign of life within the lease ends the attempt; what comes afterwards is late."""
+    """Without a heartbeat within the lease the attempt is lost. A later output is refused."""
     world.start(grant_of(world))
     world.advance(30)
     assert world.last("job.results", AttemptEnded).outcome == "lost"
@@ -160,8 +163,8 @@ def test_a_silent_worker_is_lost_and_its_late_output_refused(world: World) -> No
     assert (refusal(world).code, world.events("job.results", Result)) == ("late", [])
 
 
-def test_signs_of_life_keep_the_lease(world: World) -> None:
-    """A long job blocks nobody and is not lost while it reports."""
+def test_heartbeats_renew_the_lease(world: World) -> None:
+    """A long job is not lost while it sends heartbeats."""
     grant = grant_of(world)
     world.start(grant)
     for _ in range(5):
@@ -179,7 +182,10 @@ def test_signs_of_life_keep_the_lease(world: World) -> None:
 
 @pytest.mark.parametrize("others", [2, LEASES_MAX + 2])
 def test_jobs_of_an_agent_share_a_timer_and_each_keeps_its_own_lease(world: World, others: int) -> None:
-    """One that reports goes on, the silent ones are lost when their own time is over; too many have timers each."""
+    """A job with heartbeats continues, and silent ones are lost when their leases expire.
+
+    Beyond `LEASES_MAX`, each job has its own timer.
+    """
     world.start(grant_of(world))
     world.advance(10)
     for number in range(others):
@@ -210,7 +216,7 @@ def test_a_start_that_was_appended_too_late_lapses(world: World) -> None:
 
 
 def test_a_refused_grant_is_an_incident_and_leaves_the_attempt_open(world: World) -> None:
-    """A forged copy that a worker refuses does not stop the true one."""
+    """A forged copy that a worker refuses does not block the real grant."""
     grant = grant_of(world)
     refused = GrantRefused(**ids(grant), worker_id="w1", granted_seq=1, code="grant_altered", message="hash differs")
     world.write_unsigned("job.starts", grant.agent_id, refused)

@@ -1,4 +1,4 @@
-"""What leaves is reviewed once: allowed, redacted, or held until a person decides, whatever comes between."""
+"""Each output is reviewed once: it is allowed, redacted, or held until a person decides."""
 
 from __future__ import annotations
 
@@ -74,16 +74,16 @@ def breach(world: World, constraint: str = "network_allowlist", **changes: Any) 
     world.run()
 
 
-def test_an_output_without_a_finding_leaves_as_it_came(world: World) -> None:
-    """ALLOW: the very bytes, and both hashes are of them."""
+def test_an_output_without_a_finding_is_delivered_unchanged(world: World) -> None:
+    """ALLOW: the bytes are the same, and so are both hashes."""
     finish(world, {"orders": [1, 2]})
     actual = result(world)
     assert (actual.output_safety_decision, actual.redaction_details) == ("ALLOW", [])
     assert (opened(actual), actual.result_hash) == ({"orders": [1, 2]}, actual.output_hash)
 
 
-def test_what_is_for_nobody_outside_is_taken_out(world: World) -> None:
-    """REDACT: the reviewed document, one detail a field, hashes of both versions, the snapshot and the rule."""
+def test_sensitive_fields_are_redacted(world: World) -> None:
+    """REDACT: the result has the redacted document, one detail per field, both hashes and the rule."""
     finish(world, PAGED)
     actual = result(world)
     assert opened(actual) == {"customer": {"name": "Ann", "ssn": "[REDACTED]"}, "total": 12.5}
@@ -108,7 +108,7 @@ def test_the_audience_of_the_topic_chooses_the_rule() -> None:
 
 
 def test_a_suspicious_output_is_held_and_people_are_asked(world: World) -> None:
-    """QUARANTINE: no result leaves; a request carries the masked form, the job goes on waiting for its end."""
+    """QUARANTINE: no result is written. A request carries the masked output, and the job stays open."""
     finish(world, LEAKED)
     assert world.events("job.results", Result) == []
     assert world.events("job.decisions", Closed) == []
@@ -148,8 +148,8 @@ def test_a_person_decides_what_becomes_of_it(world: World, choice: str, word: An
     assert world.verified().clean
 
 
-def test_nobody_decides_in_time_and_it_never_leaves(world: World) -> None:
-    """Expired is not destroyed: no choice, nobody's name, and still nothing leaves."""
+def test_an_expired_held_output_is_never_delivered(world: World) -> None:
+    """Unlike a destroyed output, the result names no choice and no person."""
     finish(world, LEAKED)
     world.advance(3600)
     actual = result(world)
@@ -169,8 +169,8 @@ def test_a_verdict_on_an_output_says_what_it_chooses(world: World, choice: str |
     assert world.events("job.results", Result) == []
 
 
-def test_nothing_is_chosen_of_an_intent() -> None:
-    """A choice where none is offered is refused by name."""
+def test_a_verdict_on_an_intent_cannot_have_a_choice() -> None:
+    """It is refused as `bad_choice`."""
     world = World()
     world.submit("j1", "job.deploy.web")
     decide(world, "release")
@@ -178,7 +178,7 @@ def test_nothing_is_chosen_of_an_intent() -> None:
 
 
 def test_a_held_output_is_the_first_and_others_are_late(world: World) -> None:
-    """Whatever comes while people look at it changes nothing."""
+    """Further outputs that arrive during the review change nothing."""
     finish(world, LEAKED)
     finish(world, {"other": 1})
     assert world.last("job.results", Refused).code == "late"
@@ -202,13 +202,13 @@ def test_a_second_resolution_changes_nothing(world: World) -> None:
 
 
 def test_an_owner_does_not_release_an_output_of_their_agent(world: World) -> None:
-    """The rule of every request holds here, too."""
+    """The rule for all approval requests also applies to outputs."""
     finish(world, LEAKED)
     decide(world, "release", person="rosa")
     assert world.last("approval.events", Refused).code == "own_agent"
 
 
-def test_a_failed_attempts_words_are_reviewed_as_well(world: World) -> None:
+def test_a_failed_attempts_error_is_reviewed_as_well(world: World) -> None:
     """An exception's text can leak what its arguments held."""
     finish(world, {"error": {"type": "KeyError", "message": f"no customer with {SSN}"}}, succeeded=False)
     actual = result(world)
@@ -216,8 +216,8 @@ def test_a_failed_attempts_words_are_reviewed_as_well(world: World) -> None:
     assert SSN not in json.dumps(opened(actual))
 
 
-def test_what_is_no_json_is_held_and_can_only_be_released_whole_or_destroyed(world: World) -> None:
-    """Nothing that review cannot read passes it."""
+def test_invalid_json_is_held_and_can_only_be_released_whole_or_destroyed(world: World) -> None:
+    """An output that cannot be parsed never passes automatically."""
     world.finish(grant_of(world), b'{"a":NaN')
     assert world.request("j1").choices == ["release", "destroy"]
     decide(world, "release_redacted")
@@ -228,7 +228,7 @@ def test_what_is_no_json_is_held_and_can_only_be_released_whole_or_destroyed(wor
 
 
 def test_the_output_of_an_attempt_that_broke_a_constraint_is_held(world: World) -> None:
-    """A breach is an incident, and what comes of it waits for a person even when it is clean."""
+    """A breach is an incident. The attempt's output waits for a person even when it is clean."""
     breach(world)
     refused = world.last("job.results", Refused)
     assert (refused.code, refused.incident, refused.subject) == ("constraint_broken", True, "constraint")
@@ -239,22 +239,22 @@ def test_the_output_of_an_attempt_that_broke_a_constraint_is_held(world: World) 
     assert (result(world).output_safety_decision, opened(result(world))) == ("REDACT", {"ok": True})
 
 
-def test_an_output_that_is_first_tells_of_the_breach_itself(world: World) -> None:
-    """Topics have no order between them: review must not depend on which it reads first."""
+def test_an_output_reports_its_own_breach(world: World) -> None:
+    """The output may be read before the breach event, and review must not depend on the order."""
     finish(world, {"ok": True}, breached=["max_amount_usd"])
     assert world.last("job.results", Quarantined).rule == "breach"
     breach(world, "max_amount_usd")
     assert world.last("job.results", Refused).incident
 
 
-def test_a_breach_without_bounds_is_refused(world: World) -> None:
-    """What a worker says is copied into a journal kept forever."""
+def test_an_oversized_breach_is_refused(world: World) -> None:
+    """A worker's text is copied into a journal that is kept forever."""
     breach(world, detail="x" * 2_000)
     assert world.last("job.results", Refused).code == "malformed"
 
 
-def test_many_breaches_are_remembered_in_a_bound(world: World) -> None:
-    """The entry of an attempt does not grow with what it does."""
+def test_the_breaches_stored_per_attempt_are_limited(world: World) -> None:
+    """The state of an attempt does not grow with the number of breaches."""
     for number in range(40):
         breach(world, f"c{number}")
     finish(world, {"ok": True})
@@ -262,7 +262,7 @@ def test_many_breaches_are_remembered_in_a_bound(world: World) -> None:
 
 
 def test_an_attempt_that_overran_has_failed_and_is_not_run_again() -> None:
-    """Killed for its run time: no output, an end for its agent, no second attempt even where retry is safe."""
+    """An attempt killed for its run time has no output. The job fails without a retry, even if retries are safe."""
     world = World(policy_files(**{"actions.yaml": actions(retry="safe")}))
     world.submit("j1", "job.crm.list")
     world.start(grant_of(world))
@@ -300,7 +300,7 @@ def view(world: World, person: str = "ken", **changes: Any) -> None:
     world.run()
 
 
-def test_who_looks_at_what_is_masked_is_on_record(world: World) -> None:
+def test_viewing_a_masked_output_is_logged(world: World) -> None:
     """A view is an event of the desk; it changes nothing else."""
     finish(world, LEAKED)
     view(world)
@@ -319,7 +319,7 @@ def test_who_looks_at_what_is_masked_is_on_record(world: World) -> None:
         ("ken", {"desk": "other"}, "misrouted"),
     ],
 )
-def test_a_view_that_nobody_may_have_is_refused(world: World, person: str, changes: Any, code: str) -> None:
+def test_an_unauthorized_view_is_refused(world: World, person: str, changes: Any, code: str) -> None:
     """Owners, other people's names, unknown requests."""
     finish(world, LEAKED)
     view(world, person, **changes)
@@ -327,7 +327,7 @@ def test_a_view_that_nobody_may_have_is_refused(world: World, person: str, chang
     assert world.events("approval.events", ViewAccepted) == []
 
 
-def test_after_the_end_nothing_is_shown_any_more(world: World) -> None:
+def test_a_resolved_output_cannot_be_viewed(world: World) -> None:
     """A resolved request gives no key."""
     finish(world, LEAKED)
     decide(world, "destroy", "deny")
@@ -336,7 +336,7 @@ def test_after_the_end_nothing_is_shown_any_more(world: World) -> None:
 
 
 def test_the_state_forgets_a_decided_output(world: World) -> None:
-    """The raw output stands in the state no longer than people need."""
+    """The raw output is kept in the state only until people have decided."""
     finish(world, LEAKED)
     decide(world, "release_redacted")
     names = [name for store in world.engines[1]._group.state.values() for name in store]

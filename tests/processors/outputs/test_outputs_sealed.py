@@ -1,4 +1,4 @@
-"""With payloads sealed nothing detected is readable anywhere but under the key of what holds it, and all verifies."""
+"""With encryption on, detected values are never stored in plain text, and the log verifies."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def ran(world: World, value: Any, job_id: str = "j1") -> Grant:
 
 
 def everything(world: World) -> bytes:
-    """All that the log and the state of every step hold."""
+    """Return all bytes of the log and of every step's state."""
     held = [part for record in world.records() for part in (record.key, record.value, *dict(record.headers).values())]
     for topic in ("job.outputs", "dead.letters", "approval.requests"):
         held += [record.value for record in world.log.records(topic)]
@@ -45,8 +45,8 @@ def everything(world: World) -> bytes:
     return b"\0".join(held)
 
 
-def test_what_was_redacted_stands_nowhere(world: World) -> None:
-    """Payload, raw output, result, state, headers: what is sealed is not readable, what leaves holds no finding."""
+def test_a_redacted_value_is_stored_nowhere_in_plain_text(world: World) -> None:
+    """This covers payload, raw output, result, state and headers. The decrypted result is redacted."""
     ran(world, {"ssn": SSN, "ok": True})
     result = world.last("job.results", Result)
     assert result.output is not None
@@ -59,7 +59,7 @@ def test_what_was_redacted_stands_nowhere(world: World) -> None:
     ("choice", "word"), [("release", "approve"), ("release_redacted", "approve"), ("destroy", "deny")]
 )
 def test_a_held_output_is_readable_nowhere_while_and_after_it_is_held(world: World, choice: str, word: Any) -> None:
-    """The raw output stands under a key of its own; not even its masked form is in the clear."""
+    """The raw output is encrypted with its own key. The masked form is encrypted too."""
     ran(world, {"token": TOKEN, "ssn": SSN})
     request = world.request("j1")
     assert request.raw is not None
@@ -92,7 +92,7 @@ def test_what_is_not_sealed_is_refused_where_sealing_is_wanted(world: World) -> 
 
 
 def test_another_jobs_key_is_refused(world: World) -> None:
-    """An envelope under another job's key would be erased, or kept, with that one."""
+    """Content under another job's key would be erased or kept with the wrong job."""
     ran(world, {"ok": True})
     intent = world.intent("j2", "job.crm.list")
     intent.payload.key_id = world.intent("j3", "job.crm.list").payload.key_id
@@ -102,7 +102,7 @@ def test_another_jobs_key_is_refused(world: World) -> None:
 
 
 def test_a_held_job_says_which_classes_were_found_and_no_value(world: World) -> None:
-    """What auditors read in the clear are classes and places."""
+    """Auditors see only classes and field names in plain text."""
     ran(world, {"token": TOKEN})
     held = world.last("job.results", Quarantined)
     assert (held.classes, held.redaction_details[0].field) == (["credential"], "token")

@@ -1,4 +1,4 @@
-"""What output review makes of a worker's answer to a stop, and of a grant that was revoked."""
+"""How the outputs processor handles a worker's answer to a stop, and revoked grants."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def stops(world: World) -> list[str | None]:
 
 @pytest.mark.parametrize("word", ["stopped", "already_finished", "unknown"])
 def test_a_workers_answer_to_a_stop_is_noted(world: World, word: str) -> None:
-    """With the command it answers; the attempt lives on until its output or its lease ends it."""
+    """The note names the command. The attempt continues until its output arrives or its lease expires."""
     world.start(grant_of(world))
     answer(world, word)
     assert stops(world) == [f"{word} for c1"]
@@ -71,7 +71,7 @@ def test_an_answer_after_the_output_is_noted_as_well(world: World) -> None:
 
 
 def test_an_answer_before_the_start_is_known_waits_for_it(world: World) -> None:
-    """It is parked and met after its start."""
+    """It is parked and processed after the start."""
     answer(world)
     assert stops(world) == []
     world.start(grant_of(world))
@@ -94,7 +94,7 @@ def test_an_answer_for_a_grant_that_is_not_the_attempts_is_refused(world: World)
 
 
 def test_a_stopped_job_ends_as_failed_and_is_not_run_again(world: World) -> None:
-    """The handler's word that it stopped is its output: no next attempt, whatever the topic says of retries."""
+    """The handler's `Stopped` error is its output. There is no retry, whatever the topic's retry setting."""
     grant = grant_of(world)
     world.start(grant)
     answer(world)
@@ -122,7 +122,7 @@ def test_a_job_whose_grant_was_revoked_gets_no_other(world: World) -> None:
 
 
 def test_a_started_attempt_cannot_be_revoked(world: World) -> None:
-    """A worker that says so only accuses itself: the attempt goes on, and its output counts."""
+    """Such a refusal is an incident. The attempt continues, and its output counts."""
     world.start(grant_of(world))
     revoke(world)
     refused = world.last("job.results", Refused)
@@ -139,8 +139,8 @@ def test_a_revoked_grant_that_starts_after_all_is_an_incident(world: World) -> N
     assert (refused.code, refused.incident) == ("already_started", True)
 
 
-def test_what_starts_long_after_its_grant_was_revoked_does_not_leave(world: World) -> None:
-    """A worker that did not ask: it runs, so it is an incident, and a person sees what it brings back."""
+def test_a_start_long_after_a_revocation_is_an_incident_and_its_output_is_held(world: World) -> None:
+    """The worker did not check for revocations before it ran the job."""
     world.command("revoke", "job:deployer/j1")
     world.advance(62)
     world.start(grant_of(world))
@@ -151,8 +151,8 @@ def test_what_starts_long_after_its_grant_was_revoked_does_not_leave(world: Worl
     assert world.verified().clean
 
 
-def test_what_was_revoked_by_a_tag_that_its_agent_added_does_not_leave() -> None:
-    """A revocation covers the tags that a job was judged by, as workers take it."""
+def test_a_revocation_covers_tags_that_the_agent_added() -> None:
+    """Like workers, outputs matches a revocation against the tags that the job was judged by."""
     world = World()
     world.submit("j1", "job.crm.list", risk_tags=["mine"])
     world.command("revoke", "tag:mine")
@@ -162,8 +162,8 @@ def test_what_was_revoked_by_a_tag_that_its_agent_added_does_not_leave() -> None
 
 
 @pytest.mark.parametrize("away_sec", [0, 48])
-def test_what_starts_as_its_grant_is_revoked_has_not_heard_of_it(world: World, away_sec: int) -> None:
-    """Workers rely for a moment on what they heard last, and the broker may be away right after it."""
+def test_a_start_just_after_a_revocation_is_tolerated(world: World, away_sec: int) -> None:
+    """Workers briefly rely on their cached control state, and the broker may be down right after the revocation."""
     world.command("revoke", "job:deployer/j1")
     world.advance(away_sec)
     world.start(grant_of(world))
@@ -171,7 +171,7 @@ def test_what_starts_as_its_grant_is_revoked_has_not_heard_of_it(world: World, a
 
 
 def test_what_starts_long_after_its_grant_has_ended_is_an_incident(world: World) -> None:
-    """Nobody judged by today's policy whether it may still run."""
+    """The current policy has not judged whether the job may still run."""
     world.advance(world.grants("j1")[-1].start_by_ms // 1000 - world.log.clock_ms // 1000 + 62)
     world.start(grant_of(world))
     assert world.last("job.results", Refused).code == "overdue"
@@ -179,7 +179,7 @@ def test_what_starts_long_after_its_grant_has_ended_is_an_incident(world: World)
 
 @pytest.mark.parametrize("first", ["job.decisions", "job.starts"])
 def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatch, first: str) -> None:
-    """Outputs that was away meets it late, after other topics or before its grant: it was in time all the same."""
+    """After downtime, outputs may read a start late or before its grant. The start still counts as on time."""
     world = World()
     gate_, outputs_, *others = world.engines
     world.engines = [gate_, *others]
@@ -212,7 +212,7 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
         ({"detail": "d" * 1001}, False),
     ],
 )
-def test_a_workers_answer_has_a_longest_form(world: World, changes: dict[str, str], taken: bool) -> None:
+def test_a_workers_answer_has_a_length_limit(world: World, changes: dict[str, str], taken: bool) -> None:
     """It is copied into a journal that is kept forever."""
     world.start(grant_of(world))
     answer(world, **changes)
@@ -221,8 +221,8 @@ def test_a_workers_answer_has_a_longest_form(world: World, changes: dict[str, st
     assert world.verified().clean
 
 
-def test_what_a_worker_says_of_a_revocation_is_called_its_word(world: World) -> None:
-    """Nobody else has said it; and no more than 200 characters of it are passed on."""
+def test_a_workers_revocation_message_is_attributed_and_truncated(world: World) -> None:
+    """It is prefixed with `worker says:` and cut to 200 characters."""
     revoke(world, message="m" * 5000)
     assert world.last("job.results", AttemptEnded).detail == "worker says: " + "m" * 200
     assert len(world.last("job.decisions", Closed).reason or "") < 1000

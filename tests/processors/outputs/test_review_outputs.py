@@ -1,4 +1,4 @@
-"""What an outsider tries on review: values joined to other text, in other notations, under names that stand beside."""
+"""Attempts to evade output review: values joined to other text, in other notations, or named by a sibling key."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ KEY = "AKIAQ4J7XW2MN5RTB3KD"
 
 
 def reviewed(document: Any, policy: OutputPolicy = SHIPPED, audience: AudienceKind = "internal") -> Review:
-    """A review for colleagues, who may see addresses, and for whom nothing is held."""
+    """Review a document. The default audience is colleagues, who may see addresses and for whom nothing is held."""
     content = document if isinstance(document, bytes) else json.dumps(document).encode()
     return review(content, topic="job.x", audience=audience, tenant=None, policy=policy)
 
 
 def leaves(document: Any, audience: AudienceKind = "customer") -> Any:
-    """The document that leaves, or would by `release_redacted`."""
+    """Return the redacted document that is delivered, or that `release_redacted` would deliver."""
     review = reviewed(document, audience=audience)
     assert review.redacted is not None
     return json.loads(review.redacted)
@@ -52,7 +52,7 @@ def leaves(document: Any, audience: AudienceKind = "customer") -> Any:
     ],
 )
 def test_an_address_ends_where_its_letters_do(before: str, after: str) -> None:
-    """Only the matched characters become [REDACTED]: no typographic sign, no word of a script without spaces."""
+    """Only the address is redacted, not adjacent punctuation or words of a script without spaces."""
     assert leaves({"a": f"{before}{MAIL}{after}"}) == {"a": f"{before}[REDACTED]{after}"}
 
 
@@ -64,7 +64,7 @@ def test_an_address_ends_where_its_letters_do(before: str, after: str) -> None:
         "\u0438\u0432\u0430\u043d@\u043f\u043e\u0447\u0442\u0430.\u0440\u0444",
     ],
 )
-def test_an_address_in_any_script_goes_as_a_whole(mail: str) -> None:
+def test_an_address_in_any_script_is_redacted_whole(mail: str) -> None:
     """Letters of other scripts are part of an address (RFC 6531)."""
     assert leaves({"a": f"to {mail} now"}) == {"a": "to [REDACTED] now"}
 
@@ -91,7 +91,7 @@ def test_an_address_in_any_script_goes_as_a_whole(mail: str) -> None:
     ],
 )
 def test_a_value_is_found_where_other_text_is_joined_to_it(text: str, left: str) -> None:
-    """Columns of a table, paths, file names and names joined by a colon hide nothing, and stay."""
+    """Values are found in table columns, paths, file names and after colons. The surrounding text stays."""
     assert leaves({"a": text}) == {"a": left}
 
 
@@ -99,7 +99,7 @@ def test_a_value_is_found_where_other_text_is_joined_to_it(text: str, left: str)
     "value", ["4111 1111 1111 1111", "+1 415 555 2671", "536 22 8471", "GB82 WEST 1234 5698 7654 32"]
 )
 @pytest.mark.parametrize("written", [quote, quote_plus, lambda text: quote_plus(quote_plus(text))])
-def test_a_form_hides_nothing(value: str, written: Callable[[str], str]) -> None:
+def test_form_encoding_hides_nothing(value: str, written: Callable[[str], str]) -> None:
     """In `application/x-www-form-urlencoded` a plus is a space."""
     assert leaves({"a": written(value)}) == {"a": "[REDACTED]"}
     assert value.replace(" ", "+") not in json.dumps(leaves({"a": f"q={written(value)}"}))
@@ -121,8 +121,8 @@ def test_a_form_hides_nothing(value: str, written: Callable[[str], str]) -> None
         ({"f": f"AWS_{KEY}_1"}, {"f": "AWS_[REDACTED]_1"}),
     ],
 )
-def test_the_ways_in_which_credentials_are_usually_told(document: Any, left: Any) -> None:
-    """Variables of an environment, headers, addresses with a token, short hex under a key that means a secret."""
+def test_credentials_are_found_in_their_usual_formats(document: Any, left: Any) -> None:
+    """Covers environment variables, headers, URLs with a token, and short hex values under a secret's key."""
     assert leaves(document) == left
 
 
@@ -140,7 +140,7 @@ def test_the_ways_in_which_credentials_are_usually_told(document: Any, left: Any
         ({"password": {"value": "hunter2"}}, "password.value"),
     ],
 )
-def test_a_key_that_says_nothing_is_read_with_what_names_it(document: Any, field: str) -> None:
+def test_a_generic_key_takes_its_meaning_from_its_sibling_or_parent(document: Any, field: str) -> None:
     """`{"name": ..., "value": ...}`, as variables and headers are listed, and `{"ssn": {"value": ...}}`."""
     assert [detail.field for detail in reviewed(document, audience="customer").details] == [field]
 
@@ -158,14 +158,14 @@ def test_a_key_that_says_nothing_is_read_with_what_names_it(document: Any, field
         {"token": "0123456789abcdef0123", "next": "your-key-example", "api_key": "example-key-for-docs"},
     ],
 )
-def test_what_only_looks_like_it_stays(document: Any) -> None:
-    """The same neighbours where they mean something else."""
+def test_similar_but_harmless_values_are_allowed(document: Any) -> None:
+    """The same key names and shapes are allowed where they mean something else."""
     assert reviewed(document, audience="customer").decision == "ALLOW"
 
 
 @pytest.mark.parametrize("audience", ["customer", "internal", "agent"])
-def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceKind) -> None:
-    """Details are kept forever and in the clear: no key stands there in which anything was found, allowed or not."""
+def test_a_sensitive_key_name_is_in_no_detail(audience: AudienceKind) -> None:
+    """Details are kept forever in plain text, so they omit any key with a finding, even an allowed one."""
     document = {MAIL: {"inner": [{"ssn": SSN}]}, f"n {SSN}": {"x": KEY}, "10.1.2.3": {"iban": IBAN}}
     expected = reviewed(document, audience=audience)
     assert expected.details
@@ -186,13 +186,13 @@ def test_a_key_that_tells_something_is_in_no_detail(audience: AudienceKind) -> N
         "\U000e0041".join(SSN),
     ],
 )
-def test_signs_that_read_as_the_usual_ones_hide_nothing(written: str) -> None:
+def test_lookalike_characters_hide_nothing(written: str) -> None:
     """A minus for a dash, a middle dot for a point, escapes of old browsers, tag characters as text or as fillers."""
     assert leaves({"a": f"see {written} now"}) == {"a": "see [REDACTED] now"}
 
 
-def test_what_was_found_in_a_run_takes_the_whole_run() -> None:
-    """Of base64 nothing can be replaced inside: the run goes, its neighbours stay."""
+def test_a_finding_inside_base64_redacts_the_whole_string() -> None:
+    """Part of a base64 string cannot be replaced. The surrounding text stays."""
     run = base64.b64encode(f"the number is {SSN}, thanks".encode()).decode()
     assert leaves({"a": f"data {run} end"}) == {"a": "data [REDACTED] end"}
 
@@ -212,14 +212,14 @@ def policy_with_detector(pattern: str) -> OutputPolicy:
         ("(EMP)[^,]*", lambda size: {"x": "EMP " * size, "y": SSN}),
     ],
 )
-def test_no_pattern_of_a_user_reads_a_document_over_and_over(pattern: str, document: Callable[[int], Any]) -> None:
+def test_a_custom_pattern_takes_linear_time(pattern: str, document: Callable[[int], Any]) -> None:
     """Work grows with the document, not with its square."""
     policy = policy_with_detector(pattern)
     assert grows_with_its_input(lambda size: reviewed(document(size), policy), 4_000)
 
 
-def test_a_pattern_that_reads_far_lets_nothing_out() -> None:
-    """What stands behind a match that read far is met when the document is looked through again, or it is held."""
+def test_a_pattern_with_long_matches_misses_nothing() -> None:
+    """A value behind a long match is found in a later pass, or else the output is held."""
     policy = policy_with_detector("(EMP-[0-9]+)[^,]*")
     for gap in (10, 5_000):
         expected = reviewed({"x": f"EMP-1 {'y' * gap} EMP-2 {'y' * gap} EMP-3"}, policy)

@@ -1,4 +1,4 @@
-"""Alarms of oversight: what breaks a target, which queue is unserved, and how often people are told."""
+"""Oversight's alarms: missed targets, unserved queues, and how often an alarm is repeated."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def late(journal: DeskJournal) -> list[tuple[str, str, int | None, int | None]]:
 
 
 def test_a_median_beyond_the_target_is_an_alarm_of_its_queue() -> None:
-    """At the article's 900 s: 900 are kept, 901 are not; with measured and target."""
+    """With the article's target, 900 s passes and 901 s does not. The alarm has the measured value and the target."""
     journal = DeskJournal()
     for number in range(6):
         journal.end(f"r{number}", 900)
@@ -52,8 +52,8 @@ def test_without_targets_nothing_is_late() -> None:
     assert late(journal) == []
 
 
-def test_what_is_over_is_no_alarm_and_neither_is_an_accident() -> None:
-    """The last hour and the last fifty must both be beyond the target."""
+def test_past_or_isolated_delays_raise_no_alarm() -> None:
+    """Both the last hour and the last fifty decisions must miss the target."""
     journal = DeskJournal()
     for number in range(50):
         journal.end(f"old{number}", 2_000)
@@ -68,7 +68,7 @@ def test_what_is_over_is_no_alarm_and_neither_is_an_accident() -> None:
     assert late(journal) == []
 
 
-def test_where_no_queue_shows_it_alone_all_of_them_do() -> None:
+def test_the_total_raises_an_alarm_where_no_single_queue_has_enough_data() -> None:
     """Three late decisions in each of two queues: too few for either."""
     journal = DeskJournal()
     for number in range(3):
@@ -77,7 +77,7 @@ def test_where_no_queue_shows_it_alone_all_of_them_do() -> None:
     assert late(journal) == [("median_wait", "", 1_000, 900)]
 
 
-def test_a_queue_with_nobody_there_needs_somebody_before_its_deadlines() -> None:
+def test_an_unstaffed_queue_raises_an_alarm_shortly_before_a_deadline() -> None:
     """Not while its people work, not long before the deadline, not after it, not for an audit."""
     journal = DeskJournal(terms(queues={"ops": {"members": ["oda"]}}))
     journal.advance(6.5 * 3_600)  # half past four; oda works until five
@@ -96,8 +96,8 @@ def test_a_queue_with_nobody_there_needs_somebody_before_its_deadlines() -> None
     assert unserved() == []
 
 
-def test_what_lasts_is_said_once_an_hour() -> None:
-    """Whether the journal holds it or the desk has refused it."""
+def test_a_lasting_problem_is_reported_once_an_hour() -> None:
+    """This applies whether or not the desk has recorded the alarm."""
     journal, alarms = DeskJournal(), AlarmTracker()
     for reply in (True, False):
         (alarm,) = alarms.collect_due([LATE], journal.levels, "desk", journal.now_ms)
@@ -111,8 +111,8 @@ def test_what_lasts_is_said_once_an_hour() -> None:
 
 
 @pytest.mark.parametrize(("well_ms", "count"), [(CLEARED_MS, 1), (CLEARED_MS - 1_000, 0)])
-def test_what_was_well_for_a_while_is_said_at_once(well_ms: int, count: int) -> None:
-    """Ten minutes; a moment's peace is none."""
+def test_a_problem_that_returns_after_clearing_is_reported_at_once(well_ms: int, count: int) -> None:
+    """It must have been clear for ten minutes."""
     journal, alarms = DeskJournal(), AlarmTracker()
     (alarm,) = alarms.collect_due([LATE], journal.levels, "desk", journal.now_ms)
     journal.answer(alarm, 0)
@@ -124,8 +124,8 @@ def test_what_was_well_for_a_while_is_said_at_once(well_ms: int, count: int) -> 
     assert alarm.alarm_id not in [alarm.alarm_id for alarm in again]
 
 
-def test_another_queue_is_another_matter() -> None:
-    """What was said of one says nothing of the next; who begins again says what the journal holds no second time."""
+def test_alarms_are_tracked_per_queue() -> None:
+    """After a restart, an alarm that is in the journal is not repeated, but one for another queue is raised."""
     journal = DeskJournal()
     (alarm,) = AlarmTracker().collect_due([LATE], journal.levels, "desk", journal.now_ms)
     assert AlarmTracker().collect_due([LATE], journal.levels, "desk", journal.now_ms) == [alarm]

@@ -1,4 +1,4 @@
-"""Oversight: epochs of sampled audit begin, end and are told by the clock, whatever was killed or interferes."""
+"""Oversight begins, ends and reveals the epochs of sampled audit on schedule, despite crashes and races."""
 
 from __future__ import annotations
 
@@ -63,12 +63,15 @@ def epoch(number: int, began: int, ended: int = 0, master: bytes = MASTER) -> Ep
     ],
 )
 def test_what_is_due_follows_from_the_log(epochs: tuple[Epoch, ...], now_ms: int, expected: DueCommand | None) -> None:
-    """Begin the first, the next after its time or at once where the key is not ours; tell what is over for long."""
+    """An epoch begins if there is none, or the current one is due or has a foreign key.
+
+    Ended epochs are revealed later.
+    """
     assert find_due_command(ControlState(epochs=epochs), now_ms, DAY, MASTER) == expected
 
 
 class Running:
-    """Oversight over a world in memory."""
+    """Runs the epoch scheduler against an in-memory `World`."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -92,8 +95,8 @@ class Running:
         return None if command is None else f"{command.kind} {command.epoch}"
 
 
-def test_epochs_begin_end_and_are_told() -> None:
-    """One after the other, each command once; then the draws verify without any key."""
+def test_epochs_begin_end_and_are_revealed() -> None:
+    """Each command is sent once, in order. Afterwards the draws verify without any key."""
     world = World(files())
     running = Running(world)
     assert [running.tick() for _ in range(3)] == ["epoch 1", None, None]
@@ -103,25 +106,25 @@ def test_epochs_begin_end_and_are_told() -> None:
     assert [running.tick() for _ in range(3)] == ["epoch 2", None, None]
     world.log.advance(REVEAL_AFTER_MS + MARGIN_MS)
     assert [running.tick() for _ in range(2)] == ["reveal 1", None]
-    world.audit_master = None  # type: ignore[assignment]  # who verifies has none
+    world.audit_master = None  # type: ignore[assignment]  # a verifier has no master key
     report = world.verified()
     assert report.clean
     assert (report.recomputed["AuditDrawn"], report.as_recorded) == (1, {})
 
 
-def test_one_that_was_killed_goes_on_where_the_log_stands() -> None:
-    """A second one, or the same after a crash, says nothing that stands there already."""
+def test_a_restarted_scheduler_continues_from_the_log() -> None:
+    """A second or restarted scheduler repeats no command that is already in the log."""
     world = World(files())
     assert Running(world).tick() == "epoch 1"
     assert Running(world).tick() is None
 
 
-def test_what_is_refused_is_not_said_again_at_once() -> None:
-    """A command that does not count is followed by a minute of silence, not by a flood."""
+def test_a_refused_command_is_not_retried_at_once() -> None:
+    """The scheduler backs off for a minute."""
     world = World(files())
     running = Running(world)
     looked = running.control()
-    begin_epoch(world)  # somebody else was first, between the look and the word
+    begin_epoch(world)  # somebody else begins the epoch between the read and the write
     running.oversight._control = lambda: looked
     assert running.tick() == "epoch 1"
     running.oversight._control = running.control
@@ -132,7 +135,10 @@ def test_what_is_refused_is_not_said_again_at_once() -> None:
 
 
 def test_the_next_scale_comes_from_what_the_last_epoch_has_seen() -> None:
-    """Twice as many jobs of weight 3 as of weight 1/2: the rate holds for that mix; what must be is left out."""
+    """The scale keeps the rate for the observed mix: 4 jobs of weight 3, 2 of weight 1/2.
+
+    Mandatory audits are left out.
+    """
     normal = AUDIT.replace("strategy:", "normalise: true, strategy:").replace("rate: 0.5", "rate: 0.1")
     world = World(files(**{"audit-policy.yaml": normal}))
     running = Running(world)
@@ -174,7 +180,7 @@ EPOCH: dict[str, Any] = {"epoch": 1, "commitment": "0" * 64, "scale": "1"}
 def test_oversight_gives_epochs_and_revokes_single_jobs_and_nothing_else(
     kind: Any, scope: str, code: str | None
 ) -> None:
-    """Its key counts for no other command, to those who know the bundles and to workers, who do not."""
+    """Its key is valid for no other command, both for readers that load bundles and for workers, which do not."""
     world = World(files())
     command = Command(command_id=kind, kind=kind, scope=scope, by=OVERSIGHT.key_id, level=3, reason="x", **EPOCH)
     record = world.signed(OVERSIGHT, "control.commands", scope, command)

@@ -1,4 +1,4 @@
-"""Oversight at the desk: told once whatever was killed, moved by the desk's leave, revoked exactly once."""
+"""Oversight and the desk: alarms and revocations happen once despite crashes, and the desk confirms each move."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ TRUSTED = {**OPERATORS, OVERSIGHT.key_id: Ed25519Verifier(OVERSIGHT.public())}
 
 
 class OversightHarness:
-    """Oversight over a desk that a test writes; its commands go to a control log that everybody folds."""
+    """Runs oversight against a scripted desk journal and a real control log."""
 
     def __init__(self) -> None:
         contract = {**json.loads(ARTICLE.read_text()), "routing": {"default": "ops"}}
@@ -43,7 +43,7 @@ class OversightHarness:
         self.begin()
 
     def begin(self) -> None:
-        """Start oversight again: it reads the journal, and knows how far the desk's inputs reach."""
+        """Restart oversight. It rereads the journal and knows the last offset of the desk's inputs."""
         self.oversight = DeskOversight(self.send, self.command, OVERSIGHT.key_id, len(self.said) - 1)
         self.seen = 0
 
@@ -56,11 +56,11 @@ class OversightHarness:
         return self.world.signed(OVERSIGHT, COMMANDS, command.scope, command).offset
 
     def answer(self, refused: str | None = None) -> None:
-        """The desk answers what was said last."""
+        """Let the desk answer the last alarm or move."""
         self.day.answer(self.said[-1], len(self.said) - 1, refused)
 
     def run_cycle(self) -> list[str]:
-        """One look: what is said in it."""
+        """Run one cycle and return the alarm codes and moves that oversight sent."""
         for event in self.day.events[self.seen :]:
             self.oversight.apply(event)
         self.seen, before = len(self.day.events), len(self.said)
@@ -83,8 +83,8 @@ def late(journal: DeskJournal) -> None:
         journal.end(f"late{number}", 1_000)
 
 
-def test_a_breach_is_told_once_and_by_nobody_a_second_time(harness: OversightHarness) -> None:
-    """Killed after it spoke and before the desk answered, it waits for that answer."""
+def test_an_alarm_is_sent_once_despite_restarts(harness: OversightHarness) -> None:
+    """If oversight restarts before the desk has answered, it waits for that answer."""
     late(harness.day)
     assert harness.run_cycle() == ["median_wait"]
     harness.begin()
@@ -95,8 +95,8 @@ def test_a_breach_is_told_once_and_by_nobody_a_second_time(harness: OversightHar
     assert harness.run_cycle() == []
 
 
-def test_a_desk_that_does_not_answer_is_told_again_after_a_while(harness: OversightHarness) -> None:
-    """Its journal may be gone, or its last input too old to be read back: that silences nobody for good."""
+def test_an_unanswered_alarm_is_sent_again_after_a_timeout(harness: OversightHarness) -> None:
+    """The desk's journal may be gone, or its last input too old to read. That must not silence oversight forever."""
     late(harness.day)
     harness.run_cycle()
     harness.begin()
@@ -105,8 +105,8 @@ def test_a_desk_that_does_not_answer_is_told_again_after_a_while(harness: Oversi
     assert harness.run_cycle() == ["median_wait"]
 
 
-def test_work_moves_with_the_next_answer(harness: OversightHarness) -> None:
-    """Signed in the name of the desk, with why; nothing more is proposed before the desk has spoken."""
+def test_the_next_move_waits_for_the_desks_answer(harness: OversightHarness) -> None:
+    """A move names the request, the target queue and the reason."""
     harness.day.open("pay", "finance")
     harness.day.duty("rest", "fay")
     assert harness.run_cycle() == ["move"]
@@ -123,8 +123,8 @@ def disagree(journal: DeskJournal, **overrides: Any) -> None:
     journal.end("r", **{"by": "fin", "kind": "second_review", "outcome": "denied", **overrides})
 
 
-def test_a_disagreement_revokes_the_job_once_and_is_told_once(harness: OversightHarness) -> None:
-    """Whenever oversight is killed: the command's id derives from the request, so one of them counts."""
+def test_a_disagreement_causes_one_revocation_and_one_alarm(harness: OversightHarness) -> None:
+    """The command's id derives from the request, so a restart does not repeat it."""
     disagree(harness.day)
     assert harness.run_cycle() == ["disagreement"]
     assert harness.revoked()
@@ -136,8 +136,8 @@ def test_a_disagreement_revokes_the_job_once_and_is_told_once(harness: Oversight
     assert harness.commands == len(harness.world.state().revocations) == 1
 
 
-def test_two_who_revoke_at_once_revoke_once(harness: OversightHarness) -> None:
-    """The second command is refused as a copy of the first."""
+def test_concurrent_revocations_count_once(harness: OversightHarness) -> None:
+    """The second command is refused as a duplicate."""
     disagree(harness.day)
     harness.run_cycle()
     command = CODEC.decode(harness.world.log.records(COMMANDS)[-1].value)
@@ -150,21 +150,21 @@ def test_two_who_revoke_at_once_revoke_once(harness: OversightHarness) -> None:
 
 @pytest.mark.parametrize("more", [{"outcome": "approved"}, {"outcome": "expired", "by": None}, {"kind": "intent"}])
 def test_only_a_second_persons_denial_revokes(harness: OversightHarness, more: dict[str, Any]) -> None:
-    """Neither their approval nor their silence, nor a first denial, which has granted nothing."""
+    """An approval or an expiry does not revoke. Nor does a first denial, since nothing was granted."""
     disagree(harness.day, **more)
     assert (harness.run_cycle(), harness.commands) == ([], 0)
 
 
 def test_an_old_disagreement_revokes_nothing(harness: OversightHarness) -> None:
-    """After a day nothing of the job can begin any more, while its id may come again."""
+    """After a day the job can no longer start, and its id may be reused."""
     disagree(harness.day)
     harness.day.advance(DAY_MS / 1000)
     harness.run_cycle()
     assert harness.commands == 0
 
 
-def test_a_revocation_that_does_not_count_is_tried_again_after_a_minute(harness: OversightHarness) -> None:
-    """Where nobody trusts oversight's key yet, say: no flood, and no end either."""
+def test_a_refused_revocation_is_retried_after_a_minute(harness: OversightHarness) -> None:
+    """For example, oversight's key may not be trusted yet."""
     harness.world.fold = ControlFold(CODEC, TENANT, OPERATORS, load_snapshot_terms)
     disagree(harness.day)
     for sec in (0, 1, RETRY_MS / 1000):
@@ -174,7 +174,7 @@ def test_a_revocation_that_does_not_count_is_tried_again_after_a_minute(harness:
 
 
 def test_the_journal_is_read_back_and_answered_to(tenant: TenantFactory) -> None:
-    """With oversight's own login: what the desk said in the last days, where its inputs end, and a word to it."""
+    """With its own login, oversight reads the journal and the end of the desk's inputs, and writes an alarm."""
     settings = tenant(agents=("deployer",))
     desk_journal = DeskJournal()
     late(desk_journal)

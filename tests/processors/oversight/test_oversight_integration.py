@@ -1,4 +1,4 @@
-"""Oversight and the real desk together, in memory: what one says the other takes up, and a restart repeats nothing."""
+"""Oversight and the real desk together, in memory: each handles the other's events, and a restart repeats nothing."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class OversightHarness:
         return self.desk.signed(OVERSIGHT, COMMANDS, command.scope, command).offset
 
     def run_cycle(self) -> int:
-        """One look, and the desk's answer; how many records were written."""
+        """Run one cycle, let the desk answer, and return the number of records written."""
         desk = self.desk
         before = len(desk.log.records(VERDICTS)) + len(desk.log.records(COMMANDS))
         journal = desk.log.records(EVENTS)
@@ -44,7 +44,7 @@ class OversightHarness:
 
 
 def test_the_desk_moves_what_oversight_proposes() -> None:
-    """Everybody of a queue rests: what waits there goes to people who have room, each request once."""
+    """All reviewers of a queue are resting, so each waiting request moves once to reviewers with capacity."""
     desk = Desk()
     harness = OversightHarness(desk)
     for name in ("r1", "r2"):
@@ -87,7 +87,7 @@ def test_late_decisions_are_an_alarm_in_the_journal() -> None:
 
 
 def test_a_second_persons_denial_revokes_the_job() -> None:
-    """Drawn by the desk, denied by somebody who did not know of the first; the job's grant is void for everybody."""
+    """The desk draws a second review, an independent reviewer denies it, and the job's grant is revoked."""
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1))
     harness = OversightHarness(desk)
     desk.ask("r1")

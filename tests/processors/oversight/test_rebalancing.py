@@ -1,4 +1,4 @@
-"""Which requests oversight moves: away from queues without room or behind their targets, to people who can help."""
+"""Oversight moves requests from queues that are full or miss their targets to reviewers who can take them."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ def rest_all(journal: DeskJournal, *people: str) -> None:
 
 
 def test_work_leaves_a_queue_whose_people_have_no_room() -> None:
-    """To people who have the skills; those who rest make no room, and neither does a queue without the skills."""
+    """It moves only to reviewers who have the skills and are not resting."""
     journal = DeskJournal()
     journal.open("pay", "finance")
     assert list_moves(journal) == []
     rest_all(journal, "fay")
     assert list_moves(journal) == [
         ("pay", "leads")
-    ]  # ole and oda know nothing of money; fin does, and is of ops and leads
+    ]  # ole and oda lack the finance skill; fin has it and is in ops and leads
     rest_all(journal, "fin")
     assert list_moves(journal) == []
 
@@ -56,8 +56,8 @@ def test_nothing_moves_unless_the_contract_says_so() -> None:
     assert list_moves(journal) == []
 
 
-def test_what_somebody_holds_stays() -> None:
-    """Until the lease is over; who is at the limit has no room for the other one."""
+def test_a_claimed_request_does_not_move() -> None:
+    """Until the lease expires, its reviewer is at the limit, so the unclaimed request moves."""
     journal = DeskJournal(terms(max_open_requests_per_reviewer=1))
     journal.open("held", "finance")
     journal.open("waits", "finance")
@@ -68,16 +68,16 @@ def test_what_somebody_holds_stays() -> None:
 
 
 @pytest.mark.parametrize("kind", ["audit", "level", "second_review", "break_glass"])
-def test_only_what_keeps_somebody_waiting_moves(kind: str) -> None:
-    """An audit can wait for its people."""
+def test_only_blocking_requests_move(kind: str) -> None:
+    """An audit, for example, can wait for its queue's reviewers."""
     journal = DeskJournal()
     journal.open("r", "finance", kind=kind)
     rest_all(journal, "fay")
     assert list_moves(journal) == []
 
 
-def test_who_may_not_decide_it_is_no_help() -> None:
-    """Neither the agent's owner nor who has said their word already."""
+def test_a_request_does_not_move_to_somebody_who_may_not_decide_it() -> None:
+    """This excludes the agent's owner and anyone who has already given a verdict."""
     journal = DeskJournal()
     journal.open("r", "finance")
     rest_all(journal, "fay")
@@ -86,8 +86,8 @@ def test_who_may_not_decide_it_is_no_help() -> None:
     assert list_moves(journal) == []
 
 
-def test_the_queue_above_is_the_last_resort() -> None:
-    """However empty it is: who decides there is for what nobody else decides."""
+def test_the_escalation_queue_is_the_last_resort() -> None:
+    """Even when it is empty, it is reserved for requests that nobody else can decide."""
     journal = DeskJournal(terms([person(name) for name in ("ann", "ben", "cat")], LADDER))
     for name in ("r0", "r1", "r2"):
         journal.open(name, "first")
@@ -114,7 +114,7 @@ def crowded(count: int, **contract: Any) -> DeskJournal:
     return journal
 
 
-def test_a_queue_behind_its_targets_gives_away_until_both_are_as_crowded() -> None:
+def test_a_late_queue_gives_away_requests_until_the_load_is_equal() -> None:
     """The longest waiting first; never to a queue that has the same people, or is behind as well."""
     journal = crowded(6)
     assert list_moves(journal, {"a"}) == [("r0", "b"), ("r1", "b"), ("r2", "b")]
@@ -139,7 +139,7 @@ def test_a_moved_request_stays_for_an_hour() -> None:
 
 
 def test_a_refused_move_is_not_tried_again_for_an_hour() -> None:
-    """The desk knows more: its word holds, and the next request gets its turn."""
+    """Oversight accepts the desk's refusal and tries the next request."""
     journal = DeskJournal()
     journal.open("r", "finance", lasts_sec=7_200)
     journal.open("s", "finance", lasts_sec=7_200)
@@ -151,7 +151,7 @@ def test_a_refused_move_is_not_tried_again_for_an_hour() -> None:
 
 
 def test_only_a_few_move_at_once() -> None:
-    """The others when the desk has answered."""
+    """The rest move after the desk has answered."""
     journal = crowded(100)
     rest_all(journal, "ann", "ben")
     assert len(list_moves(journal)) == MOVES_MAX
@@ -165,8 +165,8 @@ def test_no_more_move_than_the_others_may_take() -> None:
     assert list_moves(journal) == [("r0", "b"), ("r1", "b"), ("r2", "b")]
 
 
-def test_what_much_depends_on_stays_with_its_people() -> None:
-    """Whoever floods a queue does not choose who decides about what matters."""
+def test_a_high_tier_request_does_not_move() -> None:
+    """Otherwise, flooding a queue would let an attacker choose who decides an important request."""
     journal = DeskJournal()
     journal.open("pay", "finance", tier="high")
     journal.duty("rest", "fay")

@@ -9,7 +9,7 @@ from sluicegate.processors.oversight import service_levels
 from sluicegate.processors.oversight.service_levels import ALL, LAST_COUNT, WaitStats, compute_wait_stats
 
 
-def test_percentiles_are_waits_that_somebody_had() -> None:
+def test_percentiles_are_observed_waits() -> None:
     """By nearest rank: of 20 the 10th and the 19th."""
     assert compute_wait_stats(range(1, 21)) == WaitStats(20, 10, 19)
     assert compute_wait_stats([7]) == WaitStats(1, 7, 7)
@@ -17,7 +17,7 @@ def test_percentiles_are_waits_that_somebody_had() -> None:
 
 
 def test_waits_count_by_queue_and_in_all_over_the_last_fifty_and_the_last_hour() -> None:
-    """The 51st pushes the first one out; after an hour only the last fifty remember."""
+    """The 51st wait evicts the first. After an hour, the hourly window is empty and the last fifty remain."""
     journal = DeskJournal()
     for number in range(LAST_COUNT + 1):
         journal.end(f"r{number}", 10_000 if number == 0 else 60, queue="ops" if number % 2 else "leads")
@@ -42,8 +42,8 @@ def test_waits_count_by_queue_and_in_all_over_the_last_fifty_and_the_last_hour()
         {"kind": "break_glass"},
     ],
 )
-def test_only_what_waited_for_a_person_and_was_ended_by_one_counts(ending: dict[str, str]) -> None:
-    """Silence is no decision, and nobody stands still for an audit."""
+def test_only_blocking_requests_decided_by_a_person_count(ending: dict[str, str]) -> None:
+    """An expiry is not a decision, and no job waits for an audit."""
     journal = DeskJournal()
     journal.open("r")
     journal.end("r", 60, **ending)
@@ -51,8 +51,11 @@ def test_only_what_waited_for_a_person_and_was_ended_by_one_counts(ending: dict[
     assert not journal.levels.open
 
 
-def test_an_open_request_is_where_the_journal_says_and_held_until_the_lease_ends() -> None:
-    """Claims, hand-overs, what a lead gives back, longer deadlines, the way up; its home stays the first queue."""
+def test_an_open_request_follows_the_journal() -> None:
+    """Covers claims, lease expiry, hand-overs, releases, extensions and escalation.
+
+    The original queue is remembered.
+    """
     journal = DeskJournal()
     journal.open("r", lasts_sec=600)
     request = journal.levels.open["r"]
@@ -76,8 +79,8 @@ def test_an_open_request_is_where_the_journal_says_and_held_until_the_lease_ends
     )
 
 
-def test_who_is_there_follows_from_hours_absence_and_rest() -> None:
-    """Office hours, a deputy for somebody away, one who rests; a rest that the contract asks for is ended by nobody."""
+def test_availability_follows_from_hours_absence_and_rest() -> None:
+    """Covers office hours, deputies and rests. Nobody can end a rest that the contract requires."""
     away = {"from": "2026-01-05T00:00Z", "until": "2026-01-06T00:00Z", "deputy": "fin"}
     people = [person("ole", away=[away]), person("oda", hours={"from": "09:00", "until": "17:00"}), person("fin")]
     journal = DeskJournal(terms(people, {"ops": {"members": ["ole", "oda"]}}))
@@ -94,8 +97,8 @@ def test_who_is_there_follows_from_hours_absence_and_rest() -> None:
     assert journal.staff.get_available("ops") == {"ole"}
 
 
-def test_who_acts_for_somebody_serves_their_queues() -> None:
-    """In the queues that were named, until it is taken back."""
+def test_a_delegate_serves_the_delegators_queues() -> None:
+    """This applies only to the named queues, until the delegation is withdrawn."""
     journal = DeskJournal()
     journal.duty("delegate", "fay", to="ole", queues=["finance"])
     assert journal.staff.get_available("finance") == {"fay", "ole"}
@@ -104,8 +107,8 @@ def test_who_acts_for_somebody_serves_their_queues() -> None:
     assert journal.staff.get_available("finance") == {"fay"}
 
 
-def test_whoever_holds_as_many_as_the_contract_lets_has_no_room() -> None:
-    """Over all queues together."""
+def test_a_reviewer_at_the_claim_limit_has_no_capacity() -> None:
+    """Claims in all queues count together."""
     journal = DeskJournal(terms(max_open_requests_per_reviewer=2))
     for name, queue in (("a", "ops"), ("b", "leads")):
         journal.open(name, queue)
@@ -119,7 +122,7 @@ def test_whoever_holds_as_many_as_the_contract_lets_has_no_room() -> None:
 
 
 def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No open request is forgotten, and queues beyond the limit count in all only."""
+    """No open request is forgotten. Queues beyond the limit count only in the total."""
     monkeypatch.setattr(service_levels, "QUEUES_MAX", 2)
     monkeypatch.setattr(service_levels, "REMEMBERED_MAX", 2)
     journal = DeskJournal()

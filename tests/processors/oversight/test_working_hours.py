@@ -52,8 +52,8 @@ def test_a_shift_may_go_over_midnight(moment: str, expected: bool) -> None:
     assert is_working(hours("22:00", "06:00", zone="UTC"), at(moment)) is expected
 
 
-def test_who_names_no_hours_or_an_unknown_zone_always_works() -> None:
-    """Nobody's work vanishes for a slip of the pen."""
+def test_a_person_without_hours_or_with_an_unknown_zone_is_always_working() -> None:
+    """A typo must not make a reviewer unavailable."""
     assert is_working(None, 0)
     assert find_time_zone("Europe/Stokholm") is None
     assert find_time_zone("Europe") is None

@@ -1,4 +1,4 @@
-"""`audit report`: equal to a second computation, with its edges, and first what nobody must overlook."""
+"""`audit report`: agreement with an independent computation, edge cases, and the warnings that come first."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def log() -> list[Record]:
     return list(full_log())
 
 
-def test_the_world_has_all_that_a_report_tells() -> None:
-    """Else what follows would hold nothing: three strata, mandatory ones, jobs that were not drawn, all findings."""
+def test_the_test_log_covers_everything_that_a_report_shows() -> None:
+    """The tests below need three strata, mandatory audits, jobs that were not drawn, and every kind of finding."""
     drawn = drawn_in(log())
     assert {draw.stratum for draw in drawn} == {"read", "prod", "other"}
     assert {(draw.mandatory, draw.drawn) for draw in drawn} == {
@@ -55,7 +55,7 @@ def test_the_world_has_all_that_a_report_tells() -> None:
 
 @pytest.mark.parametrize("share", [(0, 1), (0, 0.5), (0.3, 0.7)])
 def test_rates_are_those_of_a_second_computation(share: tuple[float, float]) -> None:
-    """Of all, by agent, by topic, by stratum: counts, Horvitz-Thompson, exact bounds; of any part of the time."""
+    """Counts, Horvitz-Thompson estimates and exact bounds agree in total and by agent, topic and stratum."""
     times = [draw.at_ms for draw in drawn_in(log())]
     begins, ends = (int(min(times) + part * (max(times) + 1 - min(times))) for part in share)
     report = of_log(log(), begins, ends)
@@ -72,7 +72,7 @@ def test_rates_are_those_of_a_second_computation(share: tuple[float, float]) -> 
 
 
 def test_a_report_of_one_agent_has_its_jobs_only() -> None:
-    """In every count; rates in force are everybody's."""
+    """All counts are filtered by agent. The sampling rates are the same for all agents."""
     report = of_log(log(), agent="reader")
     jobs = [job for job in second.jobs_of(log(), 0, 2**60) if job[0].agent_id == "reader"]
     assert {"name": "all", **second.rate_of(jobs)} == msgspec.to_builtins(report.whole)
@@ -81,7 +81,7 @@ def test_a_report_of_one_agent_has_its_jobs_only() -> None:
 
 
 def test_detection_is_counted_job_by_job() -> None:
-    """Of a defect of 1, 5 and 10 %, at the rate of each stratum."""
+    """The jobs needed to detect a defect rate of 1, 5 and 10 % are computed at each stratum's sampling rate."""
     detections = {detection.stratum: detection for detection in of_log(log()).detection}
     assert {name: detection.rate for name, detection in detections.items()} == {"read": 0.25, "prod": 1.0, "other": 0.5}
     for detection in detections.values():
@@ -90,7 +90,7 @@ def test_detection_is_counted_job_by_job() -> None:
 
 
 def test_the_allocation_is_neymans_with_as_many_samples() -> None:
-    """By a factor found by halving; no mandatory job is in it, and what is expected stays."""
+    """The reference finds its factor by bisection. Mandatory jobs are excluded, and the expected sample count stays."""
     allocation = of_log(log()).allocation
     free = [job for job in second.jobs_of(log(), 0, 2**60) if not job[0].mandatory]
     rates = {"read": 0.25, "prod": 1.0, "other": 0.5}
@@ -108,7 +108,7 @@ def test_the_allocation_is_neymans_with_as_many_samples() -> None:
     assert allocation.mandatory == sum(draw.mandatory for draw in drawn_in(log()))
 
 
-def test_the_weights_give_what_is_suggested_when_they_are_written() -> None:
+def test_the_reported_weights_give_the_suggested_rates() -> None:
     """A bundle with the rate and the weights of the report has the suggested rates in force."""
     allocation = of_log(log()).allocation
     assert allocation.weights is not None
@@ -122,7 +122,7 @@ def test_the_weights_give_what_is_suggested_when_they_are_written() -> None:
     assert after == pytest.approx({share.stratum: share.suggested for share in allocation.shares}, abs=1e-5)
 
 
-def test_a_rate_ends_at_certainty_and_the_others_get_the_rest() -> None:
+def test_a_rate_is_capped_at_one_and_the_others_get_the_rest() -> None:
     """Capped strata give what they cannot use to the others."""
     strata = {"few": (2, 0, 0, 1.0), "many": (100, 98, 0, 0.2), "more": (50, 40, 3, 0.76)}
     neyman_rates = compute_neyman_rates(
@@ -135,7 +135,7 @@ def test_a_rate_ends_at_certainty_and_the_others_get_the_rest() -> None:
     assert sum(neyman_rates[name] * item[0] for name, item in strata.items()) == pytest.approx(Decimal(60))
 
 
-def test_errors_stand_one_by_one_and_counted() -> None:
+def test_errors_are_listed_and_counted() -> None:
     """With class, severity, note and who found it; none is left out."""
     report = of_log(log())
     wrong = [job for job in second.jobs_of(log(), 0, 2**60) if second.is_wrong(job)]
@@ -150,7 +150,7 @@ def test_errors_stand_one_by_one_and_counted() -> None:
 
 
 def test_samples_that_wait_say_how_long_and_how_often_overdue() -> None:
-    """Up to the newest record; the share of samples judged is told."""
+    """Waits are measured up to the newest record. The report also gives the share of samples judged."""
     report = of_log(log())
     newest = max(record.timestamp_ms for record in log())
     overdue = second.overdue_in(log())
@@ -167,7 +167,7 @@ def test_samples_that_wait_say_how_long_and_how_often_overdue() -> None:
 
 
 def test_a_job_counts_by_when_it_ended_and_the_end_is_not_in_the_period() -> None:
-    """From its own time on, not from the next millisecond; its finding counts whenever it came."""
+    """The period includes its start and excludes its end. A job's finding counts whenever it arrived."""
     world = audit_world()
     run(world, "d", "job.deploy")
     (at_ms,) = [draw.at_ms for draw in drawn_in(world.records())]
@@ -180,15 +180,15 @@ def test_a_job_counts_by_when_it_ended_and_the_end_is_not_in_the_period() -> Non
 
 
 def test_without_a_finding_nothing_is_known() -> None:
-    """No rate, and bounds from nothing to everything."""
+    """There is no rate, and the bounds are 0 and 1."""
     world = audit_world()
     run(world, "d", "job.deploy")
     error_rate = of_log(world.records()).whole
     assert (error_rate.rate, error_rate.low, error_rate.high) == (None, 0.0, 1.0)
 
 
-def test_none_found_is_a_bound() -> None:
-    """A rate of nothing has an upper bound above nothing, as long as not all was judged."""
+def test_zero_errors_still_give_an_upper_bound() -> None:
+    """The upper bound is above 0 as long as some jobs were not judged."""
     world = audit_world()
     for number in range(12):
         if run(world, f"j{number}", "job.x").drawn:
@@ -198,8 +198,8 @@ def test_none_found_is_a_bound() -> None:
     assert 0 < error_rate.high < 1
 
 
-def test_jobs_without_a_key_count_as_looked_at_for_certain() -> None:
-    """Epoch 0: probability 1, whatever else the event says; evidence counts them."""
+def test_jobs_without_an_epoch_key_count_with_probability_one() -> None:
+    """In epoch 0 the probability in the event is ignored. The evidence section counts these jobs."""
     world = World({**files(), "audit-policy.yaml": AUDIT})
     for job, choice in (("j", "wrong"), ("k", "correct")):
         run(world, job, "job.x")
@@ -212,8 +212,8 @@ def test_jobs_without_a_key_count_as_looked_at_for_certain() -> None:
     assert {"name": "all", **second.rate_of(second.jobs_of(spoilt, 0, 2**60))} == msgspec.to_builtins(report.whole)
 
 
-def test_where_no_policy_audits_any_more_the_last_draw_says_the_rate() -> None:
-    """Of everybody's jobs, whichever agent is asked about; there is no weight to write then."""
+def test_without_an_audit_policy_the_last_draw_gives_the_rate() -> None:
+    """The rates come from all agents' jobs, even in a report on one agent. No weights are suggested."""
     world = audit_world()
     run(world, "a", "job.x")
     run(world, "b", "job.deploy", agent="reader")
@@ -223,11 +223,11 @@ def test_where_no_policy_audits_any_more_the_last_draw_says_the_rate() -> None:
     assert (report.allocation.stratified, report.allocation.weights) == (False, None)
 
 
-# --- what nobody must overlook
+# --- warnings: break-glass and approvals by timeout
 
 
-def test_a_broken_glass_is_told_with_the_jobs_under_it_and_their_reviews() -> None:
-    """Who, over what, why, until when; which jobs it let run; what people said afterwards."""
+def test_a_break_glass_is_reported_with_its_jobs_and_their_reviews() -> None:
+    """The report gives signer, scope, reason, end time, the jobs that it let run, and their reviews."""
     (glass,) = of_log(log()).break_glass
     assert (glass.by, glass.scope, glass.reason, glass.counted) == ("person/rosa", "topic:job.ask.*", "fire", True)
     assert glass.at_ms is not None
@@ -236,8 +236,8 @@ def test_a_broken_glass_is_told_with_the_jobs_under_it_and_their_reviews() -> No
     assert [(job.job_id, job.review) for job in glass.jobs] == [("g1", "denied"), ("g2", "open")]
 
 
-def test_a_glass_under_which_nothing_ran_is_told_too() -> None:
-    """And is told of every time in which it stood open, and of no other."""
+def test_a_break_glass_without_jobs_is_reported_too() -> None:
+    """It is reported for exactly the periods that overlap the time in which it was active."""
     world = audit_world()
     send_command(world, "rosa", "break_glass", reason="drill", until_ms=world.log.clock_ms + 60_000)
     run(world, "j", "job.x")
@@ -251,8 +251,8 @@ def test_a_glass_under_which_nothing_ran_is_told_too() -> None:
     assert of_log(records, 0, glass.at_ms).break_glass == []
 
 
-def test_a_break_glass_that_nobody_obeyed_is_not_told() -> None:
-    """Who has not the role breaks nothing; evidence counts it as refused."""
+def test_a_refused_break_glass_is_not_reported() -> None:
+    """The signer lacks the role. The evidence section counts the command as refused."""
     world = audit_world()
     send_command(world, "ken", "break_glass", reason="me too", until_ms=world.log.clock_ms + 60_000)
     report = of_log(world.records())
@@ -260,8 +260,8 @@ def test_a_break_glass_that_nobody_obeyed_is_not_told() -> None:
     assert report.evidence.commands_refused == 1
 
 
-def test_a_decision_under_a_glass_that_was_never_accepted_is_told() -> None:
-    """It must not be overlooked that somebody let a job run by it."""
+def test_a_job_run_under_a_missing_or_forged_break_glass_is_reported() -> None:
+    """It must be visible that a job ran under a command that was never accepted."""
     world = audit_world()
     use_break_glass(world)
     without = [record for record in world.records() if record.topic != "control.commands"]
@@ -278,15 +278,15 @@ def test_a_decision_under_a_glass_that_was_never_accepted_is_told() -> None:
     assert forged.jobs_count == 2
 
 
-def test_glasses_are_told_whichever_agent_is_asked_about() -> None:
-    """Its jobs are that agent's."""
+def test_a_report_on_one_agent_lists_every_break_glass() -> None:
+    """Only that agent's jobs are listed under it."""
     (glass,) = of_log(log(), agent="reader").break_glass
     assert glass.jobs == []
 
 
 @pytest.mark.parametrize(("approvers", "by"), [((), "nobody"), (("policy:after-an-hour",), "policy:after-an-hour")])
-def test_an_approval_by_time_out_is_told(approvers: tuple[str, ...], by: str) -> None:
-    """Approved and no person's verdict; what a person approved is not."""
+def test_an_approval_by_timeout_is_reported(approvers: tuple[str, ...], by: str) -> None:
+    """A request approved without a person's verdict is listed. One that a person approved is not."""
     assert of_log(log()).timed_out_count == 0
     (timeout_approval,) = of_log(with_time_out(log(), approvers)).timed_out
     assert (timeout_approval.by, timeout_approval.kind) == (by, "intent")
@@ -319,8 +319,8 @@ def test_evidence_names_the_log_that_was_read() -> None:
     assert of_log(world.records()).evidence.policy_snapshot != active.name
 
 
-def test_evidence_says_of_each_epoch_whether_its_key_is_told() -> None:
-    """And how many jobs it drew."""
+def test_evidence_says_whether_each_epoch_key_is_revealed() -> None:
+    """It also gives the number of jobs drawn in each epoch."""
     world = audit_world()
     run(world, "j", "job.deploy")
     begin_epoch(world, 2)

@@ -1,4 +1,4 @@
-"""`confidence report`: stated confidence against outcome, equal to a second computation."""
+"""`confidence report`: stated confidence against outcome, compared with an independent computation."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def reported(records: Sequence[Record] | None = None, agent: str | None = None) 
 
 
 def get_label(job: second.Job) -> tuple[bool | None, Fraction]:
-    """Whether it was an error, None where nobody knows, and what an error counts."""
+    """Return whether the job was an error (None if unknown) and the weight of that error."""
     event, finding = job
     if event.outcome == "failed":
         return True, Fraction(1)
@@ -101,7 +101,7 @@ def plain(calibration: Calibration) -> dict[str, object]:
 
 
 def test_the_world_has_all_kinds_of_labels() -> None:
-    """Else what follows would hold nothing."""
+    """Otherwise the tests below would check nothing."""
     stated = [job for job in second.jobs_of(full_log(), *EVER) if job[0].confidence is not None]
     kinds = {(get_label(item)[0], item[0].outcome, item[1] is None, bool(item[0].approved_by)) for item in stated}
     assert {kind[0] for kind in kinds} == {True, False, None}
@@ -133,7 +133,7 @@ def test_a_report_of_one_agent_has_its_jobs_only() -> None:
 
 
 def test_a_job_that_failed_is_an_error_of_weight_one_whatever_a_sample_says() -> None:
-    """That it failed is known of every job that failed: it stands for no other."""
+    """All failures are observed, not sampled, so a failed job represents only itself."""
     world = audit_world()
     for number in range(40):
         drawn = run(world, f"j{number}", "job.x", confidence=0.9, succeeded=number > 2)
@@ -146,7 +146,7 @@ def test_a_job_that_failed_is_an_error_of_weight_one_whatever_a_sample_says() ->
 
 
 def test_what_is_not_labelled_counts_in_the_share_held_only() -> None:
-    """A job nobody looked at, nobody approved and that did not fail says nothing of the agent."""
+    """A job that was not audited, not approved and did not fail says nothing about the agent's calibration."""
     world = audit_world()
     for number in range(10):
         run(world, f"j{number}", "job.x", confidence=0.4)
@@ -156,7 +156,7 @@ def test_what_is_not_labelled_counts_in_the_share_held_only() -> None:
     assert {item.error_rate for item in calibration.bins} == {None}
 
 
-def test_the_edges_of_the_bins_belong_above() -> None:
+def test_a_bin_includes_its_lower_edge() -> None:
     """A confidence of 0.5 is not below 0.5; 1 is in the last bin."""
     world = audit_world()
     for number, confidence in enumerate((0.0, 0.5, 0.7, 0.9, 1.0)):
@@ -167,8 +167,8 @@ def test_the_edges_of_the_bins_belong_above() -> None:
     assert math.isclose(calibration.thresholds[0].held_share, 0.2)
 
 
-def test_twenty_labels_are_enough_to_tell() -> None:
-    """Fewer are said to be too few."""
+def test_twenty_labels_are_enough() -> None:
+    """Fewer set `too_few`."""
     world = audit_world()
     for number in range(20):
         run(world, f"j{number}", "job.ask.x", confidence=0.8)

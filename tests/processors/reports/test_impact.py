@@ -102,7 +102,7 @@ rules:
 
 
 def test_each_intent_is_judged_as_the_gate_itself_judges_under_that_bundle() -> None:
-    """Windows, retries and first times are those that a gate finds which observes the same traffic by the new rules."""
+    """Windows, retries and first-time facts match those of a gate that observes the same traffic with the new rules."""
     plain, observing = World(files(PASS)), World(files(TRAFFIC, bundle="mode: observe\n"))
     for world in (plain, observing):
         for number in range(48):
@@ -127,8 +127,8 @@ def test_each_intent_is_judged_as_the_gate_itself_judges_under_that_bundle() -> 
     assert len(rules) == 4
 
 
-def test_a_window_holds_one_large_thing_that_was_split() -> None:
-    """Five refunds of 25 passed; by a window over the day the fifth would have waited."""
+def test_a_window_catches_a_large_amount_that_was_split() -> None:
+    """Five refunds of 25 were allowed. With a 24-hour window, the fifth would have needed approval."""
     world = World(files(PASS))
     for number in range(5):
         refund(world, f"j{number}", 25)
@@ -139,8 +139,8 @@ def test_a_window_holds_one_large_thing_that_was_split() -> None:
     ]
 
 
-def test_what_lies_before_the_time_teaches_and_is_not_counted() -> None:
-    """A window knows of the morning, though only the afternoon is looked at."""
+def test_intents_before_the_start_time_fill_windows_but_are_not_counted() -> None:
+    """A window includes the morning's intents, although the report covers only the afternoon."""
     world = World(files(PASS))
     for number in range(4):
         refund(world, f"j{number}", 25)
@@ -152,7 +152,7 @@ def test_what_lies_before_the_time_teaches_and_is_not_counted() -> None:
 
 
 def test_a_job_counts_once_however_often_it_was_judged() -> None:
-    """A second judgement, after an approval or a lapse under another snapshot, is none of the report's."""
+    """The report ignores a second decision, made after an approval or a lapse under another snapshot."""
     world = World(files(ASK))
     for job in ("j1", "j2"):
         refund(world, job, 60)
@@ -168,8 +168,8 @@ def test_a_job_counts_once_however_often_it_was_judged() -> None:
     assert (report.intents, report.skipped, report.widened_count) == (3, {}, 2)
 
 
-def test_an_id_that_is_forgotten_may_come_again_as_another_job() -> None:
-    """Each time it is a job of its own, also when nobody wrote how the first ended: a denial is an end."""
+def test_a_job_id_reused_after_the_idempotency_window_is_another_job() -> None:
+    """A denial ends the first job, although no event closes it."""
     world = World(files(DENY))
     refund(world, "j1")
     world.log.advance(world.state().settings.idempotency_window_sec * 1000 + 1)
@@ -179,7 +179,7 @@ def test_an_id_that_is_forgotten_may_come_again_as_another_job() -> None:
 
 
 def test_a_job_that_a_pause_held_is_found() -> None:
-    """Its decision answers a timer; the intent is the one that was held."""
+    """Its decision is caused by a timer, so the report must look up the held intent."""
     world = World(files(PASS))
     world.command("pause", "agent:deployer")
     refund(world, "j1", 60)
@@ -190,7 +190,7 @@ def test_a_job_that_a_pause_held_is_found() -> None:
 
 
 def test_a_job_that_waited_for_room_counts_from_when_it_was_first_judged() -> None:
-    """What comes between the hold and the decision finds it in its window, as online."""
+    """As at the gate, intents between the hold and the decision find the job in their window."""
     world = World(files(ASK), open_requests_max=1)
     world.command("pause", "agent:deployer")
     refund(world, "j1", 10)
@@ -257,7 +257,7 @@ def test_each_decision_that_widens_is_listed() -> None:
 def test_a_constraint_that_is_gone_or_looser_widens(
     before: str, after: str, loosened: tuple[str, ...], tightened: int
 ) -> None:
-    """The decision's word alone says nothing."""
+    """The constraints are compared even when the decision is the same."""
     world = World(files(CAPPED % before))
     refund(world, "j1")
     report = impact(world, CAPPED % after)
@@ -280,7 +280,7 @@ def test_what_tightens_is_counted_by_rule_with_what_became_of_it() -> None:
     assert report.widened == []
 
 
-def test_of_the_newly_spared_it_says_what_people_had_said() -> None:
+def test_newly_spared_intents_are_counted_by_their_past_outcome() -> None:
     """A rule that people always denied is worth keeping."""
     world = World(files(ASK))
     for job in ("j1", "j2", "j3", "j4"):
@@ -294,7 +294,7 @@ def test_of_the_newly_spared_it_says_what_people_had_said() -> None:
 
 
 def test_agents_that_the_bundle_does_not_enrol_are_refused_and_payloads_that_do_not_fit_are_denied() -> None:
-    """The one is neither wider nor tighter, since the gate would not have judged it; the other is a denial."""
+    """A refusal neither widens nor tightens, since the gate would not have judged it. A schema mismatch is a denial."""
     world = World(files(PASS))
     refund(world, "j1")
     refund(world, "j2", agent="reader")
@@ -312,8 +312,8 @@ def test_agents_that_the_bundle_does_not_enrol_are_refused_and_payloads_that_do_
 # --- modes
 
 
-def test_an_observed_log_is_the_before_of_a_bundle_that_enforces() -> None:
-    """Turning the same rules to enforce changes nothing that was not seen before."""
+def test_an_observed_decision_is_the_baseline_for_an_enforcing_bundle() -> None:
+    """Switching the same rules from observe to enforce shows no change."""
     world = World(files(ASK, bundle="mode: observe\n"))
     refund(world, "j1")
     report = impact(world, ASK)
@@ -323,7 +323,7 @@ def test_an_observed_log_is_the_before_of_a_bundle_that_enforces() -> None:
 
 
 def test_a_bundle_that_stops_enforcing_widens_all_that_was_held() -> None:
-    """What it would hold is said, and what it lets through is listed."""
+    """The report counts what the bundle would hold and lists what it now allows."""
     world = World(files(ASK))
     refund(world, "j1")
     report = impact(world, ASK, bundle="mode: observe\n")
@@ -332,7 +332,7 @@ def test_a_bundle_that_stops_enforcing_widens_all_that_was_held() -> None:
 
 
 def test_two_observed_bundles_are_compared_by_what_they_would_do() -> None:
-    """Nothing acts in either, so what would act is all there is."""
+    """Neither enforces anything, so their observed decisions are compared."""
     world = World(files(ASK, bundle="mode: observe\n"))
     refund(world, "j1")
     assert impact(world, ASK, bundle="mode: observe\n").widened_count == 0
@@ -343,7 +343,7 @@ def test_two_observed_bundles_are_compared_by_what_they_would_do() -> None:
 
 
 def test_runs_under_break_glass_come_first() -> None:
-    """With who broke it, why, what the new policy says, and whether people have looked at it."""
+    """The report gives signer, reason, the new policy's decision, and the state of the review."""
     people = yaml.safe_load(policy_files()["reviewers.yaml"])
     people["people"][0]["roles"] = ["commander"]
     extra = {"reviewers": yaml.safe_dump(people), "bundle": "break_glass: { role: commander, max_sec: 3600 }\n"}
@@ -372,8 +372,8 @@ def test_runs_under_break_glass_come_first() -> None:
 # --- what is not known, and figures
 
 
-def test_what_cannot_be_known_is_skipped_and_said() -> None:
-    """An intent that is gone, or whose payload only others can open, is counted by its reason, never guessed."""
+def test_intents_that_cannot_be_read_are_skipped_and_counted() -> None:
+    """A deleted intent, or one that cannot be decrypted, is counted under its reason and never guessed."""
     world = World(files(PASS))
     for job in ("j1", "j2", "j3"):
         refund(world, job)
@@ -392,7 +392,7 @@ def test_what_cannot_be_known_is_skipped_and_said() -> None:
 
 
 def test_requests_an_hour_are_given_by_mean_and_busiest_hour() -> None:
-    """Over the span of the intents; the hour is one of the clock."""
+    """The mean covers the time span of the intents. The busiest hour is a clock hour."""
     world = World(files(PASS))
     world.log.advance(HOUR_MS - world.log.clock_ms % HOUR_MS)
     start_ms = world.log.clock_ms
@@ -408,7 +408,7 @@ def test_requests_an_hour_are_given_by_mean_and_busiest_hour() -> None:
 
 @pytest.mark.parametrize(("large", "place"), [(0, "below"), (1, "within"), (2, "within"), (3, "above")])
 def test_the_held_share_is_set_against_5_to_10_percent(large: int, place: str) -> None:
-    """Both ends are within."""
+    """Both 5 % and 10 % count as within."""
     world = World(files(PASS))
     for number in range(20):
         refund(world, f"j{number}", 200 if number < large else 1)
@@ -417,7 +417,7 @@ def test_the_held_share_is_set_against_5_to_10_percent(large: int, place: str) -
 
 
 def test_a_sealed_payload_is_judged_again_and_an_erased_one_counted_apart(tmp_path: Path) -> None:
-    """With the key store at hand sealed jobs count; without it none does; erased is not the same as not here."""
+    """Encrypted jobs are judged only with the key store. An erased key is counted separately from a missing one."""
 
     class Sealing(World):
         keys = StoreKeyring(KeyStore(tmp_path / "keystore.db", make=True), creates=True)

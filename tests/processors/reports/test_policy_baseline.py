@@ -1,4 +1,4 @@
-"""The pooled baseline: made from the log, carried by the bundle, asked for those who have learned nothing."""
+"""The pooled baseline: learned from the log, shipped in the bundle, and used for agents without a history."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def pay(world: World, job: str, agent: str, payload: dict[str, Any], topic: str 
     return world.last("job.decisions", Decision)
 
 
-def odd() -> dict[str, Any]:
+def unusual_payment() -> dict[str, Any]:
     """A payment of another size, shape and amount than any before."""
     return {"total_usd": 90_000, "to": "x", "note": "now" * 900, "lines": [1], "urgent": True}
 
@@ -83,10 +83,10 @@ def learned(world: World) -> LearnedBaseline:
 
 def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, learned: LearnedBaseline) -> None:
     """Its first strange intent is held, the score says that it is pooled, and verify recomputes it."""
-    assert score(pay(world, "before", "reader", odd())) == (0.0, "cold_start")
+    assert score(pay(world, "before", "reader", unusual_payment())) == (0.0, "cold_start")
     world.activate(files(**{"baseline.json": rfc8785.dumps(learned.document).decode()}))
     usual = pay(world, "usual", "other", {"total_usd": 22, "to": "t1"})
-    strange = pay(world, "strange", "reader", odd())
+    strange = pay(world, "strange", "reader", unusual_payment())
     assert (usual.decision, score(usual)[1]) == ("ALLOW", "pooled")
     assert (strange.decision, score(strange)[1]) == ("REQUIRE_APPROVAL", "pooled")
     assert world.verified().faults == []
@@ -100,18 +100,18 @@ def test_one_log_gives_one_baseline(world: World, learned: LearnedBaseline) -> N
 
 
 def test_a_topic_with_too_few_results_is_left_out_and_named(learned: LearnedBaseline) -> None:
-    """Fewer than 300 events would never be asked."""
+    """A sketch with fewer than 300 events would never be used."""
     assert learned.topics == {"job.pay": COLD_START_EVENTS}
     assert learned.too_few == {"job.seldom": 1}
 
 
 def test_what_ended_before_the_time_is_not_learned(world: World) -> None:
-    """A baseline of last week knows nothing of last year."""
+    """Only jobs that ended after the start time are learned."""
     assert learn_baseline(world.records(), CODEC, world.log.clock_ms + 1).too_few == {}
 
 
 def test_a_result_that_was_not_clean_is_not_learned() -> None:
-    """What review kept back, and what has no result, says nothing of what is usual."""
+    """Quarantined and unfinished jobs are no evidence of what is normal."""
     world = learn(3)
     pay(world, "unfinished", "deployer", {})
 
@@ -126,7 +126,7 @@ def test_a_result_that_was_not_clean_is_not_learned() -> None:
 
 
 def test_jobs_whose_decision_holds_no_features_are_counted() -> None:
-    """Nothing asked for the score then, so nothing is known of them."""
+    """No rule used the anomaly score at the time, so no features were recorded."""
     world = World({**files(), "layer.yaml": 'rules: [{ match: { topics: ["*"] }, decision: allow }]\n'})
     pay(world, "j1", "deployer", {})
     (grant,) = world.grants("j1")
@@ -137,9 +137,9 @@ def test_jobs_whose_decision_holds_no_features_are_counted() -> None:
 
 
 def test_impact_knows_the_anomaly_score_that_the_gate_would_have_had(world: World) -> None:
-    """Replaying the log teaches the same sketch: the own score of a strange payment is the one that was recorded."""
+    """Replaying the log builds the same sketch, so an unusual payment gets the score that was recorded."""
     before_ms = world.log.clock_ms
-    decision = pay(world, "own", "deployer", odd())
+    decision = pay(world, "own", "deployer", unusual_payment())
     assert (decision.decision, score(decision)[1]) == ("REQUIRE_APPROVAL", "own")
     report = compute_log_impact(world.records(), CODEC, compile_bundle(parse_bundle(files())), before_ms)
     assert (report.widened, report.tightened_count) == ([], 0)
@@ -147,7 +147,7 @@ def test_impact_knows_the_anomaly_score_that_the_gate_would_have_had(world: Worl
 
 
 def test_a_damaged_baseline_is_a_fault_with_its_place(learned: LearnedBaseline) -> None:
-    """Whoever edits a sketch, or brings one of another format, is told where, before it is published."""
+    """An edited sketch or an unknown format is reported with line and column before the bundle is published."""
     document = json.loads(rfc8785.dumps(learned.document))
     document["topics"]["job.pay"]["n"] += 1
     document["topics"]["other"] = {"n": 1, "sketch": "AAAA"}
@@ -165,7 +165,7 @@ def test_a_damaged_baseline_is_a_fault_with_its_place(learned: LearnedBaseline) 
 def test_the_command_writes_canonical_bytes(
     world: World, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Twice the same file from one copy of the log, under the name that a bundle reads."""
+    """The same log gives the same file twice. The file must have the name that a bundle reads."""
     monkeypatch.chdir(tmp_path)
     write_copy(tmp_path / "log", "default", 3, {}, world.records())
     wanted = learn_baseline(world.records(), CODEC)

@@ -1,4 +1,4 @@
-"""The doctor's figures: what a log says of people's work, and whether a bundle's people can keep its targets."""
+"""The staffing report of `doctor`: the workload in a log, and whether a bundle's reviewers can meet its targets."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ def decision(number: int, word: Any, rule: str = "prod", **overrides: Any) -> De
 # --- what the log says
 
 
-def test_a_decision_takes_from_the_last_one_on_not_from_a_claim_long_ago() -> None:
-    """Ten requests claimed at once and decided one after the other, each in two minutes; a lunch break is none."""
+def test_handling_time_counts_from_the_previous_decision_not_from_an_old_claim() -> None:
+    """Ten requests are claimed at once and decided two minutes apart. A lunch break is not counted."""
     journal = DeskJournal()
     for number in range(10):
         journal.open(f"r{number}", "ops" if number < 9 else "finance")
@@ -66,8 +66,8 @@ def test_a_decision_takes_from_the_last_one_on_not_from_a_claim_long_ago() -> No
     assert (work.queues["ops"].decisions, work.queues["finance"].handling_sec) == (8, None)  # one is too few to say
 
 
-def test_the_time_on_the_screen_is_better_known_than_that_of_a_claim() -> None:
-    """All looks of the person who decided, also one that ended after the decision."""
+def test_time_on_screen_is_preferred_to_time_since_the_claim() -> None:
+    """All views by the deciding reviewer count, including one that ended after the decision."""
     journal = DeskJournal()
     for number in range(5):
         journal.open(f"r{number}")
@@ -80,8 +80,8 @@ def test_the_time_on_the_screen_is_better_known_than_that_of_a_claim() -> None:
     assert measured(journal.events).handling_sec == 30
 
 
-def test_requests_an_hour_are_those_of_the_hours_that_have_any() -> None:
-    """Nights do not make days look quiet; what came before the time that is asked for is left out."""
+def test_requests_per_hour_count_only_hours_with_requests() -> None:
+    """Idle nights do not lower the rate. Requests before the start time are left out."""
     journal = DeskJournal()
     journal.open("old")
     journal.advance(24 * 3_600)
@@ -93,7 +93,7 @@ def test_requests_an_hour_are_those_of_the_hours_that_have_any() -> None:
 
 
 def test_rules_that_people_always_approve_are_known() -> None:
-    """Of twenty decisions at least; a rule that lets silence pass is nobody's approval; a job counts once."""
+    """This needs at least twenty decisions. An approval by timeout does not count, and a job counts once."""
     journal = DeskJournal()
     events: list[Event] = [decision(number, "ALLOW", "reads") for number in range(50)]
     for number in range(50, 100):
@@ -131,10 +131,13 @@ def team(size: int, **overrides: Any) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize(("size", "expected"), [(3, False), (4, True)])
 def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
-    """Forty an hour at four minutes each: three are too few, and it is said what would do."""
+    """At forty requests an hour and four minutes each, three reviewers are too few.
+
+    The report says what would suffice.
+    """
     everybody = {"q": {"members": [f"p{number}" for number in range(size)]}}
     queue_staff = queue_of(report(team(size), everybody, Assumptions(40, 240)))
-    assert (queue_staff.holds, queue_staff.at_work, queue_staff.busy_elsewhere) == (expected, size, 0)
+    assert (queue_staff.meets_targets, queue_staff.at_work, queue_staff.busy_elsewhere) == (expected, size, 0)
     if expected:
         assert (queue_staff.people_needed, queue_staff.handling_sec_max) == (None, None)
     else:
@@ -143,7 +146,7 @@ def test_a_queue_holds_with_enough_people(size: int, expected: bool) -> None:
 
 
 def test_people_of_two_queues_have_the_work_of_both() -> None:
-    """As if it were one queue, where it is the same people; one of two people has half of what comes to both."""
+    """Two queues with the same reviewers act as one. A reviewer who shares a second queue takes half of its work."""
     both = {"q": {"members": ["p0", "p1"]}, "other": {"members": ["p0", "p1"]}}
     shared = queue_of(report(team(2), both, Assumptions(10, 240)))
     alone = queue_of(report(team(2), {"q": {"members": ["p0", "p1"]}}, Assumptions(20, 240)))
@@ -154,8 +157,8 @@ def test_people_of_two_queues_have_the_work_of_both() -> None:
     assert half.per_hour_max == pytest.approx(single.per_hour_max - 2.5)
 
 
-def test_a_queue_above_others_only_gets_what_goes_up() -> None:
-    """Unless the contract sends it work; in a log, what did not come is nothing, and takes nobody's time."""
+def test_an_escalation_queue_gets_no_direct_requests() -> None:
+    """The exception is a queue that the contract routes to. A queue without requests in the log has no load."""
     people = [person(name) for name in ("ole", "oda", "fin", "fay")]
     for routed, per_hour in ((frozenset[str](), 0), (frozenset({"leads"}), 5)):
         staff_report = report(people, QUEUES, Assumptions(5, 60, routed))
@@ -173,20 +176,20 @@ def test_the_articles_contract_asks_for_45_seconds_a_decision() -> None:
     alone = {"q": {"members": ["p0"]}}
     staff_report = report(team(1), alone, Assumptions())
     assert staff_report.limit == ClaimLimitCheck(40, 1_800, 45, 240, "assumed", False, 7)
-    assert not staff_report.holds
-    assert report(team(1), alone, Assumptions(), max_open_requests_per_reviewer=7).holds
-    assert report(team(1), alone, Assumptions(handling_sec=45)).holds
+    assert not staff_report.meets_targets
+    assert report(team(1), alone, Assumptions(), max_open_requests_per_reviewer=7).meets_targets
+    assert report(team(1), alone, Assumptions(handling_sec=45)).meets_targets
 
 
-def test_without_requests_an_hour_it_says_how_many_would_do() -> None:
-    """Nothing is said of waits, and nothing fails for want of a measurement."""
+def test_without_a_request_rate_the_report_gives_the_maximum() -> None:
+    """No waits are estimated, and the missing measurement is not a failure."""
     queue_staff = queue_of(report(team(4), {"q": {"members": ["p0", "p1", "p2", "p3"]}}, Assumptions()))
-    assert (queue_staff.per_hour, queue_staff.holds, queue_staff.p95_wait_sec) == (None, None, None)
+    assert (queue_staff.per_hour, queue_staff.meets_targets, queue_staff.p95_wait_sec) == (None, None, None)
     assert 40 < queue_staff.per_hour_max < 60
 
 
 def test_hours_that_nobody_serves_are_named() -> None:
-    """Two shifts with a gap at lunch and an empty weekend; more than one in twenty came then, and waits."""
+    """Two shifts leave lunch and the weekend unserved. More than one request in twenty arrives then and must wait."""
     people = [
         person("early", hours={"from": "00:00", "until": "12:00"}),
         person("late", hours={"from": "13:00", "until": "00:00"}),
@@ -200,7 +203,12 @@ def test_hours_that_nobody_serves_are_named() -> None:
     assert queue_staff.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]
     assert queue_staff.unserved[-1] == "sat 00:00 to mon 00:00"
     assert queue_staff.unserved_hours == 5 + 48
-    assert (queue_staff.came_unserved, queue_staff.holds, queue_staff.empty_too_often, whole.holds) == (
+    assert (
+        queue_staff.unserved_arrivals,
+        queue_staff.meets_targets,
+        queue_staff.is_unserved_too_often,
+        whole.meets_targets,
+    ) == (
         1,
         True,
         True,
@@ -209,8 +217,8 @@ def test_hours_that_nobody_serves_are_named() -> None:
 
 
 def test_unknown_zones_and_queues_without_a_way_up_are_named() -> None:
-    """The top of a ladder has none and needs none."""
+    """The top queue of an escalation chain needs no escalation target."""
     people = [person("ole", hours={"zone": "Europe/Oslu", "from": "09:00", "until": "17:00"}), person("fin")]
     staff_report = report(people, {**QUEUES, "alone": {"members": ["ole"]}}, Assumptions())
     assert staff_report.unknown_zones == {"ole": "Europe/Oslu"}
-    assert [queue.queue for queue in staff_report.queues if queue.no_way_up] == ["alone", "finance"]
+    assert [queue.queue for queue in staff_report.queues if queue.lacks_escalation] == ["alone", "finance"]

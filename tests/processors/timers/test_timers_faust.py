@@ -1,4 +1,4 @@
-"""Faust as we run it: its settings, its partitioner, and that it knows nothing of exactly once."""
+"""How we configure Faust: its settings, its partitioner, and no exactly-once mode."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ JAVA_VECTORS = {b"21": -973932308, b"foobar": -790332482, b"a-little-bit-long-st
 
 
 def test_the_partitioner_is_javas() -> None:
-    """Java's own vectors, and what aiokafka makes of keys of every length and byte."""
+    """It matches Java's test vectors, and aiokafka for random keys."""
     for key, signed in JAVA_VECTORS.items():
         assert partitioner.murmur2(key) == signed & 0xFFFFFFFF
     rng = random.Random(1)
@@ -37,7 +37,7 @@ def test_the_partitioner_is_javas() -> None:
 
 
 def test_a_record_without_a_key_is_refused() -> None:
-    """It would go to a partition by chance."""
+    """It would go to a random partition."""
     with pytest.raises(InvariantBroken):
         murmur2_partitioner(None, [0, 1, 2], [0, 1, 2])
 
@@ -51,7 +51,7 @@ def app(tmp_path: Path) -> faust.App:
 
 
 def test_it_is_never_exactly_once(app: faust.App) -> None:
-    """Faust's own transactions lose and double records; at least once with our order of work does not."""
+    """Faust's own transactions lose and duplicate records. At-least-once with our order of writes does not."""
     assert not app.in_transaction
 
 
@@ -63,25 +63,25 @@ def test_it_is_a_static_member_of_the_group_in_the_access_lists(app: faust.App) 
 
 
 def test_it_makes_no_topics_and_opens_no_port(app: faust.App) -> None:
-    """It has no right to create, and a web server nobody asked for is an open api."""
+    """It may not create topics, and an unwanted web server would be an open endpoint."""
     assert not app.conf.topic_allow_declare
     assert app.conf.topic_disable_leader
     assert not app.conf.web_enabled
 
 
 def test_every_server_of_the_list_is_known(app: faust.App) -> None:
-    """A second server is there for when the first is not."""
+    """The second server is the fallback for the first."""
     assert [f"{url.host}:{url.port}" for url in app.conf.broker] == ["broker-1:9092", "broker-2:9093"]
 
 
 def test_the_changelogs_name_is_the_one_given(app: faust.App) -> None:
-    """It is made and guarded beforehand, so Faust must not invent another."""
+    """The topic and its ACLs are created beforehand, so Faust must use that name."""
     table = add_changelog_table(app, "timers", "acme.timers-changelog")
     assert table.changelog_topic_name == "acme.timers-changelog"
     assert app.tables.changelog_topics == {"acme.timers-changelog"}
 
 
 def test_the_state_folder_is_private(app: faust.App, tmp_path: Path) -> None:
-    """Nobody else reads what lies there."""
+    """Only the owner can read it."""
     assert Path(app.conf.datadir) == tmp_path / "state"
     assert (tmp_path / "state").stat().st_mode & 0o077 == 0

@@ -75,7 +75,7 @@ class TimerProcess:
         self.url = ""
 
     def health(self) -> dict[str, Any]:
-        """What it says of itself; the first call waits for its start."""
+        """Return its health report. The first call waits until the process has started."""
         assert self._child.stdout is not None
         self.url = self.url or self._child.stdout.readline().decode().strip()
         try:
@@ -90,16 +90,16 @@ class TimerProcess:
         self._child.wait(WAIT_SEC_MAX)
 
     def terminate(self) -> int:
-        """As an orderly stop does; the exit code."""
+        """Send SIGTERM and return the exit code."""
         self._child.terminate()
         return self._child.wait(WAIT_SEC_MAX)
 
     def wait(self) -> int:
-        """Until it ends by itself; the exit code."""
+        """Wait until the process exits and return the exit code."""
         return self._child.wait(WAIT_SEC_MAX)
 
     def close(self) -> None:
-        """Leave nothing behind."""
+        """Kill the process if it is still running, and close its pipe."""
         if self._child.poll() is None:
             self.kill()
         if self._child.stdout is not None:
@@ -142,7 +142,7 @@ class Desk:
         return found
 
     def read_until(self, count: int) -> list[Message]:
-        """At least so many firings; fails after a minute."""
+        """Read at least ``count`` firings. Fail after a minute."""
         until: list[Message] = []
         deadline = time.monotonic() + WAIT_SEC_MAX
         while len(until) < count:
@@ -151,7 +151,7 @@ class Desk:
         return until
 
     def await_commits(self, lag_max: int, wait_sec: float = WAIT_SEC_MAX) -> None:
-        """Until the service has committed all but so many records of `timer.requests`; fails after ``wait_sec``."""
+        """Wait until the service's lag on `timer.requests` is at most ``lag_max``. Fail after ``wait_sec``."""
         until(lambda: self.lag() <= lag_max, lambda: f"{self.lag()} records are behind the commits", wait_sec)
 
     def forget_commits(self) -> None:
@@ -213,7 +213,7 @@ def event_of(message: Message) -> TimerFired:
 
 
 def late_ms(message: Message) -> int:
-    """From when it is due to when it is in the log."""
+    """Return the time from the due time to the firing's append time."""
     return int(message.timestamp()[1]) - event_of(message).fire_at_ms
 
 
@@ -222,7 +222,7 @@ def content_of(message: Message) -> tuple[Any, ...]:
 
 
 def check_firings(messages: list[Message], wanted: dict[str, int]) -> int:
-    """All wanted firings are there, none is early or unwanted, repeats are the same bytes; how many repeats."""
+    """Check that exactly the wanted firings came, none early, and duplicates are identical. Return their number."""
     seen: dict[str, tuple[Any, ...]] = {}
     for message in messages:
         event = event_of(message)
@@ -253,7 +253,7 @@ def ask_for(desk: Desk, count: int, from_ms: int, span_ms: int) -> dict[str, int
 
 @pytest.mark.campaign
 def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """500 timers, two productive `kill -9`: each fires at or after its time, and repeats are the same bytes."""
+    """500 timers and two `kill -9` while firing: each fires at or after its time, and duplicates are identical."""
     wanted = ask_for(desk, 500, now_ms() + 3_000, 5_000)
     assert len(wanted) > 400
     actual: list[Message] = []
@@ -266,7 +266,7 @@ def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: P
         while len({event_of(message).timer_id for message in actual}) < len(wanted):
             actual += desk.read_until(1)
         assert process.health()["refused_total"] == 0
-        desk.await_commits(settings.partitions)  # the holes that transactions leave do not hold them up
+        desk.await_commits(settings.partitions)  # offset gaps from transactions do not block commits
         assert process.health()["open_timers"] == 0
         assert process.terminate() == 0
     repeats = check_firings(actual + desk.read(), wanted)
@@ -285,7 +285,7 @@ def test_a_firing_comes_once_and_not_early(settings: Settings, desk: Desk, tmp_p
 
 
 def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """Only committed requests count, and a hole right behind the first record does not stop the commits."""
+    """Only committed requests count, and an offset gap right after the first record does not block commits."""
     key, partition = b"key", choose_partition(b"key", settings.partitions)
     desk.ask([(key, "a", now_ms())])
     desk.ask([(key, "aborted", now_ms())] * 3, abort=True)
@@ -297,7 +297,7 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
     assert {message.partition() for message in until} == {partition}
 
 
-def test_a_recovery_passes_over_no_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
+def test_a_recovery_skips_no_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """A timer service that died before its first commit reads every request again; Faust alone throws some away."""
     timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(90)]
     desk.ask(timers)
@@ -312,7 +312,7 @@ def test_a_recovery_passes_over_no_request(settings: Settings, desk: Desk, tmp_p
 
 
 def test_commits_keep_up_with_small_transactions(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """A hundred transactions of one record leave a hundred holes; Faust alone commits over one a second."""
+    """A hundred one-record transactions leave a hundred offset gaps. Plain Faust commits past one gap a second."""
     for number in range(100):
         desk.ask([(b"key", f"timer-{number}", now_ms())])
     with running_timers(settings, tmp_path):
@@ -320,8 +320,8 @@ def test_commits_keep_up_with_small_transactions(settings: Settings, desk: Desk,
         desk.await_commits(1, wait_sec=30)
 
 
-def test_a_firing_stands_under_the_very_key_of_its_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """Byte for byte, also when the key is no text, and on the partition where its owner's state is."""
+def test_a_firing_has_the_key_of_its_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
+    """The key is the same bytes, even if it is not text, so the firing goes to its owner's partition."""
     keys = [b"agent-1", "Größe".encode(), b"\xff\x00raw", b"a" * 200]
     desk.ask([(key, f"timer-{number}", now_ms()) for number, key in enumerate(keys)])
     with running_timers(settings, tmp_path):
@@ -334,7 +334,9 @@ def test_a_firing_stands_under_the_very_key_of_its_request(settings: Settings, d
         assert headers["ce_id"].startswith(b"timers/desk/")
 
 
-def test_a_watch_that_may_not_store_ends_and_says_why(settings: Settings, desk: Desk, tmp_path: Path) -> None:
+def test_a_service_that_cannot_write_its_changelog_exits_with_an_error(
+    settings: Settings, desk: Desk, tmp_path: Path
+) -> None:
     """Faust alone would warn and go on, and forget every timer at the next restart."""
     changelog = to_kafka_name(settings.tenant, TIMERS_CHANGELOG)
     right = AclBindingFilter(
@@ -359,7 +361,7 @@ def test_a_watch_that_may_not_store_ends_and_says_why(settings: Settings, desk: 
 
 
 def test_a_refused_login_ends_the_process(settings: Settings, tmp_path: Path) -> None:
-    """A wrong password is said at once, without the password."""
+    """A wrong password is reported at once, and the error does not contain it."""
     logins = tmp_path / "logins.json"
     logins.write_text(json.dumps({resolve_login(settings, "timers"): "not the password"}))
     logins.chmod(0o600)
@@ -372,7 +374,7 @@ def test_a_refused_login_ends_the_process(settings: Settings, tmp_path: Path) ->
 
 @pytest.mark.campaign
 def test_ten_thousand_open_timers_delay_none(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """With ten thousand open, half of the firings come as quickly as when forty are."""
+    """With ten thousand open timers, the median delay is at most three times that with forty."""
     with running_timers(settings, tmp_path) as process:
         few = ask_for(desk, 10, now_ms() + 1_000, 1_000)
         alone = desk.read_until(len(few))

@@ -1,4 +1,4 @@
-"""The pure half of the service: requests folded to due firings, and what survives a crash between any two writes."""
+"""The timer service's pure logic: from requests to due firings, and what survives a crash between two writes."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_due_timers_come_earliest_first_and_bounded() -> None:
 
 @pytest.mark.parametrize("second_ms", [500, 2_000])
 def test_the_same_timer_again_replaces_the_earlier(second_ms: int) -> None:
-    """Earlier or later: only the younger request fires."""
+    """Only the newer request fires, whether it is due earlier or later."""
     book = TimerSchedule(0)
     book.fold(request(0, 1_000))
     book.fold(request(1, second_ms))
@@ -86,7 +86,7 @@ def test_a_request_read_again_changes_nothing() -> None:
 
 
 def test_a_fired_timer_read_again_after_a_restart_does_not_fire_again() -> None:
-    """The mark is stored before the deletion, so an old request is known to be old even when its entry is gone."""
+    """The offset is stored before the entry is deleted, so an old request is recognized even without its entry."""
     entries: dict[bytes, bytes] = {}
     book = TimerSchedule(0)
     store(entries, book.fold(request(7, 1_000)))
@@ -97,8 +97,8 @@ def test_a_fired_timer_read_again_after_a_restart_does_not_fire_again() -> None:
     assert again.pop_due(5_000) == []
 
 
-def test_no_crash_while_settling_makes_a_fired_timer_new() -> None:
-    """After any number of the writes of a settlement a request read again is open already, or known to be old."""
+def test_no_crash_while_completing_makes_a_fired_timer_new() -> None:
+    """After any prefix of the writes of `complete`, a reread request is either still open or known to be old."""
     for done in range(4):
         entries: dict[bytes, bytes] = {}
         book = TimerSchedule(0)
@@ -113,7 +113,7 @@ def test_no_crash_while_settling_makes_a_fired_timer_new() -> None:
 
 
 def test_a_firing_replaced_meanwhile_leaves_the_younger_open() -> None:
-    """Settling a firing closes the request it came from, never a younger one of the same timer."""
+    """Completing a firing closes its own request, never a newer one for the same timer."""
     book = TimerSchedule(0)
     book.fold(request(0, 1_000))
     fired = book.pop_due(1_000)
@@ -123,7 +123,7 @@ def test_a_firing_replaced_meanwhile_leaves_the_younger_open() -> None:
 
 
 def test_an_early_firing_comes_again() -> None:
-    """What the broker appended before its time stays open and is handed out once more."""
+    """A firing that the broker appended before its due time stays open and is returned again."""
     book = TimerSchedule(0)
     book.fold(request(0, 1_000))
     (timer,) = book.pop_due(1_000)
@@ -133,7 +133,7 @@ def test_an_early_firing_comes_again() -> None:
 
 
 def test_the_heap_is_bounded_by_the_open_timers() -> None:
-    """Ten thousand renewals of one timer leave no ten thousand places behind."""
+    """Ten thousand renewals of one timer do not leave ten thousand heap entries."""
     book = TimerSchedule(0)
     for offset in range(10_000):
         book.fold(request(offset, 1_000 + offset))
@@ -142,13 +142,13 @@ def test_the_heap_is_bounded_by_the_open_timers() -> None:
 
 
 def test_another_partitions_request_is_refused() -> None:
-    """A book never mixes partitions."""
+    """A schedule never mixes partitions."""
     with pytest.raises(InvariantBroken):
         TimerSchedule(3).fold(request(0, 1_000))
 
 
 def test_a_foreign_entry_is_named() -> None:
-    """A stored timer under a key that is not its own ends the process instead of being guessed at."""
+    """A timer stored under the wrong key ends the process."""
     timer = msgspec.msgpack.encode(request(0, 1_000))
     with pytest.raises(InvariantBroken, match="belongs to another key"):
         TimerSchedule(0).restore({b"something else": timer})

@@ -1,4 +1,4 @@
-"""What an adversarial review found that verify did not notice, each as the rule that holds now."""
+"""Regression tests for tampering that `verify` missed in an adversarial review."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def test_verify_finds_a_record_on_a_foreign_partition(world: World, topic: str) 
     assert not world.verified(moved).clean
 
 
-def test_verify_finds_a_judgement_under_a_control_that_was_long_past(world: World) -> None:
-    """A gate that goes on for hours as if nobody had paused it is found out."""
+def test_verify_finds_a_decision_under_an_outdated_control_offset(world: World) -> None:
+    """A gate that ignores a pause for hours is reported."""
     world.command("pause", "everything")
     world.log.advance(5 * 3_600_000)
     stale = world.state()
@@ -65,7 +65,7 @@ def test_verify_finds_a_judgement_under_a_control_that_was_long_past(world: Worl
 
 
 def test_verify_finds_an_input_that_was_passed_over_for_hours(world: World) -> None:
-    """One partition that nobody judges while others are judged is no queue any more."""
+    """A partition that is not processed for hours while others are is a fault, not a backlog."""
     agents = {choose_partition(name.encode(), 3): name for name in ("deployer", "reader", "other")}
     assert len(agents) > 1
     first, second = list(agents.values())[:2]

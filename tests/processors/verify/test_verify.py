@@ -126,7 +126,7 @@ def with_one(world: World, changed: Record) -> VerifyReport:
 
 
 def test_the_untouched_log_is_clean(world: World) -> None:
-    """Everything is recomputed, and how many of each is said."""
+    """Everything is recomputed, and the report counts each event class."""
     report = world.verified()
     assert report.clean, report.faults
     assert {"Decision", "Granted", "Grant", "Resolution", "Result", "Closed", "Held", "Repeated", "Refused"} <= set(
@@ -172,7 +172,7 @@ def test_a_missing_record_is_found(world: World, topic: str) -> None:
 
 @pytest.mark.parametrize("topic", ["job.grants.default", "approval.resolutions", "approval.requests"])
 def test_a_foreign_record_is_found(world: World, topic: str) -> None:
-    """A second copy of a true grant is a grant that nobody wrote."""
+    """A duplicate of a real grant is a record that no step wrote."""
     record = world.log.records(topic)[0]
     copy = msgspec.structs.replace(record, offset=1000)
     report = world.verified([*world.records(), copy])
@@ -180,7 +180,7 @@ def test_a_foreign_record_is_found(world: World, topic: str) -> None:
 
 
 def test_where_others_write_too_only_what_is_missing_is_found(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a topic that agents share with a step a record more may be theirs; what the step wrote must still be there."""
+    """On a topic that agents share with a step, an extra record may be theirs. The step's records must still exist."""
     kept = tuple(name for name in verify.WRITTEN_BY_STEPS if name != "approval.requests")
     monkeypatch.setattr(verify, "WRITTEN_BY_STEPS", kept)
     records, one = world.records(), world.log.records("approval.requests")[-1]
@@ -191,7 +191,7 @@ def test_where_others_write_too_only_what_is_missing_is_found(world: World, monk
 
 
 def test_a_firing_that_nobody_asked_for_is_found(world: World) -> None:
-    """Time is told by the service and only on request; the same firing a second time means nothing and is no fault."""
+    """Every firing needs a timer request. A duplicate firing is harmless and no fault."""
     records = world.records()
     asked = next(record for record in records if record.topic.startswith("timer.fired."))
     event = CODEC.decode(asked.value)
@@ -204,7 +204,7 @@ def test_a_firing_that_nobody_asked_for_is_found(world: World) -> None:
 
 
 def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) -> None:
-    """A refusal stands in the gate's journal, or the record is named; a false refusal is named as well."""
+    """The record is reported unless the gate's journal has a refusal. A wrong refusal is reported too."""
     records = world.records()
     real = world.log.records("policy.snapshots")[0]
     forged = msgspec.structs.replace(real, offset=1000, headers=())
@@ -233,7 +233,7 @@ DAY_MS: Final = 24 * 3_600_000
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results", "approval.events"])
 @pytest.mark.parametrize("moved_ms", [-DAY_MS, DAY_MS])
 def test_a_moved_append_time_is_found(world: World, topic: str, moved_ms: int) -> None:
-    """Every "when" of the audit store is an append time: nothing goes back by hours, or stands before its own time."""
+    """The audit store relies on append times. None may go back by hours or precede its event's own time."""
     records = [
         record for record in world.log.records(topic) if record.partition == world.log.records(topic)[0].partition
     ]
@@ -244,7 +244,7 @@ def test_a_moved_append_time_is_found(world: World, topic: str, moved_ms: int) -
 
 @pytest.mark.parametrize("topic", ["job.grants.default", "approval.requests", "approval.resolutions"])
 def test_what_a_step_wrote_was_appended_with_its_journal(world: World, topic: str) -> None:
-    """A grant moved by a day is named, wherever it stands."""
+    """A record whose append time is moved by a day is reported, at any position."""
     for record in world.log.records(topic):
         for moved_ms in (-DAY_MS, DAY_MS):
             changed = msgspec.structs.replace(record, timestamp_ms=record.timestamp_ms + moved_ms)
@@ -254,7 +254,7 @@ def test_what_a_step_wrote_was_appended_with_its_journal(world: World, topic: st
 
 @pytest.mark.parametrize("field", ["pool", "granted_seq", "plan_hash"])
 def test_a_start_says_what_its_grant_says(world: World, field: str) -> None:
-    """What no journal repeats of a start is held against the grant that it names."""
+    """The fields of a start that no journal repeats are compared with its grant."""
     for record in world.log.records("job.starts"):
         if not isinstance(CODEC.decode(record.value), Started):
             continue

@@ -1,4 +1,4 @@
-"""From a checkpoint `verify` costs what is new, and says what it would say of the whole log."""
+"""From a checkpoint, `verify` processes only new records and gives the same result as for the whole log."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ JOURNALS = tuple(processor.journal_topic for processor in PROCESSORS)
 
 
 def play_scenario(world: World) -> Iterator[None]:
-    """A day in steps; at each of them somebody may look."""
+    """Play a scenario, and yield after each step so that the caller can inspect the log."""
     for number in range(4):
         read, deploy = f"read-{number}", f"deploy-{number}"
         yield None
@@ -64,7 +64,7 @@ def verifier(starts: Ends) -> Verifier:
 
 
 def cut(moments: list[Ends], at: int) -> Ends:
-    """How far a reader gets that asks for what steps wrote first, then for the journals, then for the inputs."""
+    """Return the end offsets seen by a reader that fetches the steps' outputs, then the journals, then the inputs."""
     first, second, third = (moments[min(at + later, len(moments) - 1)] for later in range(3))
     return {
         position: (
@@ -74,7 +74,7 @@ def cut(moments: list[Ends], at: int) -> Ends:
     }
 
 
-def gone_on(
+def verify_from_checkpoint(
     records: list[Record], ends: Ends, since: Checkpoint | None, starts: Ends | None = None
 ) -> tuple[VerifyReport, Checkpoint]:
     """Verify what is new, as the command line reads it; the checkpoint goes through a file."""
@@ -91,19 +91,21 @@ def gone_on(
 
 
 @pytest.mark.parametrize("stride", [1, 3, 7])
-def test_in_parts_it_says_what_it_says_of_the_whole(recorded_log: tuple[list[Record], list[Ends]], stride: int) -> None:
+def test_verifying_in_parts_gives_the_same_result_as_the_whole(
+    recorded_log: tuple[list[Record], list[Ends]], stride: int
+) -> None:
     """However the log is cut while it grows: each part is clean, each event recomputed once, the state the same."""
     records, moments = recorded_log
     since: Checkpoint | None = None
     recomputed: dict[str, int] = {}
     carried: set[str] = set()
     for at in [*range(0, len(moments), stride), len(moments) - 1]:
-        report, since = gone_on(records, cut(moments, at), since)
+        report, since = verify_from_checkpoint(records, cut(moments, at), since)
         assert report.clean, (at, report.faults)
         carried |= {name for name in ("events_ahead", "pending_records", "timers") if getattr(since, name)}
         for name, count in report.recomputed.items():
             recomputed[name] = recomputed.get(name, 0) + count
-    whole, checkpoint = gone_on(records, moments[-1], None)
+    whole, checkpoint = verify_from_checkpoint(records, moments[-1], None)
     assert since is not None
     assert recomputed == whole.recomputed
     assert stride > 1 or carried == {"events_ahead", "pending_records", "timers"}
@@ -118,16 +120,16 @@ def test_in_parts_it_says_what_it_says_of_the_whole(recorded_log: tuple[list[Rec
     )
 
 
-def test_what_is_altered_behind_a_checkpoint_is_found(recorded_log: tuple[list[Record], list[Ends]]) -> None:
-    """A new decision, another answer to an old input, a grant that nobody wrote or that is gone: as in a whole run."""
+def test_tampering_after_a_checkpoint_is_found(recorded_log: tuple[list[Record], list[Ends]]) -> None:
+    """As in a full run: an altered decision, a forged grant, and a second answer to an old input."""
     records, moments = recorded_log
-    _, since = gone_on(records, cut(moments, 10), None)
+    _, since = verify_from_checkpoint(records, cut(moments, 10), None)
     new = [record for record in records if record.offset >= since.ends.get(get_position(record)[:2], 0)]
     kept = msgspec.msgpack.encode(since)
 
     def faults(changed: list[Record]) -> set[str]:
         before = msgspec.msgpack.decode(kept, type=Checkpoint)
-        return {fault.kind for fault in gone_on(changed, ends_of(changed), before)[0].faults}
+        return {fault.kind for fault in verify_from_checkpoint(changed, ends_of(changed), before)[0].faults}
 
     decision = next(record for record in new if type(CODEC.decode(record.value)).__name__ == "Decision")
     grant = next(record for record in new if record.topic == "job.grants.default")
@@ -142,21 +144,23 @@ def test_what_is_altered_behind_a_checkpoint_is_found(recorded_log: tuple[list[R
     assert "missing_input" in faults([*records, msgspec.structs.replace(again, offset=end)])
 
 
-def test_what_kafka_let_go_of_since_is_not_missed(recorded_log: tuple[list[Record], list[Ends]]) -> None:
-    """Retention may take what was verified; a grant that is missing of what is new is found all the same."""
+def test_records_deleted_by_retention_since_the_checkpoint_are_no_fault(
+    recorded_log: tuple[list[Record], list[Ends]],
+) -> None:
+    """Retention may delete verified records. A missing new grant is still found."""
     records, moments = recorded_log
-    _, since = gone_on(records, moments[9], None)
+    _, since = verify_from_checkpoint(records, moments[9], None)
     aged = [at for at in since.ends if at[0] in ("job.grants.default", "job.outputs", "timer.requests")]
     starts = {at: since.ends[at] for at in aged}
-    assert gone_on(records, moments[-1], since, starts)[0].faults == []
+    assert verify_from_checkpoint(records, moments[-1], since, starts)[0].faults == []
     grants = [record for record in records if record.topic == "job.grants.default"]
     new = [record for record in grants if record.offset >= since.ends.get(get_position(record)[:2], 0)]
     left = [record for record in records if record is not new[0]]
-    assert "missing" in {fault.kind for fault in gone_on(left, moments[-1], since, starts)[0].faults}
+    assert "missing" in {fault.kind for fault in verify_from_checkpoint(left, moments[-1], since, starts)[0].faults}
 
 
-def test_an_input_waits_over_checkpoints() -> None:
-    """While the desk is away a verdict has no answer; once it has one, the verdict is still known."""
+def test_a_pending_input_is_carried_across_checkpoints() -> None:
+    """While the desk is down, a verdict has no answer. When the answer comes, the verdict is still known."""
     world = World()
     world.submit("deploy", "job.deploy.web", confidence=0.5)
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", world.verdict("deploy", "approve"))
@@ -164,27 +168,27 @@ def test_an_input_waits_over_checkpoints() -> None:
     since: Checkpoint | None = None
     for engines, waits in (((gate, outputs), 1), ((gate, outputs), 1), ((gate, outputs, desk), 0)):
         run_until_idle(world.log, *engines)
-        report, since = gone_on(world.records(), ends_of(world.records()), since)
+        report, since = verify_from_checkpoint(world.records(), ends_of(world.records()), since)
         assert (report.faults, report.pending) == ([], waits)
 
 
-def test_what_must_still_come_is_a_fault_when_it_does_not(recorded_log: tuple[list[Record], list[Ends]]) -> None:
-    """A record that stood behind what was read may be missing once, not twice."""
+def test_a_pending_record_that_never_arrives_is_a_fault(recorded_log: tuple[list[Record], list[Ends]]) -> None:
+    """A record beyond the end that was read may be missing in one run, but not in the next."""
     records, moments = recorded_log
     since = next(
         checkpoint
         for at in range(len(moments))
-        if (checkpoint := gone_on(records, cut(moments, at), None)[1]).pending_records
+        if (checkpoint := verify_from_checkpoint(records, cut(moments, at), None)[1]).pending_records
     )
     (topic, key, value), _ = since.pending_records[0]
     left = [record for record in records if (record.topic, record.key, record.value) != (topic, key, value)]
-    assert [fault.kind for fault in gone_on(left, moments[-1], since)[0].faults][:1] == ["missing"]
+    assert [fault.kind for fault in verify_from_checkpoint(left, moments[-1], since)[0].faults][:1] == ["missing"]
 
 
-def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(recorded_log: tuple[list[Record], list[Ends]]) -> None:
-    """The running hash of a partition tells, even of what no recomputing can: when a record was appended."""
+def test_a_whole_run_finds_tampering_before_a_checkpoint(recorded_log: tuple[list[Record], list[Ends]]) -> None:
+    """A partition's hash chain detects even what recomputing cannot, such as an altered append time."""
     records, moments = recorded_log
-    _, before = gone_on(records, moments[9], None)
+    _, before = verify_from_checkpoint(records, moments[9], None)
     old = next(record for record in records if record.topic == "approval.verdicts")
     for changed, actual in (
         (records, []),
@@ -203,7 +207,7 @@ def test_a_whole_run_finds_what_was_altered_below_a_checkpoint(recorded_log: tup
 
 
 def test_a_changed_checkpoint_is_refused() -> None:
-    """Only who has the agents' master key can write one, and only the build that wrote it goes on from it."""
+    """Writing one needs the agents' master key, and only the build that wrote it can continue from it."""
     content = encode_checkpoint(Checkpoint(TENANT, 3), MASTER)
     assert decode_checkpoint(content, MASTER) == Checkpoint(TENANT, 3)
     for changed in (content[:-1] + bytes([content[-1] ^ 1]), b"", encode_checkpoint(Checkpoint(TENANT, 3), b"x" * 32)):

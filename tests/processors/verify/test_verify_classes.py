@@ -27,7 +27,7 @@ from sluicegate.streams.contract.topics import TOPICS
 
 CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types})
 JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version")
-"""What every journal event has; of these each is altered in `test_verify`."""
+"""The fields that all journal events have. `test_verify` alters each of them."""
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
 
 
@@ -59,7 +59,7 @@ def troubled() -> World:
 
 
 def lives() -> list[World]:
-    """Logs that hold every such class together."""
+    """Return worlds whose logs together contain every class in `CLASSES`."""
     jobs = World()
     jobs.submit("read", "job.crm.read")
     jobs.submit("read", "job.crm.read")
@@ -113,7 +113,7 @@ def lives() -> list[World]:
 
 
 class Specimen:
-    """One event of a class, the log it stands in, and where that log has faults already."""
+    """One event of a class, its world, and the positions at which that log already has faults."""
 
     def __init__(self, world: World, record: Record, known: set[Position]) -> None:
         self.world = world
@@ -138,7 +138,7 @@ def places(world: World, records: list[Record]) -> set[Position]:
 
 @pytest.mark.parametrize("name", CLASSES)
 def test_an_altered_event_is_named(specimens: dict[str, Specimen], name: str) -> None:
-    """The first field of its own that takes another value: the log is no longer clean, at that very place."""
+    """Alter the first field that is specific to the class. `verify` must report that exact position."""
     specimen = specimens[name]
     event: Any = CODEC.decode(specimen.record.value)
     own = [field for field in event.__struct_fields__ if field not in JOURNALS_OWN]

@@ -29,7 +29,7 @@ def archived(world: ErasureWorld) -> list[Record]:
     return [remove_output(record, CODEC) for record in world.records()]
 
 
-def test_an_output_that_left_unchanged_is_still_recomputed(world: ErasureWorld) -> None:
+def test_an_output_that_was_delivered_unchanged_is_still_recomputed(world: ErasureWorld) -> None:
     """Its result has the same envelope."""
     granted(world)
     finish(world, {"ok": True})
@@ -98,14 +98,14 @@ def test_an_output_that_could_not_be_processed_is_verified(
 
 
 def test_a_removed_output_is_verified_after_an_erasure(tmp_path: Path) -> None:
-    """Neither needs the other."""
+    """Erasure and removal are independent of each other."""
     quarantined(world := make_erasure_world(tmp_path))
     world.decide("j1", "approve", choice="release")
     world.erase("j1")
     assert world.verified(archived(world)).faults == []
 
 
-def test_zeros_in_kafka_excuse_nothing(world: ErasureWorld) -> None:
+def test_a_removed_output_in_kafka_is_a_fault(world: ErasureWorld) -> None:
     """Only the archive can say that it has removed an output."""
     done(world)
     assert not world.verified([replace(record, original_sha256=b"") for record in archived(world)]).clean

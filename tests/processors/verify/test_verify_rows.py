@@ -1,4 +1,4 @@
-"""Verify compares the audit store with the log: whatever is changed, taken out or put in is named by its place."""
+"""`verify` compares the audit store with the log and reports each changed, deleted or added row by its position."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def records() -> list[Record]:
 
 
 class Compared:
-    """A projected log, its audit store, and the agent API through which `verify` reads it."""
+    """A projected log, its audit store, and the audit service through which `verify` reads it."""
 
     def __init__(self, audit_store: AuditStore, records: list[Record], run_dir: Path) -> None:
-        self.room = audit_store
+        self.audit_store = audit_store
         self.records = records
         self.service = AuditService(AuditQueries(audit_store), Settings(run_dir=run_dir))
         self.service.start()
@@ -61,7 +61,7 @@ class Compared:
         starts: PartitionOffsets | None = None,
         read_to: PartitionOffsets | None = None,
     ) -> tuple[VerifyReport, RowReport]:
-        """Compare with these records instead of all, of a log that began and was read to these offsets."""
+        """Compare the store with the log. The arguments override the log's records, start offsets and end offsets."""
         report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
         read = self.records if records is None else records
         log = Log(TENANT, 3, dict(starts or {}), dict(read_to or ends_of(read)), read)
@@ -80,7 +80,7 @@ def place_of(record: Record) -> Place:
 def compared(
     clickhouse_dsn: str, records: list[Record], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Compared]:
-    """Nobody changes this one."""
+    """A shared audit store that no test changes."""
     audit_store = AuditStore(clickhouse_dsn, "sluicegate_compared")
     audit_store.prepare(build_ddl("sluicegate_compared"))
     compared = Compared(audit_store, records, tmp_path_factory.mktemp("compared"))
@@ -89,8 +89,11 @@ def compared(
     audit_store.close()
 
 
-def test_an_untouched_reading_room_is_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every record has its row in `events` and, but for rubbish, one in its class's table, whatever a web UI holds."""
+def test_an_untouched_audit_store_matches_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every record has a row in `events` and, if it is readable, one in its class's table.
+
+    The page size does not matter.
+    """
     report, row_report = compared.verified()
     assert report.clean, report.faults
     assert row_report == RowReport(rows=2 * len(compared.records) - 1)
@@ -99,7 +102,7 @@ def test_an_untouched_reading_room_is_the_log(compared: Compared, monkeypatch: p
 
 
 def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
-    """A record behind the projected offset is counted, and so is a row that came after the log was read."""
+    """A record beyond the projected offset is only counted, and so is a row that arrived after the log was read."""
     last = max(compared.records, key=place_of)
     later = Record(last.topic, last.partition, last.offset + 1, last.key, last.value, (), last.timestamp_ms)
     report, row_report = compared.verified([*compared.records, later])
@@ -111,7 +114,7 @@ def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
     assert (report.clean, row_report.newer) == (True, 2)
 
 
-def test_rows_of_what_kafka_let_go_of_are_counted(compared: Compared) -> None:
+def test_rows_of_records_deleted_by_retention_are_counted(compared: Compared) -> None:
     """Below a partition's first offset nothing can be compared any more."""
     topic, partition, offset = next(place_of(record) for record in compared.records if record.topic == "job.decisions")
     kept = [
@@ -144,11 +147,11 @@ CHANGES = {
     ),
     "a row that stands twice": ("row_twice", "INSERT INTO {db}.events SELECT * FROM {db}.events WHERE {place}"),
 }
-"""What somebody with the server's password could do to the rows of one record, and the kind of its fault."""
+"""Changes that somebody with the server's password could make to a record's rows, with the expected fault kind."""
 
 
 def test_each_changed_row_is_named(audit_store: AuditStore, records: list[Record], tmp_path: Path) -> None:
-    """One row changed, taken out or put in: one fault of its kind, at the place of the record it is about."""
+    """Each changed, deleted or added row gives one fault of the right kind, at the position of its record."""
     changed = Compared(audit_store, records, tmp_path / "run")
     starts = [place_of(record) for record in records if isinstance(CODEC.decode_or_none(record.value), AttemptStarted)]
     expected = []
@@ -182,7 +185,7 @@ CELLS_BLANKED: Final = (
 
 
 def test_a_blanked_cell_is_named() -> None:
-    """Whatever is not in a row was taken out."""
+    """A blank cell is compared with the record like any other value."""
     one = record("approval.requests", 0, CODEC.encode(sample("ApprovalRequest")))
     record_rows = to_rows(one, CODEC)
     honest = {
@@ -205,7 +208,7 @@ def test_a_blanked_cell_is_named() -> None:
 
 @pytest.mark.parametrize("topic", ["job.intents", "job.starts", "approval.verdicts"])
 def test_an_event_on_a_wrong_topic_is_no_evidence(topic: str) -> None:
-    """Agents, workers and reviewers can write anything to their topics. It was stored as if the desk had said it."""
+    """Agents, workers and reviewers can write anything to their topics. It must not be stored as the desk's event."""
     forged, ends = record(topic, 0, CODEC.encode(sample("Resolution"))), {(topic, 0): 1}
     record_rows = to_rows(forged, CODEC)
     row = dict(zip(list_columns("events"), record_rows.event, strict=True))

@@ -1,4 +1,4 @@
-"""What an approval allows, and what it does not: each as one plain run of a small workflow."""
+"""What an approval step allows and what it does not, each shown by one run of a small workflow."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from sluicegate.policies.workflows.run import OpenRequest, StepEvent, SubmitActi
 
 
 def test_an_action_beside_an_approval_does_not_wait_for_it() -> None:
-    """People are asked with the intent of an action only where that begins upon their word."""
+    """An approval is requested with an action's intent only if that action depends on it."""
     run = journal("{ ask: { type: approval, reason: much }, act: { type: action, topic: t } }")
     assert [effect for effect in run.effects if isinstance(effect, SubmitAction | OpenRequest)] == [
         OpenRequest("ask", 1, "much"),
@@ -20,8 +20,8 @@ def test_an_action_beside_an_approval_does_not_wait_for_it() -> None:
 
 
 @pytest.mark.parametrize("word", ["verdict: deny", "silent: true"])
-def test_nothing_begins_upon_an_approval_that_was_refused(word: str) -> None:
-    """A parallel step comes through without an approval; what depends on that approval does not begin."""
+def test_nothing_starts_after_a_refused_approval(word: str) -> None:
+    """A parallel step completes without the approval. Steps that depend on the approval do not start."""
     steps = """
     either: { type: parallel, steps: [ask, a], wait_for: any }
     ask: { type: approval, reason: much, timeout_sec: 5 }
@@ -34,7 +34,7 @@ def test_nothing_begins_upon_an_approval_that_was_refused(word: str) -> None:
 
 
 def test_a_paused_run_asks_nobody_again() -> None:
-    """There was no room for an intent that asks people, and then the run pauses: it is submitted upon `resume`."""
+    """An intent that needs approval was postponed, and then the run is paused. It is resubmitted on `resume`."""
     run = journal("{ ask: { type: approval, reason: much }, a: { type: action, topic: t, depends_on: [ask] } }")
     run.meet(("postponed", ("a", 1, "full")))
     run.meet(("pause", ()))
@@ -61,8 +61,8 @@ def test_a_paused_run_asks_nobody_again() -> None:
         """,
     ],
 )
-def test_what_people_approved_with_an_action_they_approve_again_when_it_is_retried(steps: str) -> None:
-    """Whichever way leads from the approval to it, and though the run pauses: their word was for one attempt."""
+def test_a_retried_action_needs_its_approval_again(steps: str) -> None:
+    """An approval covers one attempt, on every path from approval to action, and also across a pause."""
     run = journal(steps)
     (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
     assert first.approval == "ask"
@@ -93,8 +93,11 @@ def test_what_people_approved_with_an_action_they_approve_again_when_it_is_retri
         ("expired", "continue", None),
     ],
 )
-def test_what_people_do_not_approve_again_does_not_run_again(word: str, on_timeout: str, ends: str | None) -> None:
-    """The second time ends as the first would have; where silence is to go on, it goes on without their word."""
+def test_a_retried_action_does_not_run_without_a_new_approval(word: str, on_timeout: str, ends: str | None) -> None:
+    """The second request ends as the first would have.
+
+    With `on_timeout: continue`, the action runs after the timeout.
+    """
     ask = f"ask: {{ type: approval, reason: much, timeout_sec: 9, on_timeout: {on_timeout} }}"
     run = journal(f"{{ {ask}, pay: {{ type: action, topic: t, depends_on: [ask] }} }}")
     run.meet(("granted", ("pay", 1)))
@@ -104,8 +107,8 @@ def test_what_people_do_not_approve_again_does_not_run_again(word: str, on_timeo
     assert (run.run.outcome, acts) == (ends, [] if ends else [SubmitAction("pay", 3)])
 
 
-def test_each_approval_of_a_step_is_asked_anew_when_what_it_waits_for_is_retried() -> None:
-    """The action needs the word of two; one of them is retried, and the other had spoken for the first attempt."""
+def test_retrying_one_approval_of_an_action_requests_all_of_them_again() -> None:
+    """The action needs two approvals. One is retried, and the other covered only the first attempt."""
     steps = """
     first: { type: approval, reason: one }
     slow: { type: action, topic: t }
@@ -122,8 +125,8 @@ def test_each_approval_of_a_step_is_asked_anew_when_what_it_waits_for_is_retried
 
 
 @pytest.mark.parametrize("around", ["type: subworkflow, workflow: inner", "type: parallel, steps: [a]"])
-def test_what_is_approved_while_a_run_pauses_is_not_left_out(around: str) -> None:
-    """The action was submitted before the pause and may run now: so what is around it has begun, and nothing else."""
+def test_an_approval_during_a_pause_is_not_lost(around: str) -> None:
+    """The action was submitted before the pause and may run now. Its enclosing step starts, and nothing else does."""
     steps = f"""
     ask: {{ type: approval, reason: much }}
     around: {{ {around}, depends_on: [ask] }}
@@ -144,8 +147,8 @@ def test_what_is_approved_while_a_run_pauses_is_not_left_out(around: str) -> Non
 
 
 @pytest.mark.parametrize("waits", ["", ", depends_on: [slow]"])
-def test_nothing_begins_upon_an_approval_that_nobody_was_left_to_give(waits: str) -> None:
-    """A parallel step comes through while people think, or before they are asked: what needs their word has it not."""
+def test_nothing_starts_after_an_approval_that_was_abandoned(waits: str) -> None:
+    """A parallel step completes while the approval is open or not yet requested. Its dependents do not start."""
     steps = f"""
     either: {{ type: parallel, steps: [ask, a], wait_for: any }}
     slow: {{ type: action, topic: t }}
@@ -161,7 +164,7 @@ def test_nothing_begins_upon_an_approval_that_nobody_was_left_to_give(waits: str
 
 
 def test_a_condition_does_not_wait_for_an_approval_that_is_skipped() -> None:
-    """The approval that has control depends on a step that is not taken: what needed it is skipped, too."""
+    """The chosen approval depends on a step that is not taken, so the steps that needed it are skipped too."""
     steps = """
     which: { type: condition, branches: { one: { when: trigger.x + 0 == 1, next: ask }, rest: { next: b } } }
     other: { type: condition, branches: { one: { when: trigger.x + 0 == 2, next: c }, rest: { next: d } } }
@@ -183,8 +186,8 @@ pay: { type: action, topic: t, depends_on: [both] }
 """
 
 
-def test_an_action_does_not_run_twice_when_people_approve_as_their_time_ends() -> None:
-    """Its intent was withdrawn, and perhaps was granted before: it is submitted again only once that is known."""
+def test_an_action_does_not_run_twice_when_an_approval_races_its_timeout() -> None:
+    """The withdrawn intent may already have been granted. It is resubmitted only once its outcome is known."""
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(LATE)
         assert run.meet(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")
@@ -195,7 +198,7 @@ def test_an_action_does_not_run_twice_when_people_approve_as_their_time_ends() -
 
 
 def test_an_approval_that_was_skipped_allows_nothing() -> None:
-    """It waits for a step that is not taken, and is over before the condition that needs it leads to it."""
+    """The approval depends on a step that is not taken, and is skipped before its condition chooses it."""
     steps = """
     other: { type: condition, branches: { one: { when: trigger.x + 0 == 2, next: c }, rest: { next: d } } }
     c: { type: wait, wait_sec: 1 }
@@ -214,8 +217,8 @@ def test_an_approval_that_was_skipped_allows_nothing() -> None:
     assert run.run.outcome == "completed"
 
 
-def test_what_rests_on_a_refusal_does_not_begin_however_far_it_is() -> None:
-    """A parallel step came through without the approval; the action is two steps after that."""
+def test_an_indirect_dependent_of_a_refused_approval_does_not_start() -> None:
+    """A parallel step completed without the approval. The action is two steps after the refusal."""
     steps = """
     either: { type: parallel, steps: [sign, a], wait_for: any }
     sign: { type: parallel, steps: [ask, other] }
@@ -230,8 +233,8 @@ def test_what_rests_on_a_refusal_does_not_begin_however_far_it_is() -> None:
     assert run.run.outcome == "completed"
 
 
-def test_the_result_of_a_condition_that_is_unclear_does_not_choose_who_approves() -> None:
-    """Two branches lead to people, who are not the same: somebody says which of the two are asked, and they are."""
+def test_an_unclear_condition_does_not_choose_who_approves() -> None:
+    """Two branches lead to different approvals, so a reviewer chooses the branch. Its approval is then requested."""
     steps = """
     which:
       type: condition
@@ -250,8 +253,8 @@ def test_the_result_of_a_condition_that_is_unclear_does_not_choose_who_approves(
     assert run.effects[-1] == SubmitAction("pay", 1, "board")
 
 
-def test_a_denied_review_of_one_of_a_race_does_not_end_the_run() -> None:
-    """The condition is one of two that are tried; the other may still come through."""
+def test_a_denial_in_one_branch_of_a_race_does_not_end_the_run() -> None:
+    """The other branch may still complete."""
     steps = """
     race: { type: parallel, steps: [which, a], wait_for: any }
     which: { type: condition, branches: { no: { when: trigger.x + 0 == 1, next: ask }, rest: { next: ok } } }
@@ -267,7 +270,7 @@ def test_a_denied_review_of_one_of_a_race_does_not_end_the_run() -> None:
 
 
 def test_people_are_not_asked_about_what_has_lost_its_race() -> None:
-    """They were, with its intent; now nothing depends on their word, and a denial would end the run for nothing."""
+    """The approval was requested with the losing action's intent. Nothing depends on it now, so it is not reopened."""
     steps = """
     ask: { type: approval, reason: much }
     race: { type: parallel, steps: [fast, slow], wait_for: any }
@@ -283,7 +286,7 @@ def test_people_are_not_asked_about_what_has_lost_its_race() -> None:
 
 
 def test_an_approval_answers_for_one_condition() -> None:
-    """Two that lead to one would go on by an answer about the other."""
+    """If two conditions led to one approval, a verdict about one would also count for the other."""
     steps = """
     one: { type: condition, branches: { bad: { when: trigger.x == 1, next: ask }, rest: { next: a } } }
     two: { type: condition, branches: { bad: { when: trigger.x == 2, next: ask }, rest: { next: b } } }
@@ -296,8 +299,8 @@ def test_an_approval_answers_for_one_condition() -> None:
     assert fault.endswith("both lead to `ask`, so one answer would count for both")
 
 
-def test_people_s_word_covers_the_tries_of_what_they_approved() -> None:
-    """`retry` tries again without asking anybody, also after a pause; where a person retries it they are asked."""
+def test_an_approval_covers_automatic_retries() -> None:
+    """`retry` needs no new approval, even after a pause. A manual retry does."""
     ask, more = "ask: { type: approval, reason: much }", "retry: { attempts: 3, backoff_sec: 9 }"
     run = journal(f"{{ {ask}, pay: {{ type: action, topic: t, depends_on: [ask], {more} }} }}")
     run.meet(("granted", ("pay", 1)))
@@ -321,8 +324,8 @@ pay: { type: action, topic: t, depends_on: [which] }
 
 
 @pytest.mark.parametrize(("small", "asked"), [(0, ["manager", "director"]), (1, ["director"])])
-def test_approvals_that_lead_to_one_another_give_control_back_after_the_last(small: int, asked: list[str]) -> None:
-    """What depends on the condition begins with the last one's word, and not at all where any of them denies."""
+def test_a_chain_of_approvals_continues_after_the_last(small: int, asked: list[str]) -> None:
+    """Dependents of the condition start after the last approval, and never if any approval is denied."""
     run = journal(CHAIN % small)
     for name in asked[:-1]:
         assert run.run.steps["pay"].attempt == 0
@@ -338,8 +341,8 @@ def test_approvals_that_lead_to_one_another_give_control_back_after_the_last(sma
     assert run.run.outcome == "denied"
 
 
-def test_an_approval_whose_next_step_has_run_is_asked_for_all_the_same() -> None:
-    """Something else had led there first; who is to look at every payment does."""
+def test_an_approval_is_requested_even_if_its_next_step_has_run() -> None:
+    """Another step led there first, but the reviewer must still see every payment."""
     run = journal("""
     pay: { type: action, topic: t, next: note }
     check: { type: action, topic: t, depends_on: [pay] }
@@ -352,8 +355,8 @@ def test_an_approval_whose_next_step_has_run_is_asked_for_all_the_same() -> None
 
 
 @pytest.mark.parametrize("around", ["type: subworkflow, workflow: plain", "type: parallel, steps: [one, two, three]"])
-def test_what_people_refused_does_not_run_when_another_step_is_retried(around: str) -> None:
-    """They are asked again, and what waits for their word begins with it: nothing within is left out."""
+def test_a_denied_action_does_not_run_when_another_step_is_retried(around: str) -> None:
+    """The approval is requested again, and its dependents wait for it. No inner step is skipped."""
     inner = """
     one: { type: action, topic: t }
     two: { type: approval, reason: much, depends_on: [one] }
@@ -391,8 +394,8 @@ def test_people_are_asked_once_for_all_tries_and_in_a_simulation_too() -> None:
     )
 
 
-def test_people_are_asked_though_what_they_approve_cannot_be_done() -> None:
-    """A field is missing: the branch to the approval is taken, and what has no input fails after their word."""
+def test_an_approval_is_requested_even_if_its_action_has_no_input() -> None:
+    """A field is missing, so the branch to the approval is taken. The action fails after it is approved."""
     steps = """
     a: { type: action, topic: t }
     c:
@@ -408,7 +411,7 @@ def test_people_are_asked_though_what_they_approve_cannot_be_done() -> None:
 
 
 def test_a_condition_with_one_way_needs_no_choice() -> None:
-    """People say whether to go on; there is only one way to."""
+    """The reviewer decides only whether to continue, since there is one branch."""
     steps = """
     a: { type: action, topic: t }
     c: { type: condition, depends_on: [a], branches: { go: { when: result.n < result.most, next: b } } }

@@ -1,4 +1,4 @@
-"""Ways past a person, or into a run that waits for nothing, that somebody looked for: each as one plain run."""
+"""Attempts to bypass a reviewer or to leave a run stuck, each shown by one run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def chain(steps: str, **overrides: Any) -> dict[str, str]:
     return {"chain.yaml": yaml.safe_dump(document)}
 
 
-def test_what_people_approved_once_they_approve_again_when_it_is_retried() -> None:
+def test_an_operators_retry_needs_a_new_approval() -> None:
     """An operator retries the action that failed after its approval: the approval was for that one attempt."""
     flow = WorkflowWorld()
     flow.begin("r1")
@@ -43,8 +43,8 @@ SECRET = "-----BEGIN RSA PRIVATE KEY-----"
 
 
 @pytest.mark.parametrize("when", ["has(result.alarm)", "has(steps.look.result.alarm)"])
-def test_a_result_that_was_destroyed_is_not_one_without_alarm(when: str) -> None:
-    """Nobody can say any more whether it had a field: people are asked, as for all that is unclear."""
+def test_a_destroyed_result_makes_a_condition_unclear(when: str) -> None:
+    """Nobody knows whether the result had the field, so a reviewer decides."""
     steps = f"""
     look: {{ type: action, topic: job.support.look }}
     which:
@@ -62,8 +62,8 @@ def test_a_result_that_was_destroyed_is_not_one_without_alarm(when: str) -> None
     assert flow.verified().clean
 
 
-def test_an_action_is_not_given_what_a_destroyed_result_had_changed() -> None:
-    """A step brought the amount down that began the run: without its result the next one does not take the old."""
+def test_an_action_gets_no_stale_input_after_a_destroyed_result() -> None:
+    """A step lowered the trigger's amount, but its result was destroyed. The next step must not use the old amount."""
     steps = """
     cap: { type: action, topic: job.support.cap }
     pay: { type: action, topic: job.support.pay, depends_on: [cap] }
@@ -79,7 +79,10 @@ def test_an_action_is_not_given_what_a_destroyed_result_had_changed() -> None:
 
 
 def test_a_late_result_changes_nothing_that_people_have_seen() -> None:
-    """The run went on without a step; its result comes while people decide, and is not what runs upon their word."""
+    """The run continued without a step.
+
+    Its result arrives during the review and does not change the approved payload.
+    """
     steps = """
     look: { type: action, topic: job.support.look, timeout_sec: 5, on_timeout: continue }
     ask: { type: approval, reason: pays, depends_on: [look] }
@@ -100,7 +103,7 @@ def test_a_late_result_changes_nothing_that_people_have_seen() -> None:
 
 @pytest.mark.parametrize("erased", ["r1/look/1", "r1"])
 def test_why_an_action_had_no_input_is_verified_after_an_erasure(tmp_path: Path, erased: str) -> None:
-    """The reason rests on what nobody can read any more: it stands as recorded, and the log is no altered one."""
+    """The reason depends on erased content, so it is accepted as recorded and is no fault."""
     steps = """
     look: { type: action, topic: job.support.look }
     pay: { type: action, topic: job.support.pay, depends_on: [look], input: { amount: result.amount } }
@@ -115,7 +118,7 @@ def test_why_an_action_had_no_input_is_verified_after_an_erasure(tmp_path: Path,
 
 
 def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
-    """Its intents count from the trigger, so the gate finds them stale; the run is told, and submits them again."""
+    """Its intents carry the trigger's time, so the gate refuses them as stale. The run then resubmits them."""
     flow = WorkflowWorld()
     engine = flow.engines.pop()
     flow.begin("r1")
@@ -129,7 +132,7 @@ def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
 
 
 def test_results_that_are_too_large_together_fail_the_action_that_would_get_them() -> None:
-    """Four results of 250 KB are no payload: the run says so and ends, where its record could not even be written."""
+    """Four results of 250 KB exceed the payload limit, so the run ends with a reason that says so."""
     steps = """
     a: { type: action, topic: job.support.a }
     b: { type: action, topic: job.support.b }
@@ -147,7 +150,7 @@ def test_results_that_are_too_large_together_fail_the_action_that_would_get_them
 
 
 def test_a_run_ends_whose_output_is_too_large() -> None:
-    """An `output` says one long text five times: the run is completed all the same, and gives none."""
+    """An `output` repeats one long text five times. The run still completes, without an output."""
     names = ", ".join(f"{name}: result.x" for name in "abcde")
     flow = WorkflowWorld(chain(f"{{ a: {{ type: action, topic: job.support.a, output: {{ {names} }} }} }}"))
     flow.begin("r1", "chain.begun")
@@ -158,7 +161,7 @@ def test_a_run_ends_whose_output_is_too_large() -> None:
 
 
 def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
-    """It stays on the definition it began with, and the gate still knows who submits; nobody begins another one."""
+    """The run keeps its original definition, and the gate still knows its agent. No new run can start."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.activate(policy_files(**{"support.yaml": SUPPORT}))
@@ -170,8 +173,8 @@ def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
     assert flow.verified().clean
 
 
-def test_whoever_has_a_run_begun_decides_nothing_in_it() -> None:
-    """An agent's owner may not approve its jobs; that a workflow submits them for it is no way round."""
+def test_the_owner_of_the_starting_agent_approves_nothing_in_the_run() -> None:
+    """An agent's owner may not approve its jobs, even if a workflow submits them."""
     flow = WorkflowWorld(chain("{ ask: { type: approval, reason: pays } }"))
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
@@ -186,8 +189,8 @@ def test_whoever_has_a_run_begun_decides_nothing_in_it() -> None:
     assert flow.verified().clean
 
 
-def test_whoever_has_a_run_begun_releases_no_output_of_it() -> None:
-    """What a step brought back is held: the beginner's owner would let out what their own agent wanted."""
+def test_the_owner_of_the_starting_agent_releases_no_output_of_the_run() -> None:
+    """The owner could otherwise release a held output that their own agent asked for."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "key": SECRET})
@@ -199,7 +202,7 @@ def test_whoever_has_a_run_begun_releases_no_output_of_it() -> None:
 
 
 def test_an_agent_that_is_paused_begins_no_run() -> None:
-    """Its own intents are held; through a workflow it would go on. Once it is resumed the same run id will do."""
+    """It could otherwise bypass the pause through a workflow. After the resume, the same run id can be used."""
     flow = WorkflowWorld()
     flow.command("pause", "agent:deployer")
     flow.begin("r1")
@@ -212,7 +215,7 @@ def test_an_agent_that_is_paused_begins_no_run() -> None:
 
 
 def test_nobody_uses_up_the_run_ids_of_others() -> None:
-    """What was refused under an id is no run: ids are made of orders, so anybody can guess them."""
+    """A refused record does not reserve its run id. Ids are often order numbers, which anybody can guess."""
     flow = WorkflowWorld()
     flow.signed(agent_key("reader"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", word="cancel"))
     flow.run()
@@ -221,8 +224,8 @@ def test_nobody_uses_up_the_run_ids_of_others() -> None:
     assert flow.verified().clean
 
 
-def test_a_command_is_met_once() -> None:
-    """Somebody writes a copy of what an operator signed: the run does not go on a second time."""
+def test_a_replayed_command_is_refused() -> None:
+    """A copy of an operator's signed `retry` does not retry the step again."""
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
@@ -237,8 +240,8 @@ def test_a_command_is_met_once() -> None:
     assert flow.verified().clean
 
 
-def test_a_number_that_names_something_reaches_the_next_step_whole() -> None:
-    """An account of 19 digits is mapped by `input`, and is not the one beside it."""
+def test_a_large_integer_reaches_the_next_step_unrounded() -> None:
+    """An account number of 19 digits keeps its exact value through `input`."""
     steps = """
     look: { type: action, topic: job.support.look }
     pay: { type: action, topic: job.support.pay, depends_on: [look], input: { account: result.account } }
@@ -249,7 +252,7 @@ def test_a_number_that_names_something_reaches_the_next_step_whole() -> None:
     assert json.loads(flow.keys.open(flow.grants("r1/pay/1")[-1].payload)[0]) == {"account": 1234567890123456789}
 
 
-def test_a_run_hears_of_a_fault_of_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_in_the_gate_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """A step of the gate that raises grants nothing; the run that asked fails and does not wait forever."""
     flow = WorkflowWorld()
 

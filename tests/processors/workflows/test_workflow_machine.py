@@ -1,4 +1,4 @@
-"""What holds of every run, whatever its workflow is and in whichever order things happen."""
+"""Properties of every run, for any workflow and any order of events."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from random_workflows import Journal, World, definition_of, document
 
 MOVES_MAX: Final = 400
-"""After so many moves that lead on every run is over."""
+"""Every run ends within this many successful moves."""
 
 
-def holds(rng: Random) -> None:
+def check_any_order(rng: Random) -> None:
     """Answer a run in any order, then all that it still waits for; `World` checks each step of it."""
     definition = definition_of(document(rng))
     assume(definition is not None)
@@ -36,7 +36,7 @@ def holds(rng: Random) -> None:
 
 
 def steer(world: World, rng: Random) -> None:
-    """An operator does something, or something comes that nobody waits for any more."""
+    """Send an operator's command, or a stale event that the run no longer waits for."""
     name = rng.choice(list(world.definition.steps))
     stale = [
         ("completed", name, 99),
@@ -56,8 +56,8 @@ def steer(world: World, rng: Random) -> None:
     world.meet(*rng.choice(words))
 
 
-def does_all(rng: Random) -> None:
-    """Trouble a run, retry it from any step that may be, and answer well from then on: it does what it was to do."""
+def check_retries_complete(rng: Random) -> None:
+    """Disturb a run, retry it from any allowed step, then let it succeed. It must do what an undisturbed run does."""
     definition = definition_of(steady(document(rng)))
     assume(definition is not None)
     assert definition is not None
@@ -81,7 +81,7 @@ def does_all(rng: Random) -> None:
 
 
 def steady(found: dict[str, Any]) -> dict[str, Any]:
-    """A workflow of which every part matters: nothing races, is undone, or goes on without what took too long."""
+    """Return the workflow without races, compensation or `on_timeout: continue`, so that every step must complete."""
     steps = {name: step for name, step in found["steps"].items() if step["type"] != "compensate"}
     fixed = {"wait_for": "all", "workflow": "plain", "on_timeout": "fail"}
     for step in steps.values():
@@ -90,7 +90,7 @@ def steady(found: dict[str, Any]) -> dict[str, Any]:
 
 
 def finish(world: World) -> None:
-    """Answer well until the run is over."""
+    """Answer every step successfully until the run ends."""
     for _ in range(MOVES_MAX):
         if world.run.outcome is None:
             world.moves()[0]()
@@ -112,17 +112,17 @@ RUNS: Final = given(st.randoms(use_true_random=False))
 
 
 def test_what_must_hold_of_a_run_holds_in_every_order() -> None:
-    """Each step once per attempt at most, after what it depends on; a run ends or waits; same events, same run."""
-    machine_settings(100)(RUNS(holds))()
+    """A step runs at most once per attempt, after its dependencies. A run ends or waits, and replays identically."""
+    machine_settings(100)(RUNS(check_any_order))()
 
 
 def test_a_retried_run_does_what_an_untroubled_one_does() -> None:
     """Nothing is left out, wherever it failed and whichever step an operator names."""
-    machine_settings(70)(RUNS(does_all))()
+    machine_settings(70)(RUNS(check_retries_complete))()
 
 
 @pytest.mark.campaign
 def test_the_same_for_long() -> None:
     """Twenty thousand runs, and two thousand that are retried."""
-    machine_settings(20_000)(RUNS(holds))()
-    machine_settings(2_000)(RUNS(does_all))()
+    machine_settings(20_000)(RUNS(check_any_order))()
+    machine_settings(2_000)(RUNS(check_retries_complete))()

@@ -1,4 +1,4 @@
-"""The engine of workflows with gate, outputs and desk in memory: the article's refund, and what may become of a run."""
+"""The workflow engine with gate, outputs and desk in memory: the article's refund, and the ways a run can end."""
 
 from __future__ import annotations
 
@@ -83,8 +83,8 @@ def test_a_denied_refund_never_runs(flow: WorkflowWorld) -> None:
     assert flow.verified().clean
 
 
-def test_nobody_in_time_climbs_the_ladder(flow: WorkflowWorld) -> None:
-    """`on_timeout: escalate` sends the request up, and the run waits on."""
+def test_an_approval_that_times_out_escalates(flow: WorkflowWorld) -> None:
+    """With `on_timeout: escalate`, the run is still waiting or has expired after the timeout."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
     flow.advance(14_401)
@@ -99,7 +99,7 @@ def test_a_missing_field_is_never_false(flow: WorkflowWorld) -> None:
 
 
 def test_people_are_asked_though_the_action_cannot_be_given_its_input() -> None:
-    """The request is the run's own, since there is no intent that could carry it; after their word the action fails."""
+    """No intent can carry the request, so the run opens its own. The action fails after the approval."""
     workflow = """
 name: pay
 trigger: pay.begun
@@ -182,7 +182,7 @@ def test_a_failed_run_goes_on_from_a_step(flow: WorkflowWorld) -> None:
 
 
 def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: WorkflowWorld) -> None:
-    """The run is cancelled while a worker pays: the operator hears why a retry waits, and nothing is paid twice."""
+    """The run is cancelled while a worker pays. A retry is refused with the reason, so nothing is paid twice."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0})
     grant = flow.grants("r1/process/1")[-1]
@@ -198,7 +198,7 @@ def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: WorkflowWor
 
 
 def test_only_an_operator_or_its_own_agent_steers_a_run(flow: WorkflowWorld) -> None:
-    """Another agent's word changes nothing."""
+    """Another agent's command is refused."""
     flow.begin("r1")
     event = RunCommand(run_id="r1", command_id="c", word="cancel")
     flow.signed(agent_key("reader"), "workflow.triggers", "r1", event)
@@ -229,7 +229,7 @@ def test_a_bad_trigger_is_refused_by_name(flow: WorkflowWorld, change: dict[str,
 
 
 def test_every_action_of_a_run_is_judged_like_any_other(flow: WorkflowWorld) -> None:
-    """An intent of a workflow has its decision, under the agent that the workflow is."""
+    """A workflow's intent gets a decision under the workflow's own agent id."""
     flow.begin("r1")
     decision = flow.last("job.decisions", Decision)
     assert (decision.agent_id, decision.run_id) == ("workflow/customer-refund", "r1")
@@ -239,7 +239,7 @@ def test_every_action_of_a_run_is_judged_like_any_other(flow: WorkflowWorld) -> 
 @pytest.mark.parametrize("erased", ["r1/analyze/1", "r1/process/1", "r1", ""])
 @pytest.mark.parametrize("amount", [45, 1400])
 def test_a_run_is_verified_after_an_erasure(tmp_path: Path, erased: str, amount: int) -> None:
-    """What a run did stands recomputed, or as recorded where only the erased content could say it."""
+    """The run's events are recomputed, or accepted as recorded where they depend on erased content."""
     flow = erasing_flow(tmp_path)
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": amount, "prior_refunds": 0})

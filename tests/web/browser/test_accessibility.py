@@ -1,4 +1,4 @@
-"""Parts, languages, time zones, keyboard and screen reader."""
+"""Accessibility of the shared pages: components, languages, time zones, keyboard and screen reader."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_the_shared_pages_meet_wcag(log_in_offline: LogIn, tmp_path: Path) -> No
 
 
 def test_language_colours_and_times_are_the_readers(log_in_offline: LogIn, world: web_world.WebUi) -> None:
-    """Those of the device, until the reader chooses."""
+    """The device's settings apply until the user chooses others."""
     page = log_in_offline("ken", locale="de-DE", timezone_id="Asia/Kathmandu")
     world.world.clock = lambda: 60_000
     page.goto(f"{address(page)}/parts")
@@ -47,7 +47,7 @@ def test_language_colours_and_times_are_the_readers(log_in_offline: LogIn, world
 
 
 def test_keyboard_and_screen_reader_reach_everything(log_in_offline: LogIn, world: web_world.WebUi) -> None:
-    """On each page the tree has one main heading and names for all controls; Tab shows where it is, and gets out."""
+    """Each page has one main heading and names for all controls. The focus is visible and never trapped."""
     world.desk.apply(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
     world.desk.ask("r1")
     page = log_in_offline("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom

@@ -36,7 +36,7 @@ def quarantines(world: web_world.WebUi, page: Page) -> Locator:
 
 
 def test_an_owner_finds_in_two_clicks_why_the_agent_was_stopped(world: web_world.WebUi, log_in_offline: LogIn) -> None:
-    """Who, why, and what led to it."""
+    """The timeline shows who stopped it, why, and what led to it."""
     simulate_month(world, 30)
     page = log_in_offline("rosa")
     page.get_by_role("link", name="Agents", exact=True).click()
@@ -58,7 +58,7 @@ def test_an_agent_is_paused_and_resumed_for_real(log_in: LogIn) -> None:
         expect(page.locator(".timeline")).to_contain_text(f"Rosa Lindqvist (operator/rosa): {reason}")
 
 
-def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(
+def test_the_keyboard_selects_a_chart_point_and_a_live_update_keeps_it(
     world: web_world.WebUi, log_in_offline: LogIn
 ) -> None:
     """Arrow keys choose the day, and its figure is read out. Dark mode is drawn at once."""
@@ -77,7 +77,7 @@ def test_the_keyboard_reaches_a_point_and_a_live_update_leaves_it(
     expect(page.locator("main .item")).to_have_count(1)
 
 
-def test_a_thumb_and_a_mouse_reach_a_point(world: web_world.WebUi, log_in_offline: LogIn) -> None:
+def test_touch_and_mouse_select_a_chart_point(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """A tap chooses the day and a second one its jobs; a click on the point goes there at once."""
     page = log_in_offline("mei", timezone_id="UTC", has_touch=True, viewport={"width": 390, "height": 800})
     chart = quarantines(world, page)

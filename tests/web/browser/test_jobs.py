@@ -48,7 +48,7 @@ def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.WebUi,
     expect(page.locator("#job-stale")).to_be_visible()
 
 
-def test_everybody_can_use_the_jobs_pages(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
+def test_the_jobs_pages_meet_wcag(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """In German, whose words are longer."""
     world.index.apply(
         [*generate_history(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")]

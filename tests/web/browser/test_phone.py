@@ -1,4 +1,4 @@
-"""The web UI on a phone: one thumb, installation, notifications, no connection."""
+"""The web UI on a phone: one-handed use, installation, notifications and offline mode."""
 
 from __future__ import annotations
 
@@ -37,8 +37,10 @@ def test_one_thumb_reaches_every_page_and_pauses_everything(log_in_offline: LogI
     assert world.switches.sent_commands == [("rosa", "pause", "everything", "at night")]
 
 
-def test_the_app_can_be_installed_and_rings(chromium: Browser, world: web_world.WebUi, tmp_path: Path) -> None:
-    """No push service can be reached here. So the subscription is given, and the debugger delivers the push."""
+def test_the_app_can_be_installed_and_shows_push_notifications(
+    chromium: Browser, world: web_world.WebUi, tmp_path: Path
+) -> None:
+    """No push service is reachable here, so the test fakes the subscription and the debugger delivers the push."""
     # With a profile, because Chromium installs nothing in a private window.
     launch = chromium.browser_type.launch_persistent_context
     with launch(tmp_path / "profile", executable_path=CHROMIUM, permissions=["notifications"], **PHONE) as phone:

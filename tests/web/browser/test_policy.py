@@ -1,4 +1,4 @@
-"""Policy in Chromium: reading rules, mending an error, and a change with sign-off on a real Kafka."""
+"""Policy in Chromium: reading rules, fixing an error, and a change with sign-off on a real Kafka."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ REPORT_MS = 90_000
 
 
 def press(page: Page, name: str) -> None:
-    """By keyboard: a report that arrives moves the buttons below it."""
+    """Press a button by keyboard, because an arriving report moves the buttons below it."""
     with page.expect_navigation():
         page.get_by_role("button", name=name).press("Enter")
 
@@ -79,7 +79,10 @@ def test_a_link_finds_a_rule_on_a_later_page(world: web_world.WebUi, log_in_offl
 
 
 def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, log_in: LogIn, tmp_path: Path) -> None:
-    """Rosa asks for sign-offs in the web UI, and takes that back on the command line; Mei signs both. It verifies."""
+    """Rosa turns sign-off on in the web UI and rolls that back on the command line.
+
+    Mei signs off both changes, and `verify` passes.
+    """
 
     def run(*args: str) -> None:
         command = [str(Path(sys.executable).with_name("sluicegate")), *args]
@@ -114,7 +117,7 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, log_in: L
 
 
 def test_of_a_long_log_only_the_newest_part_is_judged_again(play: Settings) -> None:
-    """And the report says so."""
+    """The report says that it is cut."""
     policy, keys = web_world.POLICY.compiled, create_auditor_keyring(play)
     whole, part = build_report(play, policy, keys), build_report(play, policy, keys, records_max=20)
     assert (whole["cut"], part["cut"]) == (False, True)

@@ -17,15 +17,15 @@ from sluicegate.web.services.presence import find_missing_services
 SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
 
 
-def test_everybody_can_use_the_queue_and_a_request(log_in: LogIn, tmp_path: Path) -> None:
-    """What reviewers see most; the campaign looks at every screen."""
+def test_the_queue_and_a_request_meet_wcag(log_in: LogIn, tmp_path: Path) -> None:
+    """These are the most used pages. The campaign checks every screen."""
     page = log_in("mei")
     assert find_accessibility_faults([(page, "/"), (page, a_request(page))], tmp_path) == []
 
 
 @pytest.mark.campaign
-def test_everybody_can_use_every_screen(log_in: LogIn, tmp_path: Path) -> None:
-    """Also what an operator sees."""
+def test_every_screen_meets_wcag(log_in: LogIn, tmp_path: Path) -> None:
+    """The operator's screens are included."""
     page, operator = log_in("mei"), log_in("rosa")
     first = a_request(page)
     log_in_offline = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
@@ -38,7 +38,7 @@ def send_now(page: Page, output: str) -> None:
 
 
 def a_request(page: Page) -> str:
-    """The path of one that waits."""
+    """Return the path of an open request."""
     page.goto(f"{address(page)}/?words=deployer")
     return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
 
@@ -48,7 +48,7 @@ def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(de
     request_id = ask(deployer, "by-keys", "job.deploy.by-keys")
     page = log_in("ken")
     page.goto(f"{address(page)}/?words=by-keys")
-    expect(page.locator(f"#open-{request_id}")).to_be_visible()  # it comes by itself
+    expect(page.locator(f"#open-{request_id}")).to_be_visible()  # it appears without a reload
     page.keyboard.press("j")
     page.keyboard.press("Enter")
     page.wait_for_url("**/requests/**")
@@ -66,7 +66,10 @@ def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(de
 
 @pytest.mark.campaign
 def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, log_in: LogIn) -> None:
-    """Whoever looks on sees it end by itself; who presses too late, without any script, reads who was first."""
+    """An onlooker's page shows the end without a reload.
+
+    The late reviewer, without JavaScript, is told who was first.
+    """
     request_id = ask(deployer, "race")
     ken, late, onlooker = log_in("ken"), log_in("mei", java_script_enabled=False), log_in("mei")
     for page in (ken, late, onlooker):
@@ -79,8 +82,8 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, log_in: Lo
     expect(late.locator("#outbox")).to_contain_text("Ken Adeyemi decided first")
 
 
-def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, log_in: LogIn) -> None:
-    """The web UI says that it is cut off, keeps what was typed, and goes on when the line is back."""
+def test_an_offline_page_keeps_the_input_and_claims_no_success(deployer: Agent, log_in: LogIn) -> None:
+    """The web UI says that it is offline, keeps what was typed, and recovers when the connection is back."""
     request_id = ask(deployer, "tunnel")
     page = log_in("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
@@ -96,8 +99,8 @@ def test_offline_nothing_is_lost_and_nothing_pretended(deployer: Agent, log_in: 
     assert outcome(deployer, "tunnel").reason == "not today"
 
 
-def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, log_in: LogIn) -> None:
-    """The pause is signed by who is logged in, every gate obeys, and the web UI says what is paused until it is not."""
+def test_an_operator_previews_a_pause_and_sends_it(deployer: Agent, log_in: LogIn) -> None:
+    """The logged-in person signs the pause, every gate confirms it, and the web UI shows it until the resume."""
     ask(deployer, "held-here")
     page = log_in("rosa")
     page.goto(f"{address(page)}/control")
@@ -115,8 +118,8 @@ def test_an_operator_sees_what_a_switch_hits_and_throws_it(deployer: Agent, log_
 
 
 @pytest.mark.campaign
-def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer: Agent, log_in: LogIn) -> None:
-    """It keeps no truth: the same address, nobody logged out, what was typed still there, and the answer counts."""
+def test_a_killed_web_ui_restarts_without_losing_anything(play: Settings, deployer: Agent, log_in: LogIn) -> None:
+    """The address, the sessions and the typed text survive, and the verdict is accepted."""
     request_id = ask(deployer, "killed")
     page = log_in("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
@@ -130,14 +133,14 @@ def test_a_page_that_was_killed_comes_back_where_it_was(play: Settings, deployer
 
 
 def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> None:
-    """With its own login."""
+    """The web UI's own Kafka login is enough."""
     assert find_missing_services(play) == ()
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", ["gate", "desk"])
-def test_a_frozen_processor_is_said_until_it_is_back(play: Settings, log_in: LogIn, name: str) -> None:
-    """Kafka drops it from its group, and open pages say so by themselves."""
+def test_a_frozen_processor_is_reported_until_it_is_back(play: Settings, log_in: LogIn, name: str) -> None:
+    """Kafka drops it from its group, and open pages show that without a reload."""
     expected = log_in("ken").locator("#outbox").get_by_text(f"The {name} is not running")
     pid = json.loads((play.run_dir / "run" / f"{name}.0.json").read_text())["pid"]
     os.kill(pid, signal.SIGSTOP)

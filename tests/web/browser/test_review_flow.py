@@ -22,7 +22,7 @@ UNCOVERED = """it => {
 
 
 @pytest.fixture(autouse=True)
-def _three_wait(world: World) -> None:
+def _open_three_requests(world: World) -> None:
     advance(world)
     for number in (1, 2, 3):
         refund(world, number)
@@ -59,7 +59,7 @@ def drafts(page: Page) -> Any:
 
 
 def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, log_in_offline: LogIn) -> None:
-    """Three keys for each. Nothing is sent for ten seconds; then it is, although the tab is closed."""
+    """Each decision takes three keys. It is sent after ten seconds, even if the tab is closed."""
     page = at(log_in_offline("ken"), "/")
     expect(page.locator("#row-r1 h3")).to_have_text("1,201.50 USD Refund order A-1 to Acme Ltd")
     keys(page, "n", "/r1")
@@ -112,7 +112,7 @@ def test_code_tables_and_images_are_shown_as_such(world: World, log_in_offline: 
     expect(page.get_by_text("data:image/png;base64")).to_be_visible()
 
 
-def test_what_an_agent_writes_stays_a_quotation(world: World, log_in_offline: LogIn) -> None:
+def test_what_an_agent_writes_is_escaped(world: World, log_in_offline: LogIn) -> None:
     """In titles, names, code and cells, also in a row that the script adds."""
     hostile = "<img src=x class=planted>\u202egnp.exe"
     page = log_in_offline("ken")
@@ -142,7 +142,7 @@ def test_several_are_each_shown_ticked_and_recorded(world: World, log_in_offline
 
 
 def test_two_tabs_share_a_draft_and_a_decision(log_in_offline: LogIn) -> None:
-    """A draft outlives its tab, with its limits. Back after a decision shows that it is made."""
+    """A draft, with its constraints, outlives its tab. Going back after a decision shows that it is decided."""
     first = at(log_in_offline("ken"), "/requests/r1")
     first.get_by_label("Maximum run time").fill("60")
     page = tab(first, "/requests/r1")
@@ -193,8 +193,8 @@ def test_a_lost_session_loses_no_reason(world: World, log_in_offline: LogIn) -> 
     assert verdicts(world) == [("deny", "r1", "half a thought")]
 
 
-def test_a_verdict_that_comes_too_late_is_said(world: World, log_in_offline: LogIn) -> None:
-    """Somebody else decides during the ten seconds, or while one types. The reason stays."""
+def test_a_verdict_that_comes_too_late_is_reported(world: World, log_in_offline: LogIn) -> None:
+    """Somebody else decides during the undo window, or while the reviewer types. The typed reason is kept."""
     page = at(log_in_offline("ken"), "/requests/r1")
     page.locator("#reason").fill("my words")
     button(page, "Approve").click()
@@ -245,8 +245,8 @@ def test_one_thumb_decides_on_a_small_screen(log_in_offline: LogIn, width: int, 
     page.wait_for_url("**/r1")
 
 
-def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, log_in_offline: LogIn) -> None:
-    """On 3G. An answer that never comes, and an undo that does not arrive, are said, too."""
+def test_a_slow_connection_is_reported_and_sends_nothing_twice(world: World, log_in_offline: LogIn) -> None:
+    """The network is throttled to 3G. A missing response and a failed undo are reported too."""
     page = at(log_in_offline("ken"), "/requests/r1")
     line = {"offline": False, "latency": 300, "downloadThroughput": 90_000, "uploadThroughput": 30_000}
     page.context.new_cdp_session(page).send("Network.emulateNetworkConditions", line)
@@ -266,8 +266,8 @@ def test_a_slow_line_is_said_and_sends_nothing_twice(world: World, log_in_offlin
     assert [outbox_entry.given["reason"] for outbox_entry in world.world.outbox.list_entries()] == ["not today"]
 
 
-def test_a_gate_or_desk_that_is_away_is_said(world: World, log_in_offline: LogIn) -> None:
-    """A decision is not called done before the desk is back and has counted it."""
+def test_a_gate_or_desk_that_is_down_is_reported(world: World, log_in_offline: LogIn) -> None:
+    """A decision is shown as unconfirmed until the desk is back and has accepted it."""
     page = at(log_in_offline("ken"), "/requests/r1")
     world.world.get_down_services = lambda: ("gate", "desk")
     world.answer = VerdictAnswer(request_id="r1", verdict_id="", status="unanswered")
