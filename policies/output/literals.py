@@ -12,7 +12,7 @@ from typing import Final
 import re2
 
 from sluicegate.policies.output.naming import mentions_secret, split_words
-from sluicegate.policies.output.secret_validators import is_random, is_reference, is_wordy
+from sluicegate.policies.output.secret_validators import ALGORITHM_NAME, is_random, is_reference, is_wordy
 
 BEFORE_BYTES: Final = 120
 CONTEXT_BYTES: Final = 240
@@ -48,9 +48,16 @@ _SOURCE_CODE: Final = re2.compile(
     rb"(?:def|func|fn|const|let|var|return|import|class|elif|if|for|while|export const) |:(?:param|type|arg) |\"\"\""
 )
 _JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
+_OPEN_STRING: Final = re.compile(rb"[\s(\[,=+]\\?([\"'])[^\"'\n]*[=:] ?\\?\1\Z")
+_APPENDED_VARIABLE: Final = re.compile(
+    rb"(?:\+|\.\.?|&|\|\||<<|,)\$?[A-Za-z_](?>[\w.]|->)*+(?:[(\[),;\s+]|\\n|\"\}|\Z)"
+)
+"""After `_OPEN_STRING`, the quote before the value ends a string and starts none: `"PWD="+cmd.Dir`."""
 _REQUIRED_VARIABLE: Final = re.compile(rb"\$\{\w+:\?.?\Z")
 """In `${NAME:?text}` the text is a message for when the variable is missing."""
 _TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
+_CONDITIONAL: Final = re.compile(rb"\? \\?[\"'][\w-]+\\?[\"'] : \\?[\"']\Z")
+"""The other branch is no value of the first: `hidden ? "password" : "text"`."""
 _LOOKUP: Final = re.compile(rb"(?i)get|find|load|fetch|read|delete|remove|has")
 _REFLECTION: Final = re.compile(rb"\b(?:has|get|del)attr\([\w.]+, [\"']\Z")
 _QUALIFIED_CLASS: Final = re.compile(rb"(?:[a-z_]+[0-9]?\.)+(?:[A-Z][a-z]{2,})+")
@@ -72,7 +79,9 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False
     if before.endswith(b"\x01"):
         return True
-    if _TEST_RESULT.search(before[-10:]):
+    if _APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before):
+        return is_random(value)
+    if _TEST_RESULT.search(before[-10:]) or (value.isalpha() and _CONDITIONAL.search(before)):
         return is_random(value) and not value.startswith((b"Test", b"test"))
     assignment = _ASSIGNMENT_REVERSED.match(before[::-1])
     operator, name, lead = (part[::-1] for part in assignment.groups()) if assignment else (b"", b"", b"")
@@ -131,7 +140,9 @@ def _is_bare_literal(text: bytes, start: int, operator: bytes, is_setting: bool)
     name, after = match[0], word[match.end() :]
     if _TYPE.fullmatch(name) or _PREFIXED_STRING.match(word) or _OWNER.match(name) or _YAML_REFERENCE.match(rest):
         return False
-    has_digits = re.search(rb"[0-9]", _TECHNICAL.sub(b"", name)) is not None
+    if after.startswith((b"->{", b"->[")):
+        return False  # an element in Perl
+    has_digits = re.search(rb"[0-9]", _TECHNICAL.sub(b"", ALGORITHM_NAME.sub(b"", name))) is not None
     if after[:1] in (b"(", b"[", b"{", b"<"):
         closed = word[-1:] in b"()[]{}>,;\"'" or b"." in name or b"_" in name
         return not closed and re.search(rb"[0-9]", word) is not None and not is_source_code(text, start)

@@ -17,6 +17,7 @@ from sluicegate.policies.output.secret_validators import (
     is_reference,
     marked_secret,
     password,
+    password_not_command,
     password_not_words,
     random_key,
     random_text,
@@ -86,6 +87,8 @@ SECRET_TYPES: Final = tuple("securestring secureobject secret_text secret sensit
 SECRET_DATA: Final = ("data", "stringData")
 """The fields of a Kubernetes Secret."""
 VALUE_CHARS_MIN: Final = 4
+_PACKAGE: Final = re.compile(r"(?:\A|/)node_modules/|\A@[a-z0-9-]+/|\A(?:github\.com|golang\.org|gopkg\.in)/")
+"""A key of a lock file. Other paths may name a secret: `/shop/db/password`."""
 _SPLIT: Final = re.compile(r"[A-Z]?[^\W_A-Z]+|[A-Z]+(?![a-z])", re.UNICODE)
 
 
@@ -105,13 +108,18 @@ def choose_validator(name: str) -> SecretValidator | None:
     """
     if name == "secureValue":  # Azure
         return password
-    return _choose_cached(name) if len(name) <= CACHED_NAME_CHARS_MAX else _choose_for_words(split_words(name))
+    return _choose_cached(name) if len(name) <= CACHED_NAME_CHARS_MAX else _choose_for_name(name)
 
 
 @lru_cache(maxsize=4096)
 def _choose_cached(name: str) -> SecretValidator | None:
     """Choose the validator with a cache, for names that recur, as keys of documents do."""
-    return _choose_for_words(split_words(name))
+    return _choose_for_name(name)
+
+
+def _choose_for_name(name: str) -> SecretValidator | None:
+    validator = None if _PACKAGE.search(name) else _choose_for_words(split_words(name))
+    return password_not_command if validator is password and ":" in name else validator
 
 
 def _choose_for_words(words: list[str]) -> SecretValidator | None:
@@ -192,5 +200,5 @@ def is_secret(value: str, validator: SecretValidator = password) -> bool:
             common = NON_SECRET_WORDS if content.islower() else _SENTENCE_WORDS
             if validator in (random_key, random_text) or any(word.strip(b".,:;!?") in common for word in words):
                 return False
-            validator = password
+            validator = password_not_command if validator in (password_not_words, password_not_command) else password
     return validator(content, 0, len(content)) is not None

@@ -17,7 +17,7 @@ Span = tuple[int, int]
 _UUID: Final = re.compile(rb"(?i)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 _HEX: Final = re.compile(rb"(?i)[0-9a-f]+")
 _NUMBER: Final = re.compile(rb"[-+]?[0-9][0-9.,:_-]*")
-_WORDS: Final = re.compile(rb"[A-Za-z]+(?:[-_./: ][A-Za-z]+)*[.,;:!?]?")
+_WORDS: Final = re.compile(rb"[A-Za-z]+(?:(?:[-_./: ]|->|::)[A-Za-z]+)*[.,;:!?]?")
 _TIME: Final = re.compile(rb"[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[T ].*)?")
 _PLACEHOLDER: Final = re.compile(
     rb"(?i)[$%][{(].*|(?-i:\$[A-Z_][A-Z0-9_]*|%[A-Z_]+%)|\{\{.*|<[^>]*>?|\[[^\]]*\]?|(.)\1*|[x*.#_-]+|.*\*{3,}.*|(?:.*[^a-z0-9])?example.*|.*(?:redacted|placeholder|"
@@ -27,12 +27,35 @@ _PLACEHOLDER: Final = re.compile(
 _REFERENCE: Final = re.compile(
     rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
     rb"#[a-z]+(?:-[a-z]+){2,}|"  # a heading of a page
-    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
+    rb"(?:\$[A-Z_]{3,}|\$\(\w+\)|%[A-Z_]+%)(?:[/\\]+[\w.-]+)+|"  # a path below a variable
+    rb"\$[a-z_]+(?:/[\w.-]+)+\.[a-z]{2,4}#?|"  # a file below a variable, and the start of a comment
+    rb"AWS4-HMAC-SHA256|[\w-]+/[0-9]{8}/[\w-]+/[\w-]+/(?:aws|goog)4_request,?|"  # a scheme of authorization, its scope
+    rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?[0-9][0-9.x*]{0,12}(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"  # versions
+    rb"workspace:[*^~]|"
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
     rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
     rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
 )
+_REGULAR_EXPRESSION: Final = re.compile(
+    rb"\[[^\[\]]{0,40}(?:a-[fz]|A-[FZ]|0-9)[^\[\]]{0,40}\]|\A\^?\(\?[:=!i]|"
+    rb"\A\^\\+[dws][+*{]|\\\(\w+\\+\||\\\.\w+\\+\."
+)
+"""Parts of a regular expression that are too long to occur in a generated password by chance."""
+_COMMAND: Final = re.compile(
+    rb"[a-z][\w./-]{0,40}(?: [\w:.-]{1,40}){0,3} (?:--?[a-z]|&& |\\?[\"']?[a-z.*_-]*/[a-z.*_/-]+(?:[\s\\\"']|\Z))"
+)
+"""A program with an option or a path."""
+_LOOKUP_SOURCE: Final = rb"(?:files|compat|systemd|db|nis|nisplus|ldap|sss|winbind|cache|altfiles|\[!?[A-Z]+=[a-z]+\])"
+_LOOKUP_SOURCES: Final = re.compile(rb"files|compat|%b(?:[ \t]+%b)+" % (_LOOKUP_SOURCE, _LOOKUP_SOURCE))
+"""Where passwords are looked up, as nsswitch.conf lists it."""
+ALGORITHM_NAME: Final = re.compile(
+    rb"(?:[Ee]d|[Xx]|[Cc]urve)(?:25519|448)|(?i:sha|aes|rsa|secp|[hrep]s|p)(?:128|224|256|384|512|521|2048|4096)(?:[kr]1)?|"
+    rb"(?i:base64|pkcs(?:8|12?)|x509|ecdsa|chacha20|poly1305|pbkdf2|argon2)"
+)
+"""Names with digits that are words to a programmer: `Ed25519PublicKey`."""
+_LEDGER_ADDRESS: Final = re.compile(rb"0x[0-9A-Fa-f]{40}")
+"""The public address of an account or token in Ethereum. A private key has 64 digits."""
 _WORD: Final = re.compile(rb"[A-Z]?[a-z]{2,}|[A-Z]{3,}(?![a-z])")
 _UNPRONOUNCEABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeiouysw]|[^aeiount]x")
 _SHORT_WORDS: Final = frozenset(
@@ -65,13 +88,15 @@ NON_SECRET_WORDS: Final = frozenset(
 
 
 def is_reference(value: bytes) -> bool:
-    """Whether a value points to something else: a path, an address, a version, a hash, or a template to fill in."""
+    """Whether a value stands for something else: a path, an address, a version, a hash, a template or a pattern."""
+    if _REGULAR_EXPRESSION.search(value[:256].partition(b" ")[0]) or _LOOKUP_SOURCES.fullmatch(value):
+        return True
     return _REFERENCE.fullmatch(value) is not None and not (value[:1] == b"/" and is_random(value))
 
 
 def is_wordy(value: bytes) -> bool:
     """Check whether a value is mostly pronounceable words, as identifiers are: `getSessionsBranchEntries`."""
-    value = value[:256]
+    value = ALGORITHM_NAME.sub(b"Name", value[:256])
     words = map(bytes.lower, _WORD.findall(value))
     word_chars = sum(
         len(word) for word in words if word in _SHORT_WORDS or (word[2:] and not _UNPRONOUNCEABLE.search(word))
@@ -108,7 +133,12 @@ def random_text(text: bytes, start: int, end: int) -> Span | None:
 def password_not_words(text: bytes, start: int, end: int) -> Span | None:
     """Like `password`, but not plain words: `credentials: same-origin`."""
     value = text[start:end]
-    return None if _WORDS.fullmatch(value) and not is_random(value) else password(text, start, end)
+    return None if _WORDS.fullmatch(value) and not is_random(value) else password_not_command(text, start, end)
+
+
+def password_not_command(text: bytes, start: int, end: int) -> Span | None:
+    """Like `password`, for a name that may be a task's: `"test:password": "jest test/login"`."""
+    return None if _COMMAND.match(text, start, end) else password(text, start, end)
 
 
 def marked_secret(text: bytes, start: int, end: int) -> Span | None:
@@ -206,6 +236,8 @@ def secret(text: bytes, start: int, end: int) -> Span | None:
     value = text[start:end]
     if len(value) < 8 or _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) < 32):
         return None
+    if _LEDGER_ADDRESS.fullmatch(value):
+        return None
     return (start, end) if password(text, start, end) is not None and _may_be_random(value) else None
 
 
@@ -231,7 +263,7 @@ def secret_by_key(text: bytes, start: int, end: int) -> Span | None:
     value = text[start:end]
     if _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) >= 16 and _may_be_random(value)):
         return start, end
-    return secret(text, start, end)
+    return (start, end) if _LEDGER_ADDRESS.fullmatch(value) else secret(text, start, end)
 
 
 def mixed(text: bytes, start: int, end: int) -> Span | None:

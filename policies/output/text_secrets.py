@@ -62,7 +62,14 @@ _INLINE_DATA: Final = re.compile(rb"\b(?:data|stringData)\"?: ?\{([^{}]*)")
 _INLINE_VALUE: Final = re.compile(rb": ?(?:\"((?>[^\"\\]|\\.)*+)|([^\s,]+))")
 _LINE: Final = re.compile(rb"[^\n\x00\x01]*")
 _COLUMN: Final = re2.compile(rb"(?im)(?:%b)s?[ \t]*\|(?:[^|]|$)|\|[\w .-]*(?:%b)s?[ \t\r]*$" % (_HINT, _HINT))
-_PROSE: Final = re.compile(rb"(?:option|flag|argument|parameter|switch)\b|[a-z]+ (?:from|to|the|is|a) ")
+_CODE_WITH_BARS: Final = re2.compile(
+    rb"^[\w ]+ = |'\w[^\s'|]*\|[^\s']*\|[^\s']*'|\"\w[^\s\"|]*\|[^\s\"]*\|[^\s\"]*\"[^}]"
+)
+"""A union of types, or the alternatives of a regular expression. Its bars separate no cells."""
+_PROSE: Final = re.compile(
+    rb"(?i:option|flag|argument|parameter|switch)(?:e?s)?\b|[a-z]+ (?:from|to|the|is|a) |"
+    rb"(?:and|also|can|cannot|does|may|must|should|was|will|when|instead|requires|takes|documentation)[ .,]"
+)
 """What follows an option that is mentioned in prose rather than used."""
 _ARGUMENT: Final = rb"([^\s\x00\"'`-][^\s\x00\"'`]*|\"[^\"\n\x00]+\"|'[^'\n\x00]+')"
 _COMMANDS: Final = tuple(
@@ -307,6 +314,8 @@ def _find_in_tables(data: bytes) -> Iterator[Span]:
             names = {
                 column: validator for column, cell in enumerate(cells) if (validator := _choose_cell_validator(cell))
             }
+            if names and _CODE_WITH_BARS.search(data[line.content : line.end]):
+                names = {}
             if line is first and is_header:
                 columns = names
                 continue

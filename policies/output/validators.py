@@ -49,6 +49,11 @@ _CARD_JOINED: Final = re.compile(
 )
 """A word that may be joined to a card number: `card_4111...`, `PAN4111...`, and the start of a magnetic track."""
 _CARD_GROUPS: Final = frozenset({(4, 4, 4, 4), (4, 4, 4, 4, 3), (4, 6, 5), (4, 6, 4), (4, 4, 4, 1), (4, 3, 3, 3)})
+_LEADING_DOT: Final = re.compile(rb"[\[(][.*]\Z")
+"""Starts a list of dotted numbers, as in Unicode's tables: `[.4181.0024.0002.5168]`."""
+_OTHER_NUMBER_LABEL: Final = re.compile(
+    rb"(?i)\b(?:part|order|invoice|serial|item|model|article|tracking)[ _-]?(?:no\.?|number|#)[\"':= \x01]{0,4}\Z"
+)
 _TAXPAYER: Final = re.compile(rb"9[0-9]{2}[^0-9]*(?:5[0-9]|6[0-5]|7[0-9]|8[0-8]|9[0-24-9])[^0-9]*[0-9]{4}")
 """The US gives these numbers to people who get no social security number (IRS, ITIN)."""
 _VERSION_BEFORE: Final = re2.compile(
@@ -113,7 +118,8 @@ def card(text: bytes, start: int, end: int) -> Span | None:
             continue
         if text[stop : stop + 1] == b"." and text[stop + 1 : stop + 2].isdigit():
             continue
-        if len(digits) in {13, 19} and not _CARD_WORD.search(before):
+        is_doubtful = len(digits) in {13, 19} or (b"." in text[start:stop] and _LEADING_DOT.search(before))
+        if is_doubtful and not _CARD_WORD.search(before):
             continue
         return start, stop
     return None
@@ -181,6 +187,8 @@ def iban(text: bytes, start: int, end: int) -> Span | None:
 
 def ssn(text: bytes, start: int, end: int) -> Span | None:
     """Accept a US social security number. Areas 000, 666 and 9xx, group 00 and serial 0000 do not exist."""
+    if _OTHER_NUMBER_LABEL.search(text[max(0, start - AROUND_BYTES) : start]):
+        return None
     return (start, end) if _is_valid_ssn(text[start:end]) and _is_standalone(text, start, end) else None
 
 
