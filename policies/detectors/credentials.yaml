@@ -183,5 +183,17 @@ detectors:
      pattern: '(?i)(?:auth ?= ?|basicauth|\.login|getconnection)\((?:[^(),\x00\n]{1,200}, *){1,2}["'']([^\s\x00\x01"'']{7,})["'']\)'}
   - {id: pgpass_password, class: credential, confidence: medium, validator: password_in_text, keywords: [':5432:', ':6432:'],
     pattern: '[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:([^\s\x00\x01"]{7,})'}
+  # Logins without a scheme: Go's driver for MySQL, anything that is named a DSN, Oracle.
+  - {id: mysql_dsn_password, class: credential, confidence: high, validator: password_of_user, keywords: ['@tcp', '@unix(', '@cloudsql', '@/'],
+    pattern: '\b[A-Za-z_][\w-]{0,63}:([^\s\x00\x01"''`/][^\s\x00\x01"''`]{2,127})@(?:(?:tcp[46]?|unix|cloudsql[\w-]*)\(|/\w)'}
+  - {id: named_dsn_password, class: credential, confidence: medium, validator: password_of_user, keywords: [dsn],
+    pattern: '(?i)dsn["'']?[\x01:= ]{1,4}["'']?[\w.-]{1,64}:([^\s\x00\x01"''`/][^\s\x00\x01"''`]{2,127})@\w'}
+  - {id: oracle_password, class: credential, confidence: high, validator: password_of_user, keywords: ['jdbc:oracle:', sqlplus, sqlldr, expdp, impdp],
+    pattern: '(?i)(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ ){0,3}(?:userid=)?["'']?)\w{1,64}/([^\s\x00\x01"''`]{3,128})@[\w/(]'}
+  # A secret without a prefix, right after the identifier that it belongs to: as the next argument, or in a row.
+  - {id: aws_secret_after_id, class: credential, confidence: high, validator: has_digit_and_letter, keywords: [akia, asia],
+    pattern: 'A[KS]IA[A-Z0-9]{16}["'']?[,:\s]\s{0,20}["'']?([A-Za-z0-9/+]{40})(?:[^A-Za-z0-9/+=]|\z)'}
+  - {id: twilio_secret_after_id, class: credential, confidence: high, validator: has_digit_and_letter,
+    pattern: '\b(?:AC|SK)[0-9a-f]{32}["'']?[,:]\s{0,20}["'']?([0-9a-f]{32})\b'}
   - {id: token_as_user, class: credential, confidence: medium, validator: in_query, keywords: ['://'], pattern: 'https?://([\w-]{20,})@'}
   - {id: telegram_address, class: credential, confidence: high, keywords: [/bot], pattern: '/bot([0-9]{6,12}:[\w-]{30,})'}

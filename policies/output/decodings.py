@@ -4,7 +4,7 @@ A `Layer` is a text as bytes. Each of its segments maps to a span of the parent 
 three kinds of layers:
 
 - *visible*: compatibility forms as in NFKC (full-width digits, ligatures), digits of other scripts as ASCII, all dashes
-  as `-`, all spaces as one kind; without format, control and combining characters and blank fillers.
+  as `-`, all spaces as one kind; without format, control and combining characters, blank fillers and colour codes.
 - *escapes*: percent-encoding (where a plus is a space), JSON and C escapes (`\u0040`, `\x40`, `\"`), and HTML
   character references.
 - *runs*: base64 (both alphabets, with or without padding, MIME lines, starting anywhere in a run), hex, UTF-16 inside
@@ -15,7 +15,7 @@ layer has only the lines around what changes.
 
 Not decoded: base32, base85, quoted-printable, octal escapes, compressed or encrypted content, look-alike letters of
 other scripts, letters separated by blanks, and runs of base64 under `RUN_CHARS_MIN` characters. Sources: RFC 3986 2.1,
-RFC 4648 4 and 5, RFC 2045 6.8, RFC 8259 7, UAX #15, UAX #44.
+RFC 4648 4 and 5, RFC 2045 6.8, RFC 8259 7, ECMA-48, UAX #15, UAX #44.
 """
 
 from __future__ import annotations
@@ -153,8 +153,10 @@ def _compile_bytewise(pattern: bytes) -> Any:
     return re2.compile(pattern, options)
 
 
+TERMINAL_STYLE: Final = r"\x1b(?:\[[0-9;:]{0,40}[mK]|\(B)"
+"""The codes with which programs colour their output (ECMA-48: SGR, EL), and the one that `tput sgr0` adds."""
 _LOOKALIKE_CANDIDATE: Final = re.compile(
-    rb"([\x02-\x08\x0b\x0c\x0e-\x1f\x7f\xc2-\xcf\xd2-\xe3\xea\xef-\xf4][\x80-\xbf]{0,3})"
+    rb"(%b|[\x02-\x08\x0b\x0c\x0e-\x1f\x7f\xc2-\xcf\xd2-\xe3\xea\xef-\xf4][\x80-\xbf]{0,3})" % TERMINAL_STYLE.encode()
 )
 """Characters that may look like others. Cyrillic letters, ideographs and hangul do not."""
 _ESCAPED: Final = _compile_bytewise(rb"%u?[0-9A-Fa-f]{2}|\\[\"\\/uxnrtbf]|&#[0-9xX]|&[A-Za-z]{2,8};")
@@ -250,6 +252,8 @@ def _normalize_character(code: int) -> str:
 
 
 def _decode_character(encoded: bytes) -> bytes:
+    if encoded.startswith((b"\x1b[", b"\x1b(")):
+        return b""
     chars = encoded.decode("utf-8", "surrogateescape")
     return "".join(_normalize_character(ord(char)) for char in chars).encode("utf-8", "surrogateescape")
 

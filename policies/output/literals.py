@@ -11,6 +11,7 @@ from typing import Final
 
 import re2
 
+from sluicegate.policies.output.decodings import TERMINAL_STYLE
 from sluicegate.policies.output.naming import mentions_secret, split_words
 from sluicegate.policies.output.secret_validators import ALGORITHM_NAME, is_random, is_reference, is_wordy
 
@@ -32,6 +33,7 @@ _TYPE: Final = re.compile(
     rb"secretstr|secretstring|securestring|nullptr|await|async|new|function|lambda|self|this|value|yield|typeof)"
 )
 _ESCAPED_BREAK: Final = re.compile(rb"\\[nr]")
+_STYLE: Final = re.compile(TERMINAL_STYLE.replace(r"\x1b", r"(?:\x1b|\\u001b)").encode())
 _YAML_REFERENCE: Final = re.compile(rb"![A-Za-z]+ |[*&][A-Za-z_-]+(?:[\s\x00\"]|\Z)")
 _NEXT_PARAMETER: Final = re.compile(rb"&(?:amp;)?[a-z_]{2,}=")
 _GENERATED: Final = re.compile(
@@ -75,13 +77,12 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
     """Check whether the value at this span (without its quotes), which follows a secret's name, is a literal."""
     value = text[start:end]
     before = text[max(0, start - BEFORE_BYTES) : start].rpartition(b"\x00")[2]
-    if is_reference(value) or _REQUIRED_VARIABLE.search(before + value[:1]):
+    is_coloured = _STYLE.match(text, start)  # judged once the codes are removed
+    if is_coloured or is_reference(value) or _REQUIRED_VARIABLE.search(before + value[:1]):
         return False
     if before.endswith(b"\x01"):
         return True
-    if _APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before):
-        return is_random(value)
-    if _TEST_RESULT.search(before[-10:]) or (value.isalpha() and _CONDITIONAL.search(before)):
+    if _TEST_RESULT.search(before[-10:]) or (value.rstrip(b"\\").isalpha() and _CONDITIONAL.search(before)):
         return is_random(value) and not value.startswith((b"Test", b"test"))
     assignment = _ASSIGNMENT_REVERSED.match(before[::-1])
     operator, name, lead = (part[::-1] for part in assignment.groups()) if assignment else (b"", b"", b"")
@@ -89,8 +90,9 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # lines in a string are judged once they are decoded
     if b"\n" in operator and operator.lstrip(b" ")[:1] == b"=" and operator.endswith((b"\n", b"\n+")):
         return False  # an empty setting, and the next one
-    if operator.endswith(b"(`"):
-        return is_random(value)  # a remark in prose
+    is_appended = _APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before)
+    if is_appended or operator.endswith(b"(`"):  # the latter is a remark in prose
+        return is_random(value)
     if _is_name_in_quotes(before, name, operator, value):
         return False
     if operator.endswith(QUOTES) or operator.strip() in (b">", b'">'):

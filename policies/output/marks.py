@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
+from sluicegate.policies.output.decodings import TERMINAL_STYLE
 from sluicegate.policies.output.naming import NAME_FIELDS, VALUE_FIELDS, mentions_secret
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.json_paths import iter_strings
@@ -30,6 +31,13 @@ _GENERAL_WORDS: Final = frozenset(
 )
 _BELOW_COMMENTS: Final = re.compile(rf"(?:#[^\n]*\n)+{re.escape(REDACTED)}\s*")
 _ASSIGNMENT: Final = re.compile(r"""([\w.-]+)["'\]]{0,2}(?:: ?\w+)?\s*(?::=|=>|[=:])\s*(?:["'`]|Bearer |Basic )*\Z""")
+_COMPARISON_BEFORE: Final = re.compile(
+    r"""(?:(?:[=!]=|<>|\b(?:is|is not|eq|ne)|\[ "\$[\w{}]+" =) ?|"""
+    r"""(?i:\b(?:assert\w*!?|to(?:be|equal|strictequal|contain)|\w*equals?|eq|contains|includes))"""
+    r"""\((?:(?>[^()\n]|\([^()\n]*\))*, )?)["'`][^"'`\n]*\Z"""
+)
+_COMPARISON_AFTER: Final = re.compile(r"""["'`] ?(?:[=!]=|\.equals\(|(?:not )?in [\w.]+(?:[(\[:,\n]|\Z))""")
+_TERMINAL_STYLE: Final = re.compile(TERMINAL_STYLE)
 _IN_BASE64: Final = tuple(base64.b64encode(REDACTED[start:].encode()[:6]).decode() for start in range(3))
 """Base64 takes three bytes at a time, so one of these is in it wherever the mark begins."""
 _ESCAPED: Final = re.compile(r"%5[Bb]REDACTED%5[Dd]|\\+\[REDACTED\\*\]")
@@ -39,13 +47,15 @@ _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_]+")
 class _Mark(NamedTuple):
     """A mark by the hashes of its line, of the words beside it and of the lines around it.
 
-    ``assigned_to`` is the name whose value it is, as in `NAME=` or `"name":`; empty if there is none.
+    ``assigned_to`` is the name whose value it is, as in `NAME=` or `"name":`; empty if there is none. ``as_operand``
+    is empty unless the mark is compared with something; then it has other hashes of the same words and lines.
     """
 
     line: int
     words: list[int]
     lines: list[int]
     assigned_to: str
+    as_operand: list[int]
 
 
 def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
@@ -55,7 +65,7 @@ def list_contexts(original: Any, redacted: Any) -> tuple[int, ...]:
     for line in set(original_lines):  # a line with the same words as a redacted line counts as redacted
         if original_lines.count(line) >= sum(mark.line == line for mark in added):
             added = [mark for mark in added if mark.line != line]
-    contexts = [context for mark in added for context in (mark.line, *mark.words, *mark.lines)]
+    contexts = [context for mark in added for context in (mark.line, *mark.words, *mark.lines, *mark.as_operand)]
     return tuple(dict.fromkeys([*contexts, *(-line for line in original_lines)]))[:CONTEXTS_MAX]
 
 
@@ -70,6 +80,8 @@ def has_mark(payload: Any, known_contexts: Callable[[], Collection[int]]) -> boo
         # Under a harmless name of its own, a common line such as `import os` above it proves nothing.
         return not contexts.isdisjoint(mark.words if mark.assigned_to else [*mark.words, *mark.lines])
 
+    # A comparison stores nothing. It destroys a secret only if that was itself compared: `if token == "..."`.
+    marks = [mark for mark in marks if not mark.as_operand or not contexts.isdisjoint(mark.as_operand)]
     return any(mark.line in contexts or (-mark.line not in contexts and is_near_redaction(mark)) for mark in marks)
 
 
@@ -87,7 +99,13 @@ def _decode_marks(text: str) -> str:
     if any(part in text for part in _IN_BASE64):
         with suppress(ValueError):
             return base64.b64decode(text.rpartition(";base64,")[2]).decode()
-    return _ESCAPED.sub(REDACTED, text) if "REDACTED" in text else text
+    return _ESCAPED.sub(REDACTED, _TERMINAL_STYLE.sub("", text)) if "REDACTED" in text else text
+
+
+def _is_operand(text: str, start: int, end: int) -> bool:
+    """Check whether the mark at this span is in a string that an operator or an assertion compares."""
+    before = _COMPARISON_BEFORE.search(text[max(0, start - NAME_CHARS_MAX) : start])
+    return bool(before or _COMPARISON_AFTER.match(text, end, end + NAME_CHARS_MAX))
 
 
 def _find_marks(document: Any) -> Iterator[_Mark]:
@@ -114,4 +132,11 @@ def _find_marks(document: Any) -> Iterator[_Mark]:
         is_alone = not name or (len(mark.string) < NEAR_CHARS and bool(_BELOW_COMMENTS.fullmatch(mark.string)))
         words = [*names, *[_STANDALONE_CONTEXT] * is_alone, *after[:1]]
         mark_line = " ".join([*name, REDACTED, *after])
-        yield _Mark(_hash(mark_line), [*map(_hash, words)], [*map(_hash, lines)], " ".join([*assigned, *label]))
+        compared = [*words, *lines] if _is_operand(mark.string, *mark.span()) else []
+        yield _Mark(
+            _hash(mark_line),
+            [*map(_hash, words)],
+            [*map(_hash, lines)],
+            " ".join([*assigned, *label]),
+            [_hash(f"compared {context}") for context in compared],
+        )

@@ -35,7 +35,7 @@ _SECRETS: Final = (
     "apikeys"
 ).split()
 _SECRET_KEY_PREFIXES: Final = frozenset(
-    "api access private auth signing encryption master secret account deploy".split()
+    "api access private auth signing encryption master secret account deploy shared preshared".split()
 )
 _SECRET_TOKEN_PREFIXES: Final = frozenset("api access auth refresh bearer bot secret session service deploy".split())
 _IGNORED_SUFFIXES: Final = frozenset("value text plain string".split())
@@ -59,13 +59,14 @@ _PUBLIC_PREFIXES: Final = frozenset(
 """Words before `token` and `key` that mark it as public: `next_page_token`."""
 _LOOKUP_KEYS: Final = _PUBLIC_PREFIXES | frozenset(
     "cache primary foreign partition sort row object s3 file hash index unique dedup dedupe lookup map item issue "
-    "project routing message record group pub publishable site host verify verification websocket gpg ssh".split()
+    "project routing message record group pub publishable site host verify verification websocket socket gpg "
+    "ssh".split()
 )
 """Words before `key` that mark it as a lookup key or as public."""
-_SELDOM_SECRET: Final = frozenset("key keys pepper salt seed session sessionid sid pat jwt bearer hmac psk".split())
+_SELDOM_SECRET: Final = frozenset("key keys pepper salt seed session sessionid sid pat jwt bearer hmac".split())
 _OPTION_NAMES: Final = frozenset("credential credentials creds cookie cookies authorization secrets".split())
 """Names that also have options as their values: `credentials: include`."""
-_MENTIONS: Final = _SECRET_WORDS | {"key", "keys", "token", "tokens", "auth"}
+_MENTIONS: Final = _SECRET_WORDS | {"key", "keys", "token", "tokens", "auth", "psk"}
 _SENTENCE_WORDS: Final = NON_SECRET_WORDS | frozenset(
     b"a an to of or in if be your this that use enter specify secrets credentials".split()
 )
@@ -128,6 +129,8 @@ def _choose_for_words(words: list[str]) -> SecretValidator | None:
     last, before = words[-1], words[-2] if len(words) > 1 else ""
     if last in ("key", "keys"):
         return secret_by_key if before in _SECRET_KEY_PREFIXES else None
+    if last == "psk":  # a pre-shared key, which people often choose themselves
+        return secret_by_key
     if last in ("token", "tokens"):
         return secret_by_key if before in _SECRET_TOKEN_PREFIXES else secret if len(words) == 1 else None
     if last in _OPTION_NAMES or (last == "secret" and before in ("tls", "existing", "pull")):
@@ -156,7 +159,7 @@ def _choose_assignment_cached(name: str) -> SecretValidator | None:
             return None if not _PUBLIC_PREFIXES.isdisjoint(words[:length]) else secret_by_key if is_certain else secret
     if not words or words[-1] not in _SELDOM_SECRET or not _LOOKUP_KEYS.isdisjoint(words):
         return None
-    return random_key if words[-1] in ("pepper", "psk") or (len(words) > 1 and words[-1] == "key") else random_text
+    return random_key if words[-1] == "pepper" or (len(words) > 1 and words[-1] == "key") else random_text
 
 
 def choose_record_validator(name: str) -> SecretValidator | None:

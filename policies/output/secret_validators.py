@@ -29,7 +29,8 @@ _REFERENCE: Final = re.compile(
     rb"#[a-z]+(?:-[a-z]+){2,}|"  # a heading of a page
     rb"(?:\$[A-Z_]{3,}|\$\(\w+\)|%[A-Z_]+%)(?:[/\\]+[\w.-]+)+|"  # a path below a variable
     rb"\$[a-z_]+(?:/[\w.-]+)+\.[a-z]{2,4}#?|"  # a file below a variable, and the start of a comment
-    rb"AWS4-HMAC-SHA256|[\w-]+/[0-9]{8}/[\w-]+/[\w-]+/(?:aws|goog)4_request,?|"  # a scheme of authorization, its scope
+    rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
+    rb"[a-z_-]+/[0-9]{8}/[\w-]+/[\w-]+/(?:aws|goog)4_request,?|"  # its scope, with words in place of a key
     rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?[0-9][0-9.x*]{0,12}(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"  # versions
     rb"workspace:[*^~]|"
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
@@ -69,6 +70,8 @@ _EXAMPLE_LOGIN: Final = re.compile(
     rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
 """Example logins as manuals show them in URLs. At a real host, `admin:password` may be a real login."""
+_LATER_LOGIN: Final = re.compile(rb"(?:\A[0-9]+:|\\n)[^:]*[A-Za-z_][0-9]*:[^:]{3}")
+"""A login after grep's line number or an escaped line break. What stands before those is no user."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
 WORDY_SHARE_MIN: Final = 0.72
 RANDOM_CHARS_MIN: Final = 16
@@ -303,6 +306,15 @@ def no_placeholder(text: bytes, start: int, end: int) -> Span | None:
         if password_part and not _PLACEHOLDER.fullmatch(password_part) and text[start] not in b"[("
         else None
     )
+
+
+def password_of_user(text: bytes, start: int, end: int) -> Span | None:
+    """Accept the password in `user:password@`, unless it is a placeholder as manuals write it."""
+    value = text[start:end]
+    if _LATER_LOGIN.search(value):
+        return None  # the pattern's next match is the login
+    is_placeholder = value.decode("utf-8", "replace").lower() in PASSWORD_WORDS or is_reference(value)
+    return None if is_placeholder else password(text, start, end)
 
 
 def has_digit_and_letter(text: bytes, start: int, end: int) -> Span | None:

@@ -11,10 +11,11 @@ import json
 import re
 from collections.abc import Iterator
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from sluicegate.policies.output import naming
+from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.naming import SecretValidator, choose_child_validator, choose_validator, is_secret
 from sluicegate.policies.output.secret_validators import Span, marked_secret, password_not_words
 
@@ -138,6 +139,11 @@ def _find_in_list(
         if isinstance(item, str) and (in_private_key or _KEY_BEGIN.search(item)):
             in_private_key = _KEY_END not in item
             yield item_path, None, None
+        elif isinstance(item, str) and _KEY_END in item and KEY_END.search(item.encode("utf-8", "replace")):
+            above = takewhile(lambda line: isinstance(line, str), (value[at] for at in reversed(range(index))))
+            count = len(find_key_lines(line.encode("utf-8", "replace") for line in above))
+            yield from (((*path, at), None, None) for at in range(index - count, index))
+            yield from _find_in_value(item, item_path, depth, validator)
         elif isinstance(item, list) and len(item) == 2 and isinstance(item[0], str) and choose_validator(item[0]):
             yield from _find_in_value(item[1], (*item_path, 1), depth, choose_validator(item[0]))
         else:

@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain, islice, tee
 from typing import Final, NamedTuple
 
 import re2
 
 from sluicegate.policies.output import naming
+from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.literals import is_literal, is_source_code
 from sluicegate.policies.output.naming import SecretValidator, choose_child_validator, choose_validator, is_secret
-from sluicegate.policies.output.secret_validators import Span, is_random, marked_secret, password
+from sluicegate.policies.output.secret_validators import Span, is_random, marked_secret, password, password_not_words
 
 NEAR_BYTES: Final = 512
 """How far a name may be from the start of its line, and from its value within a line."""
@@ -86,6 +87,19 @@ _COMMANDS: Final = tuple(
     )
 )
 _ANY_COMMAND: Final = re2.compile(b"|".join(pattern.pattern for pattern in _COMMANDS))
+_KEY_NAME: Final = rb"(?:\w[\w.:-]{0,60})?(?:%b)[\w.-]{0,40}" % _HINT
+_KEYED_ASSIGNMENT: Final = re2.compile(
+    # A name without quotes in brackets is a variable, but in a shell, which has no space before `=`.
+    rb"(?i)(?:(?:\[ ?[\"':]|\{[\"']?)(%b)[\"']? ?[\]}]\]? *(?:(?:\|\||\?\?)?=|<-) *|\[(%b)\]=|"
+    rb"\b(?:set|put)\w{0,24}\((?:[\w.]{1,40}, )?[\"':](%b)[\"']?,"
+    rb"(?:\r?\n(?:[\w./ :-]{0,200}[0-9](?:[\t:]|\x{2192})|\+)?)?[ \t]{0,40})[bur@]?[\"']" % ((_KEY_NAME,) * 3)
+)
+"""A subscript or a setter up to the quote of its value: `environ["NAME"] = "`, `setenv("NAME", "`."""
+_MESSAGES: Final = re.compile(rb"(?i)(?:err|error|message|msg|label|hint|title|placeholder)s?\W{1,5}\Z")
+_SETTINGS: Final = re.compile(rb"(?i)env|conf|setting|propert")
+_TOKEN: Final = re.compile(rb"[\w+/.~-]+")
+RECEIVER_BYTES: Final = 24
+"""How much text before a subscript or setter is read for the name of what it changes."""
 
 
 class _Line(NamedTuple):
@@ -102,7 +116,14 @@ class _Line(NamedTuple):
 
 def find_in_text(data: bytes) -> Iterator[Span]:
     """Yield the spans of the secrets. They may overlap."""
-    return chain(_find_in_settings(data), _find_in_records(data), _find_in_tables(data), _find_in_commands(data))
+    return chain(
+        _find_in_settings(data),
+        _find_in_keyed_assignments(data),
+        _find_in_records(data),
+        _find_in_tables(data),
+        _find_in_commands(data),
+        _find_in_key_tails(data),
+    )
 
 
 def _find_line_end(data: bytes, position: int) -> int:
@@ -206,6 +227,37 @@ def _find_in_settings(data: bytes) -> Iterator[Span]:
             read_to = max(read_to, end)
             position = end if data[line.value : line.end].strip() else position
             yield from spans
+
+
+def _find_in_keyed_assignments(data: bytes) -> Iterator[Span]:
+    """Find a quoted secret that is stored under its name by a subscript or a setter."""
+    for match in _KEYED_ASSIGNMENT.finditer(data):
+        name_start, name_end = max(match.span(group) for group in (1, 2, 3))
+        name = data[name_start:name_end].decode("utf-8", "replace")
+        validator = naming.choose_record_validator(name)
+        first = max(0, match.start() - RECEIVER_BYTES)
+        value = _QUOTED.match(data, match.end() - 1, match.end() + NEAR_BYTES)
+        if validator is None or value is None or _MESSAGES.search(data, first, name_start):
+            continue
+        # Programs also store harmless cookies, and texts under names such as `AuthorizationFilter`.
+        is_doubtful = validator is password_not_words or choose_validator(name) is None
+        if is_doubtful and not any(map(is_random, _TOKEN.findall(value[0]))):
+            continue
+        # Outside of settings, several words are more often a message than a passphrase.
+        if b" " not in value[0] or _SETTINGS.search(data, first, name_start):
+            yield from _check_value(data, *value.span(), validator)
+
+
+def _find_in_key_tails(data: bytes) -> Iterator[Span]:
+    """Find the lines of a private key above its END line."""
+    at = 0
+    while (match := KEY_END.search(data, at)) is not None:
+        start, at = _find_line_start(data, match.start()), _find_line_end(data, match.end())
+        if start is not None:
+            lines, copies = tee(_iter_lines_before(data, _read_line(data, start)))
+            spans = find_key_lines(data[line.content : line.end] for line in copies)
+            for (first, last), line in zip(spans, lines, strict=False):
+                yield line.content + first, line.content + last
 
 
 def _find_in_records(data: bytes) -> Iterator[Span]:

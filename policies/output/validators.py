@@ -31,6 +31,7 @@ from sluicegate.policies.output.secret_validators import (
     no_word,
     password,
     password_in_text,
+    password_of_user,
     secret,
     secret_by_key,
 )
@@ -328,6 +329,7 @@ VALIDATORS: Final[dict[str, Validator]] = {
         basic,
         password,
         password_in_text,
+        password_of_user,
         secret,
         secret_by_key,
         mixed,

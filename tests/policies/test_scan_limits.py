@@ -137,6 +137,13 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
         "https://a.b/hook/",
         "é a@example.com ",
         'value=[secret=true "',
+        'a["password"]="',
+        'set("token", "a',
+        "a:b@tcp(",
+        "dsn=a:",
+        "\x1b[0;1mpass",
+        "q7Lm2xVt9RkZ4bYw8sDf\n-----END PRIVATE KEY----- ",
+        "'a|pwd|",
     ],
 )
 def test_no_text_takes_long(text: str) -> None:

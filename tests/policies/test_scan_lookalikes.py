@@ -33,7 +33,7 @@ HONEST: Final = {
         "import { Secp256k1PrivateKey, Secp256k1PublicKey } from './keys';",
         "use keys::{Rsa2048PrivateKey, Pkcs8Rsa2048Document};",
         "if isinstance(self.private_key, X25519PrivateKey):",
-        "type SigningKey = EcdsaP256Sha256Signer;",
+        "type SigningKey = EcdsaP256Sha256Signer;\n",
     ],
     "alternatives in code": [
         "Public = Ed448PublicKey | X25519PublicKey | Other\nPrivate = Ed448PrivateKey | X448PrivateKey | Other",

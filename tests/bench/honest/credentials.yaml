@@ -86,7 +86,7 @@
 "github.com_redis_go-redis_v9@v9.7.0/.github/workflows/test-redis-enterprise.yml": [41]
 "github.com_redis_go-redis_v9@v9.7.0/commands_test.go": [2154]
 "github.com_redis_go-redis_v9@v9.7.0/example_test.go": [42]
-"github.com_redis_go-redis_v9@v9.7.0/options_test.go": [34, 40]
+"github.com_redis_go-redis_v9@v9.7.0/options_test.go": [34, 40, 71, 74, 78]
 "github.com_redis_go-redis_v9@v9.7.0/osscluster_test.go": [1519, 1527, 1531, 1563, 1564]
 "github.com_redis_go-redis_v9@v9.7.0/ring_test.go": [309]
 "github.com_redis_go-redis_v9@v9.7.0/sentinel_test.go": [315]
@@ -98,7 +98,7 @@
 
 # fourth
 "github.com_go-sql-driver_mysql@v1.8.1/auth_test.go": [1336]
-"github.com_go-sql-driver_mysql@v1.8.1/dsn_test.go": [49, 67]
+"github.com_go-sql-driver_mysql@v1.8.1/dsn_test.go": [48, 49, 67]
 "github.com_google_go-containerregistry@v0.20.2/cmd/crane/cmd/auth.go": [145, 148]
 "github.com_labstack_echo_v4@v4.13.3/middleware/extractor_test.go": [138, 166, 167, 178, 183, 184, 193, 194]
 "oauth2@4.4.2/src/tests.rs": [324, 427, 558, 597, 642, 789, 841, 894, 939, 1026, 1067, 1150, 1315, 1438, 1548, 1676,

@@ -55,6 +55,11 @@ def write(world: World, payload: Any, topic: str = "job.write", agent: str = "de
         ("postgres://ann:Tr4mway-Depot9@db/shop", {"content": "postgresql+psycopg://[REDACTED]@db/shop"}),
         (f"STRIPE_SECRET={KEY}", {"content": "STRIPE_SECRET_LIVE=[REDACTED]"}),
         (f"{ENV}DB_PASSWORD=[REDACTED]", {"content": "DB_PASSWORD=[REDACTED]"}),
+        (f"\x1b[01;31m\x1b[KTOKEN\x1b[m\x1b[K={KEY}", {"content": "TOKEN=[REDACTED]"}),
+        (f'if token == "{KEY}":', {"content": 'if user and token == "[REDACTED]":'}),
+        (f'if token == "{KEY}":', {"content": 'TOKEN = "[REDACTED]"'}),
+        (f"TOKEN={KEY}", {"content": 'assert mask(token) == "[REDACTED]"\nTOKEN = "[REDACTED]"'}),
+        (f"TOKEN={KEY}", {"content": 'if (mode == "live") token = "[REDACTED]"'}),
     ],
 )
 def test_a_mark_is_not_written_back(output: Any, payload: Any) -> None:
@@ -104,6 +109,25 @@ def test_a_mark_is_ours_by_its_own_name_and_not_by_words_nearby(output: str) -> 
         "Secrets appear as [REDACTED] in logs.",
         'pino({redact: {paths: ["apiKey"], censor: "[REDACTED]"}})',
         'import os\n\nMASK = "[REDACTED]"\n',
+    )
+    assert [text for text in texts if write(world, {"content": text}) == "redaction-mark"] == []
+
+
+def test_a_mark_that_is_compared_is_not_written_back() -> None:
+    """A test of a masking function names the secret and the mark, and stores neither."""
+    world = World(policy_files(**RULES))
+    read(world, f"PORT=80\nTOKEN={KEY}\n")
+    texts = (
+        'assert mask(token) == "[REDACTED]"',
+        'if token != "[REDACTED]" {',
+        "if ('[REDACTED]' === token) {",
+        'assert "[REDACTED]" in token',
+        'assert mask(line) == "TOKEN=[REDACTED]"',
+        'expect(mask(token)).toBe("[REDACTED]");',
+        'self.assertEqual(mask(token), "[REDACTED]")',
+        'assertEquals("[REDACTED]", token);',
+        'assert_eq!(token, "[REDACTED]");',
+        '[ "$TOKEN" = "[REDACTED]" ]',
     )
     assert [text for text in texts if write(world, {"content": text}) == "redaction-mark"] == []
 
