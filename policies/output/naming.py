@@ -35,7 +35,7 @@ _SECRETS: Final = (
     "apikeys"
 ).split()
 _SECRET_KEY_PREFIXES: Final = frozenset(
-    "api access private auth signing encryption master secret account deploy shared preshared".split()
+    "api access private auth signing encryption master secret account deploy shared preshared jwt".split()
 )
 _SECRET_TOKEN_PREFIXES: Final = frozenset("api access auth refresh bearer bot secret session service deploy".split())
 _IGNORED_SUFFIXES: Final = frozenset("value text plain string".split())

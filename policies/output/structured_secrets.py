@@ -32,6 +32,8 @@ _MASKS: Final = {"values": "sensitive_values", "before": "before_sensitive", "af
 """Terraform marks values in a second document of the same shape."""
 _MARKABLE: Final = frozenset({*naming.VALUE_FIELDS, *_MASKS, "data", "stringdata", "attributes", "auth"})
 _JSON_START: Final = re.compile(r"\s*[\[{]")
+_JSON_LINE: Final = re.compile(r'(?m)^(?:[^\n"\[{]{0,200}[0-9][\t:|\u2192-]|[+-])?(\[?\{".*[\]}])\r?$')
+"""A line of JSON, also behind a line number, grep's file name or a diff marker."""
 _JSON_SCALAR: Final = re.compile(r'"((?>[^"\\]++|\\.)*+)"(\s*:)?|[^\s,:\[\]{}"]+')
 _JSON_CHARACTER: Final = re.compile(r"(?i)\\ud[89ab]..\\ud[c-f]..|\\u....|\\.|.", re.DOTALL)
 _KEY_BEGIN: Final = re.compile(r"-----BEGIN [A-Z0-9 ]*PRIVATE KEY")
@@ -48,8 +50,8 @@ def _find_in_value(value: Any, path: Path, depth: int, validator: SecretValidato
     if isinstance(value, str):
         if validator is not None and is_secret(value, validator):
             yield path, None, None
-        elif depth < NESTED_MAX and _JSON_START.match(value):
-            for start, end in _find_in_json(value, depth):
+        elif depth < NESTED_MAX:
+            for start, end in _find_in_text(value, depth):
                 yield path, start, end
     elif isinstance(value, dict):
         yield from _find_in_mapping(value, path, depth, validator)
@@ -166,6 +168,15 @@ def _find_in_rows(names: list[str], rows: list[Any], path: Path, first: int) -> 
             for column, validator in validators.items():
                 if isinstance(row[column], str) and is_secret(row[column], validator):
                     yield (*path, index, column), None, None
+
+
+def _find_in_text(text: str, depth: int) -> Iterator[Span]:
+    """Yield the character spans of the secrets in a text that is JSON, or has lines that are."""
+    spans = list(_find_in_json(text, depth)) if _JSON_START.match(text) else []
+    yield from spans
+    for line in _JSON_LINE.finditer(text) if '{"' in text and not spans else ():
+        if line.span(1) != (0, len(text)):
+            yield from ((line.start(1) + start, line.start(1) + end) for start, end in _find_in_json(line[1], depth))
 
 
 def _find_in_json(text: str, depth: int) -> Iterator[Span]:

@@ -136,3 +136,12 @@ def test_a_field_that_resembles_a_package_or_a_task_does_not_leave() -> None:
     fields = {"Db:Password": "correct horse battery staple", "authorization": f"custom ab/{RANDOM}"}
     assert leaves(fields) == dict.fromkeys(fields, "[REDACTED]")
     assert leaves({"prod/db/credentials": {"ann": "hunter42"}}) == {"prod/db/credentials": {"ann": "[REDACTED]"}}
+
+
+@pytest.mark.parametrize(
+    "document", [{"psk": "@@"}, {"secrets": {"db": "@@"}}, [{"passwords": ["@@"]}], {"Jwt:Key": "@@"}]
+)
+def test_json_in_one_line_is_read_behind_a_margin_and_among_other_lines(document: object) -> None:
+    """As in a minified file, or in a log of JSON lines."""
+    line = json.dumps(document).replace("@@", "Gr4nite-Harbor7")
+    assert leaking_views(line, "Gr4nite-Harbor7") + leaking_views(f'{{"n": 1}}\n{line}\nend', "Gr4nite-Harbor7") == []
