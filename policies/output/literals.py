@@ -11,8 +11,9 @@ from typing import Final
 
 import re2
 
+from sluicegate.policies.output.decodings import TERMINAL_STYLE
 from sluicegate.policies.output.naming import mentions_secret, split_words
-from sluicegate.policies.output.secret_validators import is_random, is_reference, is_wordy
+from sluicegate.policies.output.secret_validators import ALGORITHM_NAME, is_random, is_reference, is_wordy
 
 BEFORE_BYTES: Final = 120
 CONTEXT_BYTES: Final = 240
@@ -32,6 +33,7 @@ _TYPE: Final = re.compile(
     rb"secretstr|secretstring|securestring|nullptr|await|async|new|function|lambda|self|this|value|yield|typeof)"
 )
 _ESCAPED_BREAK: Final = re.compile(rb"\\[nr]")
+_STYLE: Final = re.compile(TERMINAL_STYLE.replace(r"\x1b", r"(?:\x1b|\\u001b)").encode())
 _YAML_REFERENCE: Final = re.compile(rb"![A-Za-z]+ |[*&][A-Za-z_-]+(?:[\s\x00\"]|\Z)")
 _NEXT_PARAMETER: Final = re.compile(rb"&(?:amp;)?[a-z_]{2,}=")
 _GENERATED: Final = re.compile(
@@ -48,9 +50,16 @@ _SOURCE_CODE: Final = re2.compile(
     rb"(?:def|func|fn|const|let|var|return|import|class|elif|if|for|while|export const) |:(?:param|type|arg) |\"\"\""
 )
 _JOINED_STRINGS: Final = re.compile(rb"\s*[+,;)\]}.%].*[+,(:=.\[]\s*|[,;)\]}]+(?:\s.*|\\n.*)?", re.DOTALL)
+_OPEN_STRING: Final = re.compile(rb"[\s(\[,=+]\\?([\"'])[^\"'\n]*[=:] ?\\?\1\Z")
+_APPENDED_VARIABLE: Final = re.compile(
+    rb"(?:\+|\.\.?|&|\|\||<<|,)\$?[A-Za-z_](?>[\w.]|->)*+(?:[(\[),;\s+]|\\n|\"\}|\Z)"
+)
+"""After `_OPEN_STRING`, the quote before the value ends a string and starts none: `"PWD="+cmd.Dir`."""
 _REQUIRED_VARIABLE: Final = re.compile(rb"\$\{\w+:\?.?\Z")
 """In `${NAME:?text}` the text is a message for when the variable is missing."""
 _TEST_RESULT: Final = re.compile(rb"(?:(?<![\w.-])PASS|[a-z] pass): [`\"]?\Z")
+_CONDITIONAL: Final = re.compile(rb"\? \\?[\"'][\w-]+\\?[\"'] : \\?[\"']\Z")
+"""The other branch is no value of the first: `hidden ? "password" : "text"`."""
 _LOOKUP: Final = re.compile(rb"(?i)get|find|load|fetch|read|delete|remove|has")
 _REFLECTION: Final = re.compile(rb"\b(?:has|get|del)attr\([\w.]+, [\"']\Z")
 _QUALIFIED_CLASS: Final = re.compile(rb"(?:[a-z_]+[0-9]?\.)+(?:[A-Z][a-z]{2,})+")
@@ -68,11 +77,12 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
     """Check whether the value at this span (without its quotes), which follows a secret's name, is a literal."""
     value = text[start:end]
     before = text[max(0, start - BEFORE_BYTES) : start].rpartition(b"\x00")[2]
-    if is_reference(value) or _REQUIRED_VARIABLE.search(before + value[:1]):
+    is_coloured = _STYLE.match(text, start)  # judged once the codes are removed
+    if is_coloured or is_reference(value) or _REQUIRED_VARIABLE.search(before + value[:1]):
         return False
     if before.endswith(b"\x01"):
         return True
-    if _TEST_RESULT.search(before[-10:]):
+    if _TEST_RESULT.search(before[-10:]) or (value.rstrip(b"\\").isalpha() and _CONDITIONAL.search(before)):
         return is_random(value) and not value.startswith((b"Test", b"test"))
     assignment = _ASSIGNMENT_REVERSED.match(before[::-1])
     operator, name, lead = (part[::-1] for part in assignment.groups()) if assignment else (b"", b"", b"")
@@ -80,8 +90,9 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # lines in a string are judged once they are decoded
     if b"\n" in operator and operator.lstrip(b" ")[:1] == b"=" and operator.endswith((b"\n", b"\n+")):
         return False  # an empty setting, and the next one
-    if operator.endswith(b"(`"):
-        return is_random(value)  # a remark in prose
+    is_appended = _APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before)
+    if is_appended or operator.endswith(b"(`"):  # the latter is a remark in prose
+        return is_random(value)
     if _is_name_in_quotes(before, name, operator, value):
         return False
     if operator.endswith(QUOTES) or operator.strip() in (b">", b'">'):
@@ -131,7 +142,9 @@ def _is_bare_literal(text: bytes, start: int, operator: bytes, is_setting: bool)
     name, after = match[0], word[match.end() :]
     if _TYPE.fullmatch(name) or _PREFIXED_STRING.match(word) or _OWNER.match(name) or _YAML_REFERENCE.match(rest):
         return False
-    has_digits = re.search(rb"[0-9]", _TECHNICAL.sub(b"", name)) is not None
+    if after.startswith((b"->{", b"->[")):
+        return False  # an element in Perl
+    has_digits = re.search(rb"[0-9]", _TECHNICAL.sub(b"", ALGORITHM_NAME.sub(b"", name))) is not None
     if after[:1] in (b"(", b"[", b"{", b"<"):
         closed = word[-1:] in b"()[]{}>,;\"'" or b"." in name or b"_" in name
         return not closed and re.search(rb"[0-9]", word) is not None and not is_source_code(text, start)
