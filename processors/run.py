@@ -94,7 +94,7 @@ class ReadyFile:
     def _run(self) -> None:
         known = False
         while not self._stop.wait(ANNOUNCE_SEC):
-            ready = self._health().working
+            ready = self._health().is_running
             if ready != known:
                 known = ready
                 self._write(ready=ready)
@@ -276,7 +276,7 @@ class StepControl:
         self.key_probe = Probe(None)
         if name in SEALING and settings.sealing != NONE:
             client = create_key_client(settings, load_service_signer(settings, name), STEP_TIMEOUT_SEC)
-            self._keys = SeedKeyring(make_seed_source(client), settings.tenant, creates=name == SUBMITTING_SERVICE)
+            self._keys = SeedKeyring(make_seed_source(client), settings.tenant, may_create=name == SUBMITTING_SERVICE)
             self.key_probe = Probe(client.status)
         self._epoch_keys = _epoch_keys(settings) if name in DRAWS else None
         self._names_key = load_names_key(settings) if name in NAMES_KEY_HOLDERS else None

@@ -2,6 +2,8 @@
 
 from typing import Annotated
 
+import msgspec
+
 from sluicegate.schemas.records import (
     AgentId,
     Attempt,
@@ -45,7 +47,7 @@ class RunCommand(Event, kw_only=True):
 
     run_id: RunId
     command_id: CommandId
-    word: RunAction
+    action: RunAction = msgspec.field(name="word")
     step: Annotated[str | None, "for retry: the step to continue from"] = None
     reason: Annotated[str | None, "why, in an operator's words; an agent's are in its context"] = None
     context: Context | None = None
@@ -85,7 +87,7 @@ class RunChanged(Journal, kw_only=True):
 
     run_id: RunId
     workflow: Workflow
-    word: RunAction
+    action: RunAction = msgspec.field(name="word")
     by: Annotated[str, "verified key id of who did it"]
     step: Annotated[str | None, "for retry: the step that it continues from"] = None
     reason: Reason | None = None

@@ -85,7 +85,7 @@ def sampled_audit(demo: DemoRunner) -> str:
         wrong = {"note": "it gives last year's price", "error_class": "outdated", "severity": "medium"}
         details: dict[str, Any] = wrong if draw.job_id == first else {}
         finding: Any = "wrong" if details else "correct"
-        demo.reviewer("ken").find(request_id, finding, **details, timeout_sec=demo.expect_sec)
+        demo.reviewer("ken").submit_finding(request_id, finding, **details, timeout_sec=demo.expect_sec)
     demo.expect(Finding, job_id=first, finding="wrong")
     demo.find(Finding, job_id=drawn[-1].job_id)
     return first

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 from pydantic import AfterValidator, Field
 
-from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, PageEntry, ProviderString
+from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, ProviderString, WebHostEntry
 from sluicegate.policies.parsing.fields import (
     Match,
     Name,
@@ -162,5 +162,5 @@ class ReviewersDocument(StrictModel):
     version: Version | None = None
     people: list[ReviewerEntry]
     queues: dict[Name, QueueEntry] = {}
-    pages: dict[PersonId, PageEntry] = {}
+    pages: dict[PersonId, WebHostEntry] = {}
     oidc: OidcEntry | None = None

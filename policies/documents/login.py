@@ -48,7 +48,7 @@ ProviderString = Annotated[str, Field(min_length=1, max_length=255)]
 Claim = Annotated[ProviderString, AfterValidator(_check_claim)]
 
 
-class PageEntry(StrictModel):
+class WebHostEntry(StrictModel):
     """The permissions of one enrolled web UI host: an entry of `pages` in `reviewers.yaml`."""
 
     people: list[PersonId] | Literal["all"] = []

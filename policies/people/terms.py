@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from sluicegate.policies.documents.desk import parse_utc_ms
-from sluicegate.policies.documents.login import EVERYBODY, PageEntry
+from sluicegate.policies.documents.login import EVERYBODY, WebHostEntry
 from sluicegate.policies.people.accounts import Account, derive_person_id, map_accounts_to_people, merge_accounts
 
 if TYPE_CHECKING:
@@ -105,12 +105,12 @@ class DeskTerms:
         account = self.accounts.get(person)
         return (person, account.subject, derive_person_id(account.subject), *account.aliases) if account else (person,)
 
-    def can_log_in_by_link(self, web_entry: PageEntry, person: str) -> bool:
+    def can_log_in_by_link(self, web_entry: WebHostEntry, person: str) -> bool:
         """Return whether an enrolled web UI may log somebody in by a link or a token."""
         is_local = person in self._people and person not in self.accounts and not self._people[person].has_account
         return is_local and (web_entry.people == EVERYBODY or person in web_entry.people)
 
-    def can_web_sign_for(self, web_entry: PageEntry, person: str) -> bool:
+    def can_web_sign_for(self, web_entry: WebHostEntry, person: str) -> bool:
         """Return whether the signature of an enrolled web UI counts as that of a person."""
         if person in self.accounts:
             return web_entry.oidc

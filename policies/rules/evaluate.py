@@ -47,7 +47,7 @@ class Subject(msgspec.Struct, frozen=True):
     """The input of policy evaluation. A fact set to None is declared but missing; an unlisted one is undeclared.
 
     ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied, and so is one
-    with a redaction mark (``writes_mark``). ``changed_tool`` is the hash of the tool's definition if that is
+    with a redaction mark (``has_redaction_mark``). ``changed_tool`` is the hash of the tool's definition if that is
     not the recorded one.
     """
 
@@ -58,7 +58,7 @@ class Subject(msgspec.Struct, frozen=True):
     facts: Mapping[str, FactValue] = {}
     level: int = 0
     fault: str | None = None
-    writes_mark: bool = False
+    has_redaction_mark: bool = False
     changed_tool: str | None = None
 
 

@@ -12,7 +12,7 @@ import rfc8785
 
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
-from sluicegate.policies.documents.login import PageEntry
+from sluicegate.policies.documents.login import WebHostEntry
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
@@ -151,7 +151,7 @@ class CompiledPolicy:
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
         judgement = self._judge_by_rules(subject)
-        if subject.fault is None and subject.changed_tool is None and not subject.writes_mark:
+        if subject.fault is None and subject.changed_tool is None and not subject.has_redaction_mark:
             return judgement
         for rule, is_observed in _match_built_in_rules(subject, self.get_action(subject.topic)):
             full_judgement = _add_built_in_rule(judgement.observed or judgement, rule)
@@ -245,13 +245,13 @@ class CompiledPolicy:
         """Return the common baseline of all agents on a topic, for agents with too little history."""
         return self._baseline.get(topic)
 
-    def get_web_entry(self, member_id: str, name: str) -> PageEntry:
+    def get_web_entry(self, member_id: str, name: str) -> WebHostEntry:
         """Return what an enrolled web UI may do; nothing if `reviewers.yaml` does not list it.
 
         An operator can enrol a new key under the same name. So if policies need a sign-off, only the member id counts.
         """
         by_name = self._web_entries.get(name) if self.sign_off is None else None
-        return self._web_entries.get(member_id) or by_name or PageEntry()
+        return self._web_entries.get(member_id) or by_name or WebHostEntry()
 
     def can_report_logins(self, member_id: str, name: str, issuer: str) -> bool:
         """Return whether an enrolled web UI may say who has logged in at this provider."""
@@ -451,7 +451,7 @@ def _match_built_in_rules(subject: Subject, action: Action) -> Iterator[tuple[Ru
         # The rule includes the hash, so a permit for later calls ends when the tool changes again.
         rule.content_hash = subject.changed_tool
         yield rule, "tool_definition" in action.observed_fields
-    if subject.writes_mark:
+    if subject.has_redaction_mark:
         reason = (
             "the payload has a mark that output review put in place of a value; writing it would destroy that value"
         )

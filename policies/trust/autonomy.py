@@ -78,7 +78,7 @@ class TrustCounts(msgspec.Struct, frozen=True):
     level: int = 0
     successes: int = 0
     errors: int = 0
-    right: int = 0
+    correct: int = 0
     wrong: int = 0
 
 
@@ -226,19 +226,19 @@ class AutonomyTerms:
 
     def summarize_evidence(self, counted: TrustCounts) -> dict[str, int | str]:
         """Return the facts for the person who signs off a promotion: counts, exact 95 % bounds and evidence."""
-        finished, labelled = counted.successes + counted.errors, counted.right + counted.wrong
+        finished, labelled = counted.successes + counted.errors, counted.correct + counted.wrong
         low, high = compute_interval(counted.errors, finished, _CONFIDENCE)
         summary: dict[str, int | str] = {
             "successes": counted.successes,
             "errors": counted.errors,
             "error_rate_95_percent": f"{low} to {high}",
-            "labelled_correct": counted.right,
+            "labelled_correct": counted.correct,
             "labelled_wrong": counted.wrong,
             "labelled_error_rate_at_most": str(compute_upper_bound(counted.wrong, labelled, _CONFIDENCE)),
         }
         evidence = self.evidence
         if evidence is not None:
-            summary["e_value"] = str(evidence.compute_value(counted.right, counted.wrong))
+            summary["e_value"] = str(evidence.compute_value(counted.correct, counted.wrong))
             summary["labelled_correct_wanted"] = evidence.count_required_labels(counted.wrong)
         return summary
 

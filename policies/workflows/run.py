@@ -9,13 +9,13 @@ import msgspec
 from sluicegate.policies.documents.definition import Definition
 from sluicegate.schemas.records import RunOutcome, StepEventKind
 
-Phase = Literal["waiting", "running", "asked", "held", "again", "leaving", "over"]
-"""``asked``: waits for people. ``held``: a condition that waits for an approval step. ``again``: failed, and will be
-retried. ``leaving``: withdrawn; if it still takes effect, it is undone.
+Phase = Literal["waiting", "running", "asked", "held", "retrying", "withdrawing", "over"]
+"""``asked``: waits for people. ``held``: a condition that waits for an approval step. ``retrying``: failed, and will be
+retried. ``withdrawing``: withdrawn; if it still takes effect, it is undone.
 """
 StepOutcome = Literal["done", "skipped", "failed", "denied", "expired", "withdrawn"]
-TimerKind = Literal["timeout", "again", "wait"]
-ACTIVE_PHASES: Final = ("running", "asked", "again", "leaving")
+TimerKind = Literal["timeout", "retry", "wait"]
+ACTIVE_PHASES: Final = ("running", "asked", "retrying", "withdrawing")
 """The phases in which the run waits for something."""
 
 
@@ -42,7 +42,7 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     may_still_run: bool = False
     """For an action: its last attempt was submitted and may still run, even if the run no longer waits for it."""
     approval_waived: bool = False
-    """For an action that is ``leaving``: the approval that its intent asks for is not needed any more, so it starts
+    """For an action that is ``withdrawing``: the approval that its intent asks for is not needed any more, so it starts
     again.
     """
     may_finish_late: bool = False

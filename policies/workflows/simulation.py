@@ -225,7 +225,7 @@ class _Simulation:
     def _submit_action(self, action: SubmitAction) -> None:
         reason = self._find_input_problem(self._definition.steps[action.step])
         if reason is not None:
-            self._schedule(0, lambda: self._machine.unmade(action.step, action.attempt, reason))
+            self._schedule(0, lambda: self._machine.input_failed(action.step, action.attempt, reason))
             return
         if action.approval is None:
             self._run_action(action)

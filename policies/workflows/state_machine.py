@@ -41,7 +41,7 @@ class RunStateMachine(StepScheduler):
     def granted(self, name: str, attempt: int) -> bool:
         """Handle the grant of an action's intent, which also approves the approval step that the intent carried."""
         state = self._get_awaited_state(name, attempt)
-        if state is None or state.may_finish_late or state.phase == "leaving":
+        if state is None or state.may_finish_late or state.phase == "withdrawing":
             return False
         step, approval = self.definition.steps[name], state.approval
         if state.phase == "asked" and approval is not None:
@@ -78,7 +78,7 @@ class RunStateMachine(StepScheduler):
             self._on_cleanup_ended(step, state, "done")
             return True
         if (
-            state.phase == "leaving" and not state.approval_waived
+            state.phase == "withdrawing" and not state.approval_waived
         ):  # the run went on without it, so its effect is undone
             state.phase, state.outcome = "over", "withdrawn"
             self._start_compensation(name)
@@ -102,11 +102,11 @@ class RunStateMachine(StepScheduler):
         if state.phase == "asked" and state.approval is not None:
             return self._on_not_approved(name, state, self.definition.steps[state.approval], outcome, reason)
         step, state.failures = self.definition.steps[name], state.failures + 1
-        if can_retry and state.failures < step.retry.attempts and state.phase != "leaving":
+        if can_retry and state.failures < step.retry.attempts and state.phase != "withdrawing":
             self._record(name, "failed", reason)
-            state.phase = "again"
+            state.phase = "retrying"
             wait_sec = step.retry.backoff_sec * step.retry.factor ** (state.failures - 1)
-            self.effects.append(StartTimer(name, attempt, "again", wait_sec))
+            self.effects.append(StartTimer(name, attempt, "retry", wait_sec))
         elif self.run.pending_outcome is not None:
             self._on_cleanup_ended(step, state, outcome)
         elif state.approval_waived:
@@ -114,7 +114,7 @@ class RunStateMachine(StepScheduler):
                 attempt=attempt, predecessor=state.predecessor, input_step=state.input_step
             )
             self.advance()
-        elif state.phase == "leaving":
+        elif state.phase == "withdrawing":
             state.phase, state.outcome = "over", "withdrawn"
             self.advance()
         else:
@@ -123,7 +123,7 @@ class RunStateMachine(StepScheduler):
             self.advance()
         return True
 
-    def unmade(self, name: str, attempt: int, reason: str) -> bool:
+    def input_failed(self, name: str, attempt: int, reason: str) -> bool:
         """Handle an action whose input cannot be computed, so that there is no intent.
 
         People are still asked, then the action fails.
@@ -161,12 +161,12 @@ class RunStateMachine(StepScheduler):
     def postponed(self, name: str, attempt: int, reason: str) -> bool:
         """Submit an action's intent again later, as often as needed, because the agent has reached its limit."""
         state = self._close_attempt(name, attempt)
-        if state is None or state.may_finish_late or state.phase == "leaving":
+        if state is None or state.may_finish_late or state.phase == "withdrawing":
             return self.failed(name, attempt, "withdrawn", reason)  # it is no longer needed, and it never ran
         self._record(name, "failed", reason)
-        state.phase, state.postponements = "again", state.postponements + 1
+        state.phase, state.postponements = "retrying", state.postponements + 1
         self.effects.append(
-            StartTimer(name, attempt, "again", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponements, 10)))
+            StartTimer(name, attempt, "retry", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponements, 10)))
         )
         return True
 
@@ -199,11 +199,11 @@ class RunStateMachine(StepScheduler):
         if name == WHOLE_RUN:
             return attempt == self.run.timeout_number and self._on_run_timeout()
         state = self.run.steps.get(name)
-        expected_phase = "again" if timer_kind == "again" else "running"
+        expected_phase = "retrying" if timer_kind == "retry" else "running"
         if state is None or state.attempt != attempt or state.phase != expected_phase:
             return False
         step = self.definition.steps[name]
-        if timer_kind == "again":
+        if timer_kind == "retry":
             self._retry_action(step, state)
         elif timer_kind == "wait":
             self._record(name, "completed")
@@ -343,7 +343,7 @@ class RunStateMachine(StepScheduler):
             return None
         is_open = (
             state.may_finish_late
-            or state.phase in ("running", "leaving")
+            or state.phase in ("running", "withdrawing")
             or (state.phase == "asked" and state.approval is not None)
         )
         return state if is_open else None

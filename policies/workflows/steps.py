@@ -397,11 +397,11 @@ class StepScheduler(RunQueries):
         state, step = self.run.steps[name], self.definition.steps[name]
         if state.phase not in ACTIVE_PHASES:
             return
-        if state.phase == "leaving" and self._find_compensation(name) is not None:
+        if state.phase == "withdrawing" and self._find_compensation(name) is not None:
             state.approval_waived = False
             return
         submitted = step.type in ACTION_TYPES and (state.phase == "running" or state.approval is not None)
-        if submitted and state.phase != "again":
+        if submitted and state.phase != "retrying":
             self.effects.append(Withdraw(name, state.attempt))
         elif state.phase == "asked" and state.requesting_action is None:
             self.effects.append(Withdraw(name, state.attempt, is_request=True))
@@ -410,7 +410,7 @@ class StepScheduler(RunQueries):
         if state.phase != "running" and state.approval is not None:
             self._reset_approval(state.approval)
         may_take_effect = submitted and state.phase == "running" and self._find_compensation(name) is not None
-        state.phase, state.outcome = ("leaving", None) if may_take_effect else ("over", "withdrawn")
+        state.phase, state.outcome = ("withdrawing", None) if may_take_effect else ("over", "withdrawn")
         self._record(
             name, "withdrawn", "it may still be running, and is undone if it finishes" if may_take_effect else None
         )
@@ -431,7 +431,7 @@ class StepScheduler(RunQueries):
         ):  # it may have been granted in the meantime, so it starts again only after this is known
             self.effects.append(Withdraw(requesting_action, state.attempt))
         state.approval_waived = state.phase == "asked"
-        state.phase, state.approval = "leaving" if state.approval_waived else "waiting", None
+        state.phase, state.approval = "withdrawing" if state.approval_waived else "waiting", None
 
     # --- recording events
 

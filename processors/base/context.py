@@ -42,7 +42,7 @@ PAYLOAD_ERASED: Final = "payload_erased"
 """The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
 ERASED_REASON: Final = "the key of its payload was erased, so nobody can read it any more"
 """The reason given then. The `erase` command in the log says who erased it, when and why."""
-STATE_ENTRY: Final = "card"
+STATE_ENTRY: Final = "state"
 DEFAULT_DESK: Final = "desk"
 OUT_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 20_000
 """The largest value a step may write: the topic's limit less room for key, headers and batch overhead."""

@@ -26,12 +26,12 @@ def on_duty(ctx: DeskContext, event: Duty) -> None:
     if fault is not None:
         refuse(ctx, "duty", event.duty_id, *fault, None, f"person/{signer}")
         return
-    if event.word in ("rest", "delegate"):
+    if event.action in ("rest", "delegate"):
         ctx.state.count_duty(event.until_ms or 0)
     ctx.journal(
         DutyChanged,
         duty_id=event.duty_id,
-        word=event.word,
+        action=event.action,
         person=event.person,
         by=f"person/{signer}",
         to=event.to,
@@ -46,13 +46,13 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
     reviewer_ids = {person.id for person in terms.people}
     if event.person not in reviewer_ids:
         return "unknown_person", f"there is no reviewer `{event.person}` with a key; see `reviewers.yaml`"
-    if event.person != signer and (event.word not in ("rest", "back") or not terms.is_lead(signer)):
+    if event.person != signer and (event.action not in ("rest", "back") or not terms.is_lead(signer)):
         return "not_yours", f"only `{event.person}` can do that; a lead can only start or end a break"
-    if event.word in ("rest", "delegate"):
+    if event.action in ("rest", "delegate"):
         until_ms = event.until_ms or 0
         if not ctx.at_ms < until_ms <= ctx.at_ms + DURATION_MS_MAX:
             return "bad_until", "set an end time within the next 30 days"
-    if event.word in ("delegate", "undelegate") and (event.to not in reviewer_ids or event.to == event.person):
+    if event.action in ("delegate", "undelegate") and (event.to not in reviewer_ids or event.to == event.person):
         return "unknown_person", f"`{event.to or ''}` cannot act for `{event.person}`; name another reviewer with a key"
     unknown = [queue for queue in event.queues if queue not in terms.queues]
     return ("unknown_queue", f"there is no queue `{unknown[0]}` in reviewers.yaml") if unknown else None
@@ -60,11 +60,11 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
 
 def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
     """Write the change. Nobody can end a break that `reviewers.yaml` requires."""
-    person = event.to if event.word in ("delegate", "undelegate") and event.to else event.person
+    person = event.to if event.action in ("delegate", "undelegate") and event.to else event.person
     duty = load_duty(ctx, person)
-    if event.word == "rest":
+    if event.action == "rest":
         duty.away_until_ms = event.until_ms or 0
-    elif event.word == "back":
+    elif event.action == "back":
         duty.away_until_ms = 0
     else:
         fault = _update_delegation(duty, event, ctx.at_ms)
@@ -78,7 +78,7 @@ def _update_delegation(duty: ReviewerDuty, event: Duty, at_ms: int) -> Fault | N
     others = [
         delegation for delegation in duty.acts_for if delegation.person != event.person and delegation.until_ms > at_ms
     ]
-    if event.word == "undelegate":
+    if event.action == "undelegate":
         duty.acts_for = others
         return None
     if len(others) >= DELEGATIONS_MAX:

@@ -56,24 +56,24 @@ class RequestAction(msgspec.Struct, frozen=True):
 def on_handling(ctx: DeskContext, event: Handling) -> None:
     """Carry out an action on a request, or refuse it with the reason."""
     entry = load_entry(ctx, event.request_id)
-    kind = _SIGNER_KINDS.get(event.word, "person")
-    wrong_signer_message = f"`{event.word}` must be signed by {_SIGNER_DESCRIPTIONS[kind]}"
+    kind = _SIGNER_KINDS.get(event.action, "person")
+    wrong_signer_message = f"`{event.action}` must be signed by {_SIGNER_DESCRIPTIONS[kind]}"
     principal, code, message = verify_signer(ctx, event.desk, kind, wrong_signer_message, "a request")
     if code is not None or principal is None:
         key_id = None if principal is None else principal.key_id
         authenticated = principal is not None
-        refuse(ctx, event.word, event.handling_id, code or "", message, entry, key_id, authenticated=authenticated)
+        refuse(ctx, event.action, event.handling_id, code or "", message, entry, key_id, authenticated=authenticated)
         return
     result = _run_action(ctx, event, entry, principal.id, principal.key_id)
     if isinstance(result, tuple):
-        refuse(ctx, event.word, event.handling_id, *result, entry, principal.key_id)
+        refuse(ctx, event.action, event.handling_id, *result, entry, principal.key_id)
         return
     ctx.journal(
         Handled,
         request_id=event.request_id,
         job_id=entry.job_id if entry else "",
         handling_id=event.handling_id,
-        word=event.word,
+        action=event.action,
         by=principal.key_id,
         to=event.to,
         note=event.note,
@@ -89,7 +89,7 @@ def _run_action(
 ) -> ActionResult | Fault:
     if len(event.note or "") > NOTE_CHARS_MAX:
         return "too_long", f"a note has at most {NOTE_CHARS_MAX} characters"
-    if event.word == "look":
+    if event.action == "look":
         if event.whole and entry is not None and entry.outcome is None and actor not in entry.shown_to:
             entry.shown_to = [*entry.shown_to, actor]
             ctx.put(entry_name(event.request_id), entry)
@@ -101,7 +101,7 @@ def _run_action(
     request = decode_request(ctx, entry)
     if ctx.record.timestamp_ms >= entry.expires_at_ms:
         return "expired", "the deadline has passed; look at the outcome in a moment"
-    return _ACTION_HANDLERS[event.word](RequestAction(ctx, event, entry, request, actor, key_id))
+    return _ACTION_HANDLERS[event.action](RequestAction(ctx, event, entry, request, actor, key_id))
 
 
 def _save(action: RequestAction) -> None:

@@ -86,7 +86,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     approvals_in_a_row: int = 0
     """Approvals in a row without a break."""
     approved_at_ms: int = 0
-    tired_until_ms: int = 0
+    mandatory_break_until_ms: int = 0
     """The end of a break that `reviewers.yaml` requires. Nobody can end it earlier."""
     away_until_ms: int = 0
     """The end of a break that they took themselves."""
@@ -101,7 +101,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     def get_rest_end_ms(self, at_ms: int) -> int:
         """Return the end of the person's break; 0 if they have none."""
-        until_ms = max(self.tired_until_ms, self.away_until_ms)
+        until_ms = max(self.mandatory_break_until_ms, self.away_until_ms)
         return until_ms if until_ms > at_ms else 0
 
 

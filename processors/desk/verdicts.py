@@ -238,14 +238,14 @@ def _count_approval_streak(ctx: DeskContext, person: str, duty: ReviewerDuty) ->
     duty.approved_at_ms = ctx.at_ms
     if terms.rests_after_approvals is None or duty.approvals_in_a_row < terms.rests_after_approvals:
         return
-    duty.tired_until_ms = ctx.at_ms + terms.rest_ms
-    ctx.state.count_duty(duty.tired_until_ms)
+    duty.mandatory_break_until_ms = ctx.at_ms + terms.rest_ms
+    ctx.state.count_duty(duty.mandatory_break_until_ms)
     ctx.journal(
         DutyChanged,
         duty_id="",
-        word="rest",
+        action="rest",
         person=person,
-        until_ms=duty.tired_until_ms,
+        until_ms=duty.mandatory_break_until_ms,
         reason=f"{duty.approvals_in_a_row} approvals without a break",
     )
     duty.approvals_in_a_row = 0

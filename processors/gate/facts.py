@@ -140,10 +140,12 @@ class AgentHistory(msgspec.Struct, frozen=True):
         action = self.policy.get_action(intent.topic)
         # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
         may_write = not action.only_reads and not intent.agent_id.startswith(WORKFLOW)
-        writes_mark = may_write and has_mark(payload, self.get_mark_contexts)
+        has_redaction_mark = may_write and has_mark(payload, self.get_mark_contexts)
         recorded, current = action.tool_definition, intent.tool_hash
         has_changed = recorded is not None and current not in (None, definition_hash(recorded))
-        return msgspec.structs.replace(subject, writes_mark=writes_mark, changed_tool=current if has_changed else None)
+        return msgspec.structs.replace(
+            subject, has_redaction_mark=has_redaction_mark, changed_tool=current if has_changed else None
+        )
 
 
 class ComputedFacts(msgspec.Struct, frozen=True):

@@ -88,7 +88,7 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
 
     ``again_after`` names the request that was approved before.
     """
-    job.permitted, job.glass_until_ms = False, 0
+    job.permitted, job.break_glass_until_ms = False, 0
     try:
         payload = ctx.control.read_sealed(open_payload, ctx, intent) if payload is UNPARSED else payload
     except KeyErased:
@@ -247,7 +247,7 @@ def _apply_decision(
         job.constraints = to_canonical_json(path.judgement.constraints)
         job.permitted = True
         if path.break_glass is not None:
-            job.glass_until_ms = path.break_glass.until_ms
+            job.break_glass_until_ms = path.break_glass.until_ms
             audits.record_approver(job, path.break_glass.by)
             request_break_glass_review(ctx, intent, job, path.break_glass, unmet_rules, computed.facts)
         grant_job(ctx, intent, job)
@@ -286,7 +286,7 @@ def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
     if close_if_revoked(ctx, intent, job):
         return
     scope = find_paused_scope(ctx, intent)
-    break_glass_expired = 0 < job.glass_until_ms <= ctx.at_ms
+    break_glass_expired = 0 < job.break_glass_until_ms <= ctx.at_ms
     if scope is not None:
         hold_job(ctx, intent, job, scope)
     elif break_glass_expired or job.digest != ctx.control.policy.snapshot_digest:

@@ -29,7 +29,7 @@ from sluicegate.schemas.events import Intent, Resolution, RuleRef
 PERMITS_ENTRY: Final = "permits"
 PERMITS_MAX: Final = 50
 """How many permits an agent holds at most. A further one replaces the one that ends first."""
-ERASED_FORM: Final = ""
+ERASED_STRUCTURE: Final = ""
 """The structure hash of an erased payload. It matches no later payload."""
 
 
@@ -66,7 +66,7 @@ def store_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) 
     try:
         form = hash_structure(open_payload(ctx, intent))
     except KeyErased:
-        form = ERASED_FORM
+        form = ERASED_STRUCTURE
     permit = StoredPermit(
         request_id=event.request_id,
         job_id=intent.job_id,
@@ -158,10 +158,10 @@ def _covers(ctx: GateContext, permit: StoredPermit, intent: Intent, job: Job, pa
         is not None
     ):
         return False
-    return ctx.control.read_sealed(has_form, payload, permit)
+    return ctx.control.read_sealed(has_same_structure, payload, permit)
 
 
-def has_form(payload: Any, permit: StoredPermit) -> bool:
+def has_same_structure(payload: Any, permit: StoredPermit) -> bool:
     """Return whether a payload has the same form as the one that was approved."""
     return hash_structure(payload) == permit.form
 

@@ -20,8 +20,8 @@ def on_break_glass_review(ctx: GateContext, event: Resolution) -> None:
         if event.outcome == "denied":
             job.found_wrong = True
             audits.record_wrong_job(ctx, event.job_id, job)
-            if job.glass_until_ms:
-                job.glass_until_ms = ctx.at_ms  # a next attempt is judged again
+            if job.break_glass_until_ms:
+                job.break_glass_until_ms = ctx.at_ms  # a next attempt is judged again
         _record_approvers(job, event)
         ctx.put(entry_name(event.job_id), job)
         detail = _BREAK_GLASS_NOTES[event.outcome]

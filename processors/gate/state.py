@@ -153,7 +153,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     questions: list[str] = []
     """Open questions to the agent."""
     withdrawn_because: str | None = None
-    glass_until_ms: int = 0
+    break_glass_until_ms: int = 0
     """The end of the emergency access that lets it run without approval; 0 for none."""
     review_id: str | None = None
     """The request for the later review of its run under emergency access."""
@@ -330,7 +330,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
 def _compute_start_deadline(ctx: GateContext, job: Job) -> int:
     """Return when the job must have started. A grant during emergency access ends with it."""
     start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
-    return min(start_by_ms, job.glass_until_ms) if job.glass_until_ms else start_by_ms
+    return min(start_by_ms, job.break_glass_until_ms) if job.break_glass_until_ms else start_by_ms
 
 
 def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:

@@ -335,7 +335,7 @@ def _journal_level_change(
         reason=reason,
         successes_count=before.successes,
         errors_count=before.errors,
-        labelled_correct_count=before.right,
+        labelled_correct_count=before.correct,
         labelled_wrong_count=before.wrong,
         job_id=job_id,
         request_id=trust.request_id,

@@ -56,7 +56,7 @@ from sluicegate.streams.process.metrics import METRICS
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 CONNECTION_SEC_MAX: Final = 10
-QUESTIONS_MAX: Final = 100_000
+REQUESTS_PER_CALLER_MAX: Final = 100_000
 """How many requests one caller may send within the time for which a nonce is remembered (two minutes)."""
 VERBS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("agent", "pool"), ("key",)),
@@ -234,8 +234,8 @@ class NonceCache:
                 nonces.discard(order.popleft()[1])
             if nonce in nonces:
                 raise KeyRefused("repeated", "this request was already sent; use a new nonce")
-            if len(order) >= QUESTIONS_MAX:
-                problem = f"more than {QUESTIONS_MAX} requests of `{caller}` in {2 * WINDOW_MS // 1000} s"
+            if len(order) >= REQUESTS_PER_CALLER_MAX:
+                problem = f"more than {REQUESTS_PER_CALLER_MAX} requests of `{caller}` in {2 * WINDOW_MS // 1000} s"
                 raise KeyRefused("too_many", f"{problem}; wait, and cache the keys")
             nonces.add(nonce)
             order.append((now, nonce))

@@ -46,7 +46,7 @@ class DeliveryState:
         if notice.subject == BEGIN:
             self._start_offsets[key] = max(notice.cause.offset, self._start_offsets.get(key, 0))
             return
-        if notice.word == "intended":
+        if notice.status == "intended":
             self._in_flight[notice.notice_id] = notice
         else:
             self._in_flight.pop(notice.notice_id, None)
@@ -61,10 +61,10 @@ class DeliveryState:
 
     def track_message(self, notice: Notice) -> None:
         """Process a notice only for the message that it has sent or updated."""
-        if notice.request_id is None or notice.ref is None or notice.word == "intended":
+        if notice.request_id is None or notice.ref is None or notice.status == "intended":
             return
         refs = self._message_refs.setdefault((notice.channel, notice.request_id), [])
-        if notice.subject != RESOLVED and notice.word == "sent":
+        if notice.subject != RESOLVED and notice.status == "sent":
             refs.append(notice.ref)
         elif notice.subject == RESOLVED and notice.ref in refs and not self._should_retry(notice):
             refs.remove(notice.ref)
@@ -72,7 +72,7 @@ class DeliveryState:
             del self._message_refs[notice.channel, notice.request_id]
 
     def _should_retry(self, notice: Notice) -> bool:
-        return notice.word == "refused" and notice.attempt < self._attempts_max
+        return notice.status == "refused" and notice.attempt < self._attempts_max
 
     def list_interrupted(self) -> list[Notice]:
         """List the notices without an outcome, because notify ended while sending them."""
@@ -85,7 +85,8 @@ class DeliveryState:
         if last is None:
             return self._start_offsets.get(key)
         finished = all(
-            notice.word != "intended" and not self._should_retry(notice) for notice in self._last_notices[key].values()
+            notice.status != "intended" and not self._should_retry(notice)
+            for notice in self._last_notices[key].values()
         )
         return max(last + 1 if finished else last, self._start_offsets.get(key, 0))
 

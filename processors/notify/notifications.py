@@ -28,7 +28,7 @@ from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import NotificationKind
 from sluicegate.streams.views.requests import RequestsView
 
-CLOSED_KEPT_MS: Final = 24 * 3_600_000
+CLOSED_RETENTION_MS: Final = 24 * 3_600_000
 CLOSED_CACHED_MAX: Final = 20_000
 """How long, and how many, closed requests are kept for notifications that still wait for their channel."""
 NAME_CHARS_MAX: Final = 200
@@ -135,9 +135,9 @@ class NotificationBuilder:
                     notification, queue=strip_to_line(event.queue, NAME_CHARS_MAX), kind=event.kind
                 )
             case Resolved():
-                self._requests.expire(event.at_ms - CLOSED_KEPT_MS)
+                self._requests.expire(event.at_ms - CLOSED_RETENTION_MS)
                 return self._build_resolved(event, cause)
-            case Handled(word="move"):  # the people of the other queue do not know it yet
+            case Handled(action="move"):  # the people of the other queue do not know it yet
                 queue = strip_to_line(event.queue, NAME_CHARS_MAX)
                 notification = self._build_for_request(event.request_id, "opened", cause, f"Moved to {queue}")
                 return msgspec.structs.replace(notification, queue=queue)

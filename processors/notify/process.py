@@ -273,7 +273,7 @@ class NotifyService:
         self._ticked_at = time.monotonic()
         for notice in self._deliveries.list_interrupted():
             detail = "notify stopped while sending; it is unknown whether this arrived, and it is not sent again"
-            await self._write(msgspec.structs.replace(notice, word="unknown", detail=detail))
+            await self._write(msgspec.structs.replace(notice, status="unknown", detail=detail))
         self._ends = end_offsets
         await self._write_positions()
 
@@ -354,7 +354,7 @@ class NotifyService:
                 self._check_not_suspended()  # after a suspension, another instance may be sending it, too
                 result = await outbox.channel.send(outgoing, delivery_id, ref)
                 outcome = msgspec.structs.replace(
-                    notice, word=result.status, detail=result.detail, ref=result.ref or notice.ref
+                    notice, status=result.status, detail=result.detail, ref=result.ref or notice.ref
                 )
                 await self._write(outcome)
             outbox.update_backoff(result)
@@ -399,7 +399,7 @@ class NotifyService:
             notice_id=delivery_id,
             channel=outbox.name,
             subject=subject,
-            word=status,
+            status=status,
             attempt=attempt,
             cause=cause,
             detail=detail,
@@ -407,7 +407,7 @@ class NotifyService:
 
     async def _write(self, notice: Notice) -> None:
         """Write a notice, wait for Kafka, and update the state."""
-        record_id = f"{notice.notice_id}/{notice.attempt}/{notice.word}"
+        record_id = f"{notice.notice_id}/{notice.attempt}/{notice.status}"
         headers = dict(build_event_headers(notice, f"sluicegate/{self._tenant}/notify", record_id))
         try:
             async with asyncio.timeout(SEND_SEC_MAX):
@@ -419,7 +419,7 @@ class NotifyService:
             ) from None
         self._deliveries.fold(notice)
         if notice.subject not in (BEGIN, CHANNEL):
-            self._counts[notice.word] += 1
+            self._counts[notice.status] += 1
 
 
 def restore_state(

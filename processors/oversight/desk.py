@@ -88,7 +88,7 @@ class DeskOversight:
                 handling_id=move.handling_id,
                 request_id=move.request_id,
                 desk=DEFAULT_DESK,
-                word="move",
+                action="move",
                 to=move.queue,
                 note=move.why,
             )

@@ -177,7 +177,7 @@ def build_audit_report(
     samples = sum(job.event.drawn for job in finished)
     # The current rates depend on all agents.
     all_finished = [job for job in log.drawn if from_ms <= job.event.at_ms < to_ms]
-    rates = compute_current_rates(control.terms, Decimal(control.scale), all_finished)
+    rates = compute_current_rates(control.terms, Decimal(control.rate_scale), all_finished)
     return AuditReport(
         timed_out_count=len(timed_out),
         timed_out=timed_out[:LISTED_MAX],
@@ -297,7 +297,7 @@ def _collect_break_glass(
     for command_id in sorted({*control.break_glass_commands, *log.break_glass_jobs}):
         access, jobs = control.break_glass_commands.get(command_id), log.break_glass_jobs.get(command_id, [])
         in_period = (
-            access is not None and access.counted and (access.at_ms or 0) < to_ms and (access.until_ms or 0) > from_ms
+            access is not None and access.accepted and (access.at_ms or 0) < to_ms and (access.until_ms or 0) > from_ms
         )
         if in_period or any(from_ms <= job.at_ms < to_ms for job in jobs):
             uses.append(

@@ -78,12 +78,12 @@ class Calibration(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConfidenceReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole report. ``silent`` counts finished jobs without a stated confidence."""
+    """The whole report. ``without_confidence`` counts finished jobs without a stated confidence."""
 
     from_ms: int
     to_ms: int
     agent_id: str | None
-    silent: int
+    without_confidence: int = msgspec.field(name="silent")
     labels_min: int
     whole: Calibration
     groups: list[Calibration]
@@ -120,7 +120,7 @@ def build_confidence_report(
         from_ms=from_ms,
         to_ms=to_ms,
         agent_id=agent_id,
-        silent=silent,
+        without_confidence=silent,
         labels_min=LABELS_MIN,
         whole=_compute_calibration(None, None, [job for jobs in groups.values() for job in jobs]),
         groups=[_compute_calibration(agent, topic, jobs) for (agent, topic), jobs in sorted(groups.items())],

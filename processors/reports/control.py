@@ -21,7 +21,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier
 
 
 class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """An emergency access command. ``counted`` is True if the gates accepted it. Unknown times are None."""
+    """An emergency access command. ``accepted`` is True if the gates accepted it. Unknown times are None."""
 
     command_id: str
     by: str
@@ -29,29 +29,29 @@ class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     at_ms: int | None = None
     until_ms: int | None = None
-    counted: bool = False
+    accepted: bool = msgspec.field(default=False, name="counted")
 
 
 class EpochSummary(msgspec.Struct, kw_only=True):
     """A sampling epoch: the period in which one secret key decides the audit draws.
 
-    ``ended_at_ms`` is None until the epoch ends. ``revealed`` is the key; it and ``revealed_at_ms`` are None until the
-    key is published.
+    ``ended_at_ms`` is None until the epoch ends. ``revealed_key`` is the key; it and ``revealed_at_ms`` are None until
+    the key is published.
     """
 
     number: int
     commitment: str
-    scale: str
+    rate_scale: str = msgspec.field(name="scale")
     began_at_ms: int
     ended_at_ms: int | None = None
     revealed_at_ms: int | None = None
-    revealed: str | None = None
+    revealed_key: str | None = msgspec.field(default=None, name="revealed")
 
 
 class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A summary of the control topics.
 
-    ``snapshot``, ``digest``, ``scale`` and ``terms`` are the values at the end of the report's period.
+    ``snapshot``, ``digest``, ``rate_scale`` and ``terms`` are the values at the end of the report's period.
     """
 
     offset: int
@@ -62,7 +62,7 @@ class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
     epochs: dict[int, EpochSummary]
     snapshot: str | None
     digest: str | None
-    scale: str
+    rate_scale: str
     terms: AuditTerms | None
 
 
@@ -98,7 +98,7 @@ def summarize_control(
             _start_epoch(epochs, event, record)
         elif accepted and event.kind == "reveal" and event.epoch in epochs:
             epochs[event.epoch].revealed_at_ms = record.timestamp_ms
-            epochs[event.epoch].revealed = event.revealed
+            epochs[event.epoch].revealed_key = event.revealed
     return ControlSummary(
         offset=state.offset,
         commands=commands,
@@ -107,7 +107,7 @@ def summarize_control(
         epochs=epochs,
         snapshot=None if period_end_state.active is None else period_end_state.active.name,
         digest=None if period_end_state.active is None else period_end_state.active.digest,
-        scale="1" if period_end_state.epoch is None else period_end_state.epoch.scale,
+        rate_scale="1" if period_end_state.epoch is None else period_end_state.epoch.scale,
         terms=None
         if period_end_state.active is None
         else Control(period_end_state, tenant, None, dict(operators)).policy.audit,
@@ -122,7 +122,7 @@ def _to_break_glass_command(event: Command, record: Record, accepted: bool) -> B
         reason=event.reason or "",
         at_ms=record.timestamp_ms,
         until_ms=event.until_ms or 0,
-        counted=accepted,
+        accepted=accepted,
     )
 
 
@@ -133,6 +133,6 @@ def _start_epoch(epochs: dict[int, EpochSummary], event: Command, record: Record
     epochs[number] = EpochSummary(
         number=number,
         commitment=event.commitment or "",
-        scale=event.scale or "1",
+        rate_scale=event.scale or "1",
         began_at_ms=record.timestamp_ms,
     )

@@ -104,7 +104,7 @@ class PolicySummary(msgspec.Struct, frozen=True, kw_only=True):
     decisions: dict[str, int]
     held: int
     held_share: float
-    held_place: ShareRating
+    held_rating: ShareRating = msgspec.field(name="held_place")
     requests_per_hour_mean: float | None
     requests_busiest_hour: int | None
     busiest_hour_ms: int | None
@@ -287,7 +287,7 @@ def _summarize_policy(decisions: Sequence[tuple[int | None, PolicyDecision]], ti
         decisions=rank_counts(Counter(decided.decision for _, decided in decisions)),
         held=len(held),
         held_share=share,
-        held_place=rate_share(share),
+        held_rating=rate_share(share),
         requests_per_hour_mean=mean,
         requests_busiest_hour=busiest[1],
         busiest_hour_ms=busiest[0],

@@ -83,19 +83,19 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{same.job_id:, job @}{same.agent_id: of @}",
     ev.ActionEnded: f"the desk learns that {JOB} ended: {{outcome}}",
     # the desk
-    ev.Handling: "a reviewer asks the desk to {word} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
-    ev.Handled: "{by}: {word} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
-    ev.Duty: "the desk is asked to change the duty of {person}: {word}{to: to @}{until_ms: until @}{reason:, @}",
-    ev.DutyChanged: "duty of {person}: {word}{to: to @}{queues: in @}{until_ms: until @}{reason:, @}",
+    ev.Handling: "a reviewer asks the desk to {action} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
+    ev.Handled: "{by}: {action} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",
+    ev.Duty: "the desk is asked to change the duty of {person}: {action}{to: to @}{until_ms: until @}{reason:, @}",
+    ev.DutyChanged: "duty of {person}: {action}{to: to @}{queues: in @}{until_ms: until @}{reason:, @}",
     ev.Alarm: "oversight raises alarm {code}{queue: in queue @}: {message}",
     ev.Alarmed: "alarm {code}{queue: in queue @}: {message}",
-    ev.Notice: "notice of {subject} to channel {channel}: {word}{request_id: (request @)}{detail:, @}",
+    ev.Notice: "notice of {subject} to channel {channel}: {status}{request_id: (request @)}{detail:, @}",
     # workflows
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
-    ev.RunCommand: "request to {word} run {run_id}{step: from step @}{reason:: @}",
+    ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunStarted: "run {run_id} of workflow {workflow} starts, by {agent_id}",
     ev.StepChanged: "run {run_id}{step:, step @}: {word}, attempt {attempt}{branch:, continues with @}{reason:: @}",
-    ev.RunChanged: "{by}: {word} run {run_id}{step: from step @}{reason:: @}",
+    ev.RunChanged: "{by}: {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunEnded: "run {run_id} of workflow {workflow} ended: {outcome}{reason:, @}",
     # control
     ev.TimerRequest: "{owner} sets a timer for {fire_at_ms}: {timer_id}",
@@ -185,7 +185,7 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Acknowledged: _choose_acknowledged,
 }
 """Events whose template depends on a field."""
-_ENUM_FIELDS: Final = frozenset(("kind", "outcome", "state", "word", "change", "answer", "code"))
+_ENUM_FIELDS: Final = frozenset(("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code"))
 """Fields that hold enum values, whose underscores are printed as spaces."""
 
 

@@ -221,7 +221,7 @@ def _assess_queue(
     meets_targets = None if total_work is None else load.per_hour == 0 or holds(people, total_work, targets)
     fails = meets_targets is False and total_work is not None and load.per_hour is not None
     unserved = {number for number, count in enumerate(week.counts[name]) if not count}
-    arrivals = () if flow is None else flow.came
+    arrivals = () if flow is None else flow.arrivals
     missed = sum((half_hour + THURSDAY * 48) % HALF_HOURS_PER_WEEK in unserved for half_hour in arrivals)
     return QueueStaff(
         queue=name,

@@ -36,7 +36,7 @@ class QueueFlow(msgspec.Struct, frozen=True):
     hours: int
     decisions: int = 0
     handling_sec: float | None = None
-    came: tuple[int, ...] = ()
+    arrivals: tuple[int, ...] = msgspec.field(default=(), name="came")
     """When the requests arrived, in half hours since 1970."""
 
     @property
@@ -57,13 +57,13 @@ class RuleStats(msgspec.Struct, frozen=True):
     always_approved: bool
 
 
-class Workload(msgspec.Struct, frozen=True):
+class Workload(msgspec.Struct, frozen=True, kw_only=True):
     """The work in a period. ``handling_sec`` is the mean over all queues; None with too few decisions."""
 
     jobs: int
     held: int
     held_share: float
-    held_place: ShareRating
+    held_rating: ShareRating = msgspec.field(name="held_place")
     handling_sec: float | None
     queues: dict[str, QueueFlow]
     rules: list[RuleStats]
@@ -87,7 +87,7 @@ def measure_workload(records: Iterable[Record], codec: Codec, since_ms: int) -> 
         jobs=jobs,
         held=held,
         held_share=share,
-        held_place=rate_share(share),
+        held_rating=rate_share(share),
         handling_sec=_mean([sec for durations in desk.collect_durations().values() for sec in durations]),
         queues=desk.compute_flows(),
         rules=_compute_rule_stats(gate, desk),
@@ -132,11 +132,11 @@ class _DeskStats:
             self._queues[event.request_id] = event.queue
         elif isinstance(event, Handled):
             request_person = (event.request_id, to_person_id(event.by))
-            if event.word == "claim":
+            if event.action == "claim":
                 self._claimed_at.setdefault(request_person, event.at_ms)
-            elif event.word == "look":
+            elif event.action == "look":
                 self._shown_ms[request_person] += event.shown_ms or 0
-            elif event.word in ("release", "snooze"):
+            elif event.action in ("release", "snooze"):
                 self._claimed_at.pop(request_person, None)
         elif isinstance(event, VerdictAccepted):
             request_person = (event.request_id, event.approver_id)
@@ -164,7 +164,7 @@ class _DeskStats:
                 hours=len({at_ms // HOUR_MS for at_ms in arrivals}),
                 decisions=len(durations.get(queue, ())),
                 handling_sec=_mean(durations.get(queue, [])),
-                came=tuple(at_ms // (HOUR_MS // 2) for at_ms in arrivals),
+                arrivals=tuple(at_ms // (HOUR_MS // 2) for at_ms in arrivals),
             )
             for queue, arrivals in sorted(self.arrivals.items())
         }

@@ -141,7 +141,7 @@ class RecordedAnswers:
             titles.sealed_title: self._seal_title,
             judge.evaluate_policy: self._evaluate,
             cross_agent.build_comparison: self._get_comparison,
-            permits.has_form: self._has_form,
+            permits.has_same_structure: self._has_same_structure,
             edits.apply_edits: self._apply_edit,
             content_review.review_content: self._review_content,
             review.release_output: self._release,
@@ -204,10 +204,10 @@ class RecordedAnswers:
         recorded = next(self._iter_events(ev.Compared), None)
         return (None, []) if recorded is None else (recorded.action, recorded.shares)
 
-    def _has_form(self, payload: Any, permit: permits.StoredPermit) -> bool:
-        """As `permits.has_form`. An erased payload's structure is unknown, so the recorded decision answers."""
-        if payload is not ERASED_PAYLOAD and permit.form != permits.ERASED_FORM:
-            return permits.has_form(payload, permit)
+    def _has_same_structure(self, payload: Any, permit: permits.StoredPermit) -> bool:
+        """As `permits.has_same_structure`. For an erased payload, the recorded decision answers."""
+        if payload is not ERASED_PAYLOAD and permit.form != permits.ERASED_STRUCTURE:
+            return permits.has_same_structure(payload, permit)
         self.used_recorded = True
         return self.decision is not None and self.decision.permit_id == permit.request_id
 
@@ -385,9 +385,9 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         tags = set() if decision is None else {tag for tag in decision.risk_tags if tag in classes}
         reasons = {} if decision is None else _collect_check_reasons(decision)
         fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
-        writes_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*base.risk_tags, *tags}))
-        self.answers.used_recorded = self.answers.used_recorded or bool(tags) or fault is not None or writes_mark
-        return msgspec.structs.replace(base, fault=fault, writes_mark=writes_mark, risk_tags=risk_tags)
+        has_redaction_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*base.risk_tags, *tags}))
+        self.answers.used_recorded = self.answers.used_recorded or bool(tags) or fault is not None or has_redaction_mark
+        return msgspec.structs.replace(base, fault=fault, has_redaction_mark=has_redaction_mark, risk_tags=risk_tags)
 
 
 class _RecordedStateMachine(RunStateMachine):

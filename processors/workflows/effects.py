@@ -119,7 +119,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
     try:
         parts = ctx.control.read_sealed(build_intent_parts, loaded, step, agent_id, job_id, act.approval or act.step)
     except (ExpressionError, TypeError, ValueError) as problem:
-        machine.unmade(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
+        machine.input_failed(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
         return
     intent = Intent(
         job_id=job_id,

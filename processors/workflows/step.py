@@ -59,7 +59,7 @@ RUN_ID_CHARS_MAX: Final = 64
 """Limited, because the ids of a run's jobs begin with it."""
 TRANSIENT_CODES: Final = ("intents_per_min_max", "in_flight_max", "open_requests_max", "stale")
 """Refusals that are not about the job itself: it is submitted again a little later."""
-TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "again", "wait")
+TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "retry", "wait")
 
 
 def accepts(topic: str, event: Event) -> bool:
@@ -186,7 +186,7 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     checked, loaded = ctx.verify_input(), load_run(ctx)
     principal = checked.principal
     by = "" if principal is None else principal.key_id
-    is_own_cancel = loaded is not None and by == f"agent/{loaded.start.agent_id}" and event.word == "cancel"
+    is_own_cancel = loaded is not None and by == f"agent/{loaded.start.agent_id}" and event.action == "cancel"
     if checked.code is not None:
         _refuse(ctx, event, checked.code, checked.message)
         return
@@ -214,7 +214,7 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
         RunChanged,
         run_id=ctx.key,
         workflow=loaded.start.workflow,
-        word=event.word,
+        action=event.action,
         by=by,
         step=event.step,
         reason=reason,
@@ -224,13 +224,13 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
 
 def _apply_command(machine: RunStateMachine, event: RunCommand, reason: str) -> str | None:
     """Carry out a command, or say why that is not possible now."""
-    if event.word == "retry":
+    if event.action == "retry":
         return machine.retry(event.step or "")
-    if event.word == "cancel":
+    if event.action == "cancel":
         done = machine.cancel(reason)
     else:
-        done = machine.pause() if event.word == "pause" else machine.resume()
-    return None if done else f"`{event.word}` changes nothing: the run is over or already in that state"
+        done = machine.pause() if event.action == "pause" else machine.resume()
+    return None if done else f"`{event.action}` changes nothing: the run is over or already in that state"
 
 
 def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: str) -> None:

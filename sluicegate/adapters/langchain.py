@@ -114,12 +114,12 @@ def _wrap_tool_node_init(initialize: Any) -> Any:
         gate: Any = _find_gate(wrap) or _find_gate(awrap)
 
         def enclose(request: ToolCallRequest, handler: Any) -> Any:
-            with gate.make_call(request).enclose() as refusals:
+            with gate.make_call(request).gate_nested_calls() as refusals:
                 return options["wrap_tool_call"](request, handler)
             return refusals[0]
 
         async def aenclose(request: ToolCallRequest, handler: Any) -> Any:
-            with gate.make_call(request).enclose() as refusals:
+            with gate.make_call(request).gate_nested_calls() as refusals:
                 return await options["awrap_tool_call"](request, handler)
             return refusals[0]
 

@@ -150,7 +150,7 @@ class Call(Scope):
         return self._job_id
 
     @contextmanager
-    def enclose(self) -> Iterator[list[Any]]:
+    def gate_nested_calls(self) -> Iterator[list[Any]]:
         """Gate each tool that starts inside. If one has no result for its caller, the list gets the refusal."""
         token, refusals = SCOPE.set(self), list[Any]()
         try:
@@ -166,7 +166,7 @@ class Call(Scope):
         self._is_running = True
         self._restore_answers()
         try:
-            with self.enclose() as refusals:
+            with self.gate_nested_calls() as refusals:
                 yield
             if refusals:
                 self._outcome = refusals[0]

@@ -120,7 +120,7 @@ def prepare(
         policy = compile_bundle(bundle)
         if expected is None or expected.snapshot_digest != bundle.snapshot_digest:
             with_pools = _make_policy_keys(with_pools, policy)
-            make_tenant(with_pools, _list_login_agents(policy), out)
+            provision_tenant(with_pools, _list_login_agents(policy), out)
         _update_members(with_pools, state, out)
         unchanged = None if publishes else _keep_proposal(out, settings, state)
         activated = unchanged or activate_if_new(with_pools, state, bundle, folder, operator)
@@ -267,14 +267,14 @@ def start_broker(settings: Settings, agents: tuple[str, ...], out: Reporter = LO
         return ensure_embedded(settings, agents)
     if is_self_managed(settings):
         check_log_format(settings, ADMIN)  # before anything is changed
-        make_tenant(settings, agents, out)
+        provision_tenant(settings, agents, out)
     else:
-        make_tenant(settings, agents, out)  # changes nothing, and explains a missing login
+        provision_tenant(settings, agents, out)  # changes nothing, and explains a missing login
         check_log_format(settings, AUDITOR_LOGIN)
     return None
 
 
-def make_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> None:
+def provision_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> None:
     """Create topics, logins and access control lists on a running broker.
 
     When the logins file has no `admin`, the owners of that Kafka create them, and this only checks them. Raises Drift.

@@ -124,7 +124,7 @@ class HookAnswer(HookResponseModel):
     """Absent if nothing changes."""
     system_message: str | None = Field(default=None, exclude_if=_is_none)
     """For the user only."""
-    go_on: bool = Field(default=True, alias="continue")
+    should_continue: bool = Field(default=True, alias="continue")
     """False ends the turn before the model reads anything more."""
     stop_reason: str | None = Field(default=None, exclude_if=_is_none)
     """For the user: why the turn ends."""

@@ -238,7 +238,7 @@ def _withhold_output(use: ToolUse, message: str) -> HookAnswer:
 
 
 def _mark_turn_ended(answer: HookAnswer) -> HookAnswer:
-    answer.go_on, answer.stop_reason = False, EXPOSED
+    answer.should_continue, answer.stop_reason = False, EXPOSED
     return answer
 
 

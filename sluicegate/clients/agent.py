@@ -25,7 +25,7 @@ from sluicegate.clients.jobs.intents import (
     seal_cancel_reason,
 )
 from sluicegate.clients.jobs.keys import KEY_RETRY_SEC_MAX, create_keyring
-from sluicegate.clients.jobs.outcomes import UNKNOWN_PLACE, Handle, OpenQuestion
+from sluicegate.clients.jobs.outcomes import UNKNOWN_POSITION, Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
@@ -74,9 +74,9 @@ class Agent(SigningClient):
     ) -> None:
         self.agent_id, self.version = agent_id, version
         super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
-        self.keys: Keyring = create_keyring(settings, self._signer, creates=True, patience_sec=KEY_RETRY_SEC_MAX)
+        self.keys: Keyring = create_keyring(settings, self._signer, may_create=True, retry_sec=KEY_RETRY_SEC_MAX)
         """Encrypts this agent's payloads and decrypts its results; it has no keys for jobs of other agents."""
-        self.titles = KeyringTitleReader(create_keyring(settings, self._signer, answer_sec_max=TITLE_SEC_MAX))
+        self.titles = KeyringTitleReader(create_keyring(settings, self._signer, timeout_sec=TITLE_SEC_MAX))
         """Decrypts the titles of its jobs, without waiting for an unreachable key service."""
         self._event_reader: AgentEventReader | None = None
         self._lock = threading.Lock()
@@ -200,7 +200,7 @@ class Agent(SigningClient):
                 f"this handle belongs to agent `{parsed.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
         reader = self._ensure_reader()
-        pending = Pending(self, reader, parsed, is_current=parsed.offset != UNKNOWN_PLACE)
+        pending = Pending(self, reader, parsed, is_current=parsed.offset != UNKNOWN_POSITION)
         reader.rewind(parsed.decisions_from, parsed.results_from, pending.caught_up)
         return pending
 

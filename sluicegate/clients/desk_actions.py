@@ -18,7 +18,7 @@ from sluicegate.streams.keys.identity import Signer
 
 WAIT_SEC: Final = 55.0
 LOOKS_MAX: Final = 100_000
-"""How many of its recorded accesses (`look`) a client remembers."""
+"""How many of its recorded accesses (`record_access`) a client remembers."""
 
 
 class DeskActions:
@@ -93,7 +93,9 @@ class DeskActions:
         """
         return self._send_handling(request_id, "snooze", timeout_sec, until_ms=until_ms)
 
-    def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
+    def record_access(
+        self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False
+    ) -> None:
         """Record that you are given a request's texts. It waits for Kafka, but not for the desk.
 
         Args:
@@ -164,7 +166,7 @@ class DeskActions:
         _require_text(question, "the question is empty")
         return self._send_handling(request_id, "ask", timeout_sec, note=question)
 
-    def rest(
+    def start_break(
         self, until_ms: int, reason: str | None = None, person: str | None = None, timeout_sec: float = WAIT_SEC
     ) -> VerdictAnswer:
         """Take a break, in which you get no new requests.
@@ -183,7 +185,7 @@ class DeskActions:
         """
         return self._send_duty("rest", person, timeout_sec, until_ms=until_ms, reason=reason)
 
-    def back(self, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+    def end_break(self, person: str | None = None, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
         """End the break. A mandatory break after many approvals ends by itself.
 
         Args:
@@ -232,6 +234,13 @@ class DeskActions:
         """
         return self._send_duty("undelegate", None, timeout_sec, to=to)
 
+    look = record_access
+    """The former name of `record_access`."""
+    rest = start_break
+    """The former name of `start_break`."""
+    back = end_break
+    """The former name of `end_break`."""
+
     def _send_handling(
         self,
         request_id: str,
@@ -249,7 +258,7 @@ class DeskActions:
             handling_id=derive_id("handling", request_id, self.person_id, at_ms, action),
             request_id=request_id,
             desk=self.desk_view.desk,
-            word=action,
+            action=action,
             to=to,
             note=note,
             until_ms=until_ms,
@@ -273,7 +282,7 @@ class DeskActions:
         duty = Duty(
             duty_id=derive_id("duty", person_id, self.person_id, at_ms, action),
             desk=self.desk_view.desk,
-            word=action,
+            action=action,
             person=person_id,
             to=to,
             queues=list(queues),

@@ -155,7 +155,7 @@ class Reviewer(DeskActions):
         return self._record_look(request) if texts else request
 
     def _record_look(self, request: Request) -> Request:
-        self.look(request.request_id, whole=request.whole, once=True)
+        self.record_access(request.request_id, whole=request.whole, once=True)
         return request
 
     def _get_request(self, request_id: str, *, texts: bool = True) -> Request:
@@ -255,7 +255,7 @@ class Reviewer(DeskActions):
             raise BadInput("to destroy an output, give a reason; the agent sees it")
         return self._decide(request_id, "deny", reason, timeout_sec, choice="destroy")
 
-    def find(
+    def submit_finding(
         self,
         request_id: str,
         finding: FindingKind,
@@ -382,6 +382,9 @@ class Reviewer(DeskActions):
             raise BadInput(f"request `{high_risk_id}` is high-risk; approve it on its own")
         return self._decide_many("approve", requests, reason, timeout_sec, summary_only)
 
+    find = submit_finding
+    """The former name of `submit_finding`."""
+
     def _load_batch(self, request_ids: Iterable[str]) -> list[Request]:
         unique_ids = list(dict.fromkeys(request_ids))
         if not 0 < len(unique_ids) <= BATCH_MAX:
@@ -466,7 +469,7 @@ class Reviewer(DeskActions):
         return True if in_journal or (request.request_id, True) in self._recorded_looks else None
 
     def keys(self, request_id: str) -> Keyring:
-        """Return the keyring for a request's texts. Call `look` before you show what you decrypt with it."""
+        """Return the keyring for a request's texts. Call `record_access` before you show what you decrypt with it."""
         with self._lock:
             if request_id not in self._keyrings:
                 while len(self._keyrings) >= KEYRINGS_MAX:
@@ -556,8 +559,8 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.release`."""
     destroy = _to_async(Reviewer.destroy)
     """As `Reviewer.destroy`."""
-    find = _to_async(Reviewer.find)
-    """As `Reviewer.find`."""
+    submit_finding = _to_async(Reviewer.submit_finding)
+    """As `Reviewer.submit_finding`."""
     view = _to_async(Reviewer.view)
     """As `Reviewer.view`."""
     claim = _to_async(Reviewer.claim)
@@ -578,11 +581,17 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.extend`."""
     escalate = _to_async(Reviewer.escalate)
     """As `Reviewer.escalate`."""
-    rest = _to_async(Reviewer.rest)
-    """As `Reviewer.rest`."""
-    back = _to_async(Reviewer.back)
-    """As `Reviewer.back`."""
+    start_break = _to_async(Reviewer.start_break)
+    """As `Reviewer.start_break`."""
+    end_break = _to_async(Reviewer.end_break)
+    """As `Reviewer.end_break`."""
     delegate = _to_async(Reviewer.delegate)
     """As `Reviewer.delegate`."""
     undelegate = _to_async(Reviewer.undelegate)
     """As `Reviewer.undelegate`."""
+    find = submit_finding
+    """The former name of `submit_finding`."""
+    rest = start_break
+    """The former name of `start_break`."""
+    back = end_break
+    """The former name of `end_break`."""

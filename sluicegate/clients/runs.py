@@ -109,7 +109,7 @@ class Runs(SigningClient):
         self.agent_id = agent_id
         """The agent's id in the policy."""
         super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
-        self._keys: Keyring = create_keyring(settings, self._signer, creates=True, patience_sec=KEY_RETRY_SEC_MAX)
+        self._keys: Keyring = create_keyring(settings, self._signer, may_create=True, retry_sec=KEY_RETRY_SEC_MAX)
 
     def begin(
         self,
@@ -166,7 +166,7 @@ class Runs(SigningClient):
         now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
         run_args = (self._signer, tenant, self.agent_id, run_id)
         context = seal_cancel_reason(*run_args, reason, keys=self._keys, now_ms=now_ms)
-        event = RunCommand(run_id=run_id, command_id=command_id, word="cancel", context=context)
+        event = RunCommand(run_id=run_id, command_id=command_id, action="cancel", context=context)
         self._write(TRIGGERS, run_id, event, command_id)
 
     def result(self, run_id: str, timeout_sec: float = RESULT_SEC) -> RunResult:
@@ -268,7 +268,7 @@ def send_run_command(
     )
     writer, reader = (f"agent.{agent}",) * 2 if agent else (OPERATOR, AUDITOR_LOGIN)
     command_id = f"command-{uuid.uuid4().hex}"
-    event = RunCommand(run_id=run_id, command_id=command_id, word=action, step=step or None, reason=reason or None)
+    event = RunCommand(run_id=run_id, command_id=command_id, action=action, step=step or None, reason=reason or None)
     codec, publisher = Codec(get_registry(settings.registry_url)), Publisher(settings, writer)
     tail = Tail(settings, reader, (RUNS,), start="end", key=run_id.encode())
     try:

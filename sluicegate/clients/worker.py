@@ -143,7 +143,7 @@ class Worker:
         self._codec = Codec(get_registry(settings.registry_url))
         self._gates: Mapping[str, Verifier] = {}
         self._keys = create_keyring(
-            settings, lambda: load_pool_signer(settings, pool), answer_sec_max=POOL_KEY_TIMEOUT_SEC
+            settings, lambda: load_pool_signer(settings, pool), timeout_sec=POOL_KEY_TIMEOUT_SEC
         )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._running: dict[str, Attempt] = {}

@@ -311,7 +311,7 @@ class Gate:
         if kind == "deny" and request.kind == "output":
             choice = choice or "destroy"
         verdict = Verdict(
-            verdict_id=self._tenant.number("verdict"),
+            verdict_id=self._tenant.new_id("verdict"),
             request_id=request.request_id,
             desk=request.desk,
             verdict=kind,

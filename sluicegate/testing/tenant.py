@@ -155,7 +155,7 @@ class Tenant:
         """Return the gate's key for an epoch of sampled audit."""
         return derive_epoch_key(self.audit_master, number)
 
-    def number(self, prefix: str) -> str:
+    def new_id(self, prefix: str) -> str:
         """Return a new id with this prefix."""
         self.numbers += 1
         return f"{prefix}-{self.numbers}"
@@ -190,7 +190,7 @@ class Tenant:
         """Write an event, signed by ``signer``."""
         value = CODEC.encode(event)
         issued = self.log.clock_ms - issued_ms_ago
-        headers = sign_record(signer, topic, self.number("record"), issued, key.encode(), value)
+        headers = sign_record(signer, topic, self.new_id("record"), issued, key.encode(), value)
         return self.log.produce(topic, key.encode(), value, headers, partition=partition)
 
     def write_unsigned(self, topic: str, key: str, event: Event, headers: Headers = ()) -> Record:
@@ -201,7 +201,7 @@ class Tenant:
 
     def command(self, kind: Any, scope: str = "everything", **fields: Any) -> None:
         """Write an operator's command."""
-        command = Command(command_id=self.number("command"), kind=kind, scope=scope, by=self.operator.key_id, **fields)
+        command = Command(command_id=self.new_id("command"), kind=kind, scope=scope, by=self.operator.key_id, **fields)
         self.signed(self.operator, COMMANDS, scope, command)
 
     def publish(self, bundle: Bundle, settings: Mapping[str, Any], **fields: Any) -> None:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from sluicegate.clients.grants.attempts import WorkerEvents, finished
+from sluicegate.clients.grants.attempts import WorkerEvents, build_finished
 from sluicegate.clients.grants.handlers import Credentials, Handlers
 from sluicegate.clients.handler.budget import Ledger
 from sluicegate.clients.handler.call import Call, Handler, run_call
@@ -143,7 +143,7 @@ class Worker:
         exit_info = ExitInfo(
             result=result, ended=Ended(reason="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)
         )
-        completion = finished(grant, exit_info, start.limits, asked=False)
+        completion = build_finished(grant, exit_info, start.limits, asked=False)
         breaches = [*attempt.breaches, *completion.breaches]
         for index, breach in enumerate(breaches):
             self._write(self._events.build_breached(grant, index + 1, breach, headers))

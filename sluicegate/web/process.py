@@ -15,7 +15,7 @@ from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.policies.documents.login import PageEntry
+from sluicegate.policies.documents.login import WebHostEntry
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
 from sluicegate.schemas.codec import Codec
@@ -173,7 +173,7 @@ class _PolicyCache:
         if enrolment is not None:
             is_enrolled = state.find_member_id(enrolment.role, enrolment.name) == enrolment.member_id
             web_entry = (
-                control.policy.get_web_entry(enrolment.member_id, enrolment.name) if is_enrolled else PageEntry()
+                control.policy.get_web_entry(enrolment.member_id, enrolment.name) if is_enrolled else WebHostEntry()
             )
             if is_enrolled and not (web_entry.people or web_entry.oidc):
                 log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", enrolment.member_id)

@@ -130,7 +130,7 @@ def measure_output(output: OutputRecord) -> int:
     return size
 
 
-def check_out(output: OutputRecord) -> None:
+def check_output_size(output: OutputRecord) -> None:
     """Raises RecordTooLarge for an output that Kafka would refuse later."""
     if (size := measure_output(output)) > RECORD_BYTES_MAX and size > (limit := _get_size_limit(output.topic)):
         raise RecordTooLarge(

@@ -71,7 +71,7 @@ from sluicegate.streams.control.terms import (
     list_required_sign_offs,
 )
 from sluicegate.streams.control.web_commands import (
-    SWITCH_COMMANDS,
+    PAUSE_COMMANDS,
     WEB_PRINCIPAL,
     find_pausing_members,
     find_pausing_web_hosts,
@@ -270,7 +270,7 @@ class ControlFold:
             return self._build_command_keys(state, record)(key_id) if person is None else person.verifier
 
         web_keys = build_key_lookup({}, find_pausing_members(state), record.timestamp_ms, "web")
-        for_person = event.kind in SWITCH_COMMANDS and event.by.startswith("person/")
+        for_person = event.kind in PAUSE_COMMANDS and event.by.startswith("person/")
         via_web = for_person and self._verify_signer(record, event.by, web_keys) is None
         code = None if via_web else self._verify_signer(record, event.by, find_verifier)
         if code is not None:
@@ -404,7 +404,7 @@ def _build_dedup_key(event: Command | TokenChanged) -> str:
     """
     if not event.by.startswith("person/"):
         return f"operator {event.command_id}"
-    via_web = isinstance(event, Command) and event.kind in SWITCH_COMMANDS
+    via_web = isinstance(event, Command) and event.kind in PAUSE_COMMANDS
     return f"{WEB_PRINCIPAL if via_web else event.by} {event.command_id}"
 
 

@@ -14,7 +14,7 @@ from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import open_with, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 
-LOGIN_KEPT_MS: Final = 30 * DAY_MS
+LOGIN_RETENTION_MS: Final = 30 * DAY_MS
 """An expired login is kept this long, so that an approval can wait for the second one."""
 NAMES_KEY_ID: Final = "names"
 
@@ -43,8 +43,8 @@ def open_names(key: bytes | None, sealed: Sealed) -> Names | None:
 
 
 def select_recent_logins(logins: Iterable[LoginAccepted], now_ms: int) -> dict[str, LoginAccepted]:
-    """The logins of the last `LOGIN_KEPT_MS`, by subject."""
-    return {login.subject: login for login in logins if login.valid_from_ms + LOGIN_KEPT_MS > now_ms}
+    """The logins of the last `LOGIN_RETENTION_MS`, by subject."""
+    return {login.subject: login for login in logins if login.valid_from_ms + LOGIN_RETENTION_MS > now_ms}
 
 
 def with_login(logins: Mapping[str, LoginAccepted], login: LoginAccepted, now_ms: int) -> dict[str, LoginAccepted]:

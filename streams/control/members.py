@@ -14,7 +14,7 @@ from sluicegate.schemas.files.names import PERSON
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control import epochs
 from sluicegate.streams.control.state import ControlState
-from sluicegate.streams.control.web_commands import SWITCH_COMMANDS
+from sluicegate.streams.control.web_commands import PAUSE_COMMANDS
 from sluicegate.streams.keys.enrolment import Enrolment
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_public_key
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, Member
@@ -56,7 +56,7 @@ def can_issue_command(record: Record, event: Command | TokenChanged) -> bool:
         return event.by.startswith("operator/") and not (enrolled and event.token_sha256 is not None)
     if event.by.startswith("oversight/"):
         return event.kind in epochs.EPOCH_COMMANDS or (event.kind == "revoke" and event.scope.startswith("job:"))
-    return not enrolled or event.kind in SWITCH_COMMANDS
+    return not enrolled or event.kind in PAUSE_COMMANDS
 
 
 def is_revoked(state: ControlState, own: Enrolment | None) -> bool:

@@ -11,7 +11,7 @@ from sluicegate.streams.keys.members import Member
 
 WEB_PRINCIPAL: Final = "web/web"
 """The principal of a web UI itself."""
-SWITCH_COMMANDS: Final = ("pause", "resume", "stop", "revoke")
+PAUSE_COMMANDS: Final = ("pause", "resume", "stop", "revoke")
 """The only commands that a web UI can give."""
 
 
@@ -33,7 +33,7 @@ def find_pausing_web_hosts(snapshot: Snapshot) -> tuple[str, ...]:
 
 
 def find_pausing_members(state: ControlState) -> dict[str, Member]:
-    """The enrolled web UIs that may give `SWITCH_COMMANDS`, by member id."""
+    """The enrolled web UIs that may give `PAUSE_COMMANDS`, by member id."""
     web_members = ((key, member) for key, member in state.members.items() if member.role == "web")
     return {
         key: member

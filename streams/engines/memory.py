@@ -18,7 +18,7 @@ from sluicegate.streams.contract.engine import (
     OutputRecord,
     Record,
     Step,
-    check_out,
+    check_output_size,
     check_state,
     check_writer,
 )
@@ -98,7 +98,7 @@ class MemoryLog:
 
     def append(self, output: OutputRecord, partition: int | None = None) -> Record:
         """Append one record, by default to the partition of its key."""
-        check_out(output)
+        check_output_size(output)
         target = choose_partition(output.key, self.count_partitions(output.topic)) if partition is None else partition
         entries = self._entries.setdefault((output.topic, target), [])
         self.clock_ms += 1
@@ -187,7 +187,7 @@ class MemoryEngine(Generic[C]):
         store = _MemoryStore(self._group.state.get(key, {}), pending.state.setdefault(key, {}))
         for output in self._step(store, record, self._control.current()):
             check_writer(self._application.name, output.topic)
-            check_out(output)
+            check_output_size(output)
             self._effect()
             pending.outputs.append(output)
         pending.offsets[record.topic, record.partition] = record.offset + 1

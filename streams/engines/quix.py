@@ -70,7 +70,7 @@ from sluicegate.streams.contract.engine import (
     EngineStatus,
     Record,
     Step,
-    check_out,
+    check_output_size,
     check_state,
     check_writer,
 )
@@ -184,7 +184,7 @@ class QuixEngine(Generic[C]):
         assert frame is not None
         state = frame.processing_context.checkpoint.get_store_transaction(frame.stream_id, record.partition)
         for output in self._step(_QuixStore(state, record.key), record, control):
-            check_out(output)
+            check_output_size(output)
             app.produce(self._kafka_names[output.topic], output)
         self._processed_count += 1
 

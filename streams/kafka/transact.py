@@ -28,7 +28,7 @@ import msgspec
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused, SluicegateError, Unavailable
-from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, OutputRecord, check_out
+from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, OutputRecord, check_output_size
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, MESSAGE_BYTES_MAX, to_kafka_name
 from sluicegate.streams.kafka.client import NotPermitted, translate_error
 from sluicegate.streams.kafka.connection import (
@@ -165,7 +165,7 @@ class Transactor:
         outcome is unknown, and `ProducerFenced` if a newer process has the same id; then no further commit is possible.
         """
         for output in outputs:
-            check_out(output)
+            check_output_size(output)
         written: list[WrittenRecord | None] = [None] * len(outputs)
 
         def write(producer: Producer) -> None:

@@ -49,11 +49,11 @@ def read_endpoint(run_dir: Path) -> str:
         ) from None
 
 
-def create_key_client(settings: Settings, signer: Signer, answer_sec_max: float = TIMEOUT_SEC) -> KeyClient:
+def create_key_client(settings: Settings, signer: Signer, timeout_sec: float = TIMEOUT_SEC) -> KeyClient:
     """A client of the key service that the settings name. Raises BadInput for `keys_url` without the certificate."""
     url, run_dir = settings.keys_url, Path(settings.run_dir)
     tls = create_client_context(settings, "keys") if url else None
-    return KeyClient(lambda: url or read_endpoint(run_dir), signer, settings.tenant, tls, answer_sec_max)
+    return KeyClient(lambda: url or read_endpoint(run_dir), signer, settings.tenant, tls, timeout_sec)
 
 
 class KeyClient:
@@ -65,11 +65,11 @@ class KeyClient:
         signer: Signer,
         tenant: str,
         tls: ssl.SSLContext | None = None,
-        answer_sec_max: float = TIMEOUT_SEC,
+        timeout_sec: float = TIMEOUT_SEC,
     ) -> None:
         """``endpoint`` returns the address; it is called each time, because a restarted service has another port."""
         self._endpoint, self._signer, self._tenant = endpoint, signer, tenant
-        self._tls, self._answer_sec_max = tls, answer_sec_max
+        self._tls, self._timeout_sec = tls, timeout_sec
         self._lock = threading.Lock()
         self._idle: list[tuple[int, str, http.client.HTTPConnection]] = []
         """Idle connections, with the process that opened each and its address."""
@@ -87,7 +87,7 @@ class KeyClient:
         now_ms = wall_clock.now_ms()
         request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
         reused = self._take_idle_connection(endpoint)
-        connection = reused or create_connection(endpoint, self._tls, self._answer_sec_max)
+        connection = reused or create_connection(endpoint, self._tls, self._timeout_sec)
         try:
             connection.request("POST", PATH, sign_request(self._signer, request), {"Content-Type": "application/json"})
             response = connection.getresponse()

@@ -44,9 +44,9 @@ class SeedKeyring(LeafKeyring):
     refusal by the key service, becomes KeysUnavailable.
     """
 
-    def __init__(self, seeds: SeedSource, tenant: str, *, creates: bool = False) -> None:
-        """With ``creates``, encrypting for a workflow may create the keys of a new month."""
-        self._source, self._tenant, self._may_create = seeds, tenant, creates
+    def __init__(self, seeds: SeedSource, tenant: str, *, may_create: bool = False) -> None:
+        """With ``may_create``, encrypting for a workflow may create the keys of a new month."""
+        self._source, self._tenant, self._may_create = seeds, tenant, may_create
         self.forget()
 
     def forget(self) -> None:

@@ -372,9 +372,9 @@ def _to_erased_units(units: Sequence[_Unit], was_erased: Mapping[int, bool]) -> 
 class StoreKeyring(LeafKeyring):
     """A keyring over a key store, for tests and simulations that run no key service."""
 
-    def __init__(self, store: KeyStore, *, creates: bool = False) -> None:
-        """With ``creates`` encryption makes the keys of a new month; decryption never does."""
-        self._store, self._may_create = store, creates
+    def __init__(self, store: KeyStore, *, may_create: bool = False) -> None:
+        """With ``may_create`` encryption makes the keys of a new month; decryption never does."""
+        self._store, self._may_create = store, may_create
 
     def leaf(self, key_id: str) -> bytes:
         """As `KeyStore.leaf`."""

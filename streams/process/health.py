@@ -28,7 +28,7 @@ class Health(msgspec.Struct, frozen=True):
     """False if only a restart helps. Not while Kafka is down: a restart would only lose the state in memory."""
 
     @property
-    def working(self) -> bool:
+    def is_running(self) -> bool:
         """What `/ready` says. A failing channel of notify shows in `/health`, but must not hold up a start."""
         return bool(self.details.get("running", self.ready))
 
@@ -70,13 +70,13 @@ def _make_handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
             try:
                 if path == "/metrics":
                     health = report()
-                    scrape = ScrapeCollector({**health.details, "ready": health.working}, metric_labels)
+                    scrape = ScrapeCollector({**health.details, "ready": health.is_running}, metric_labels)
                     return HTTPStatus.OK, generate_latest(scrape), {"Content-Type": CONTENT_TYPE_LATEST}
                 if path not in ("/live", "/ready", "/health"):
                     message = b"no such page; ask for /live, /ready, /health or /metrics\n"
                     return HTTPStatus.NOT_FOUND, message, {"Content-Type": "text/plain"}
                 health = report()
-                is_healthy = {"/live": health.live, "/ready": health.working, "/health": health.ready}[path]
+                is_healthy = {"/live": health.live, "/ready": health.is_running, "/health": health.ready}[path]
                 status = HTTPStatus.OK if is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
                 body = (
                     {"ready": is_healthy, **labels, **health.details} if path == "/health" else {path[1:]: is_healthy}

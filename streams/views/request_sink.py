@@ -21,7 +21,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS
 from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets, Tail
 from sluicegate.streams.views.follower import Source
-from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_KEPT_MS, RequestState, RequestsView
+from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_RETENTION_MS, RequestState, RequestsView
 from sluicegate.streams.views.reviewers import ReviewerStats
 from sluicegate.streams.views.store import SqliteStore
 
@@ -93,7 +93,7 @@ class RequestsSink:
         user: The Kafka login.
         view: An empty view.
         desk: The name of the desk.
-        history: Whether a new view also reads the closed requests of `CLOSED_KEPT_MS`. If not, it starts at the
+        history: Whether a new view also reads the closed requests of `CLOSED_RETENTION_MS`. If not, it starts at the
             oldest open request.
     """
 
@@ -128,7 +128,7 @@ class RequestsSink:
         at_ms = min(now_ms, self._view.at_ms)
         if current_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
             self._expired_at_ms = at_ms
-            self._view.expire(at_ms - CLOSED_KEPT_MS)
+            self._view.expire(at_ms - CLOSED_RETENTION_MS)
             self._save()
         elif len(self._view.unsaved) >= UNSAVED_MAX or time.monotonic() >= self._saved_at + SAVE_SEC:
             self._save()
@@ -141,7 +141,7 @@ class RequestsSink:
     def _find_start(self, source: Source) -> Offsets:
         since_ms = find_open_since_ms(self._settings, self._user, self._desk)
         if self._history:
-            since_ms = min(since_ms, wall_clock.now_ms() - CLOSED_KEPT_MS)
+            since_ms = min(since_ms, wall_clock.now_ms() - CLOSED_RETENTION_MS)
         return source.offsets_at(since_ms)
 
     def _restore(self, source: Source) -> Offsets:
@@ -207,7 +207,7 @@ class RequestsSink:
         if self._store is None or self._offsets == self._saved_offsets:
             return
         desk = _DeskState(view.at_ms, view.people, list(view.latest_alarms), self._last_record)
-        before_ms = self._expired_at_ms - CLOSED_KEPT_MS
+        before_ms = self._expired_at_ms - CLOSED_RETENTION_MS
         try:
             with self._store.transaction(self._offsets) as db:
                 db.executemany("REPLACE INTO requests VALUES (?, ?, ?, ?)", map(_to_row, view.unsaved.values()))

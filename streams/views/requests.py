@@ -38,7 +38,7 @@ from sluicegate.streams.views.reviewers import ReviewerStats
 HISTORY_MAX: Final = 200
 """How many history entries are kept for one request."""
 ALARMS_KEPT_MAX: Final = 200
-CLOSED_KEPT_MS: Final = 30 * 24 * 3_600_000
+CLOSED_RETENTION_MS: Final = 30 * 24 * 3_600_000
 """How long a closed request is kept; as long as the desk remembers it."""
 CLOSED_CACHED_MAX: Final = 2_000
 """How many of the latest closed requests are in memory by default. Older ones are read from the store."""
@@ -298,7 +298,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
 
     def _apply_handled(self, event: Handled, by: str) -> None:
         until_ms = event.until_ms or 0
-        match event.word:
+        match event.action:
             case "claim":
                 renewed = self.claims.get(by, 0) > event.at_ms
                 self._claim(by, event)
@@ -336,7 +336,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case _:
                 pass
         self._add_history(
-            event.at_ms, event.word, by, event.note, to=event.to, until_ms=event.until_ms, queue=event.queue
+            event.at_ms, event.action, by, event.note, to=event.to, until_ms=event.until_ms, queue=event.queue
         )
 
     def _claim(self, person: str, event: Handled) -> None:
@@ -483,7 +483,7 @@ class RequestsView:
     def _get_current(self, request_id: str, at_ms: int) -> RequestState:
         """As `_get_or_add`, but an id that the desk has forgotten by then names a new request."""
         state = self._get_or_add(request_id)
-        if state.resolved is None or at_ms < state.resolved.at_ms + CLOSED_KEPT_MS:
+        if state.resolved is None or at_ms < state.resolved.at_ms + CLOSED_RETENTION_MS:
             return state
         self.closed_requests.pop(request_id, None)
         self._loaded_cache.pop(request_id, None)

@@ -60,7 +60,7 @@ class ReviewerRecord(msgspec.Struct, frozen=True, kw_only=True):
 class _ReviewerState(msgspec.Struct):
     """The state of one person."""
 
-    tired_until_ms: int = 0
+    mandatory_break_until_ms: int = 0
     away_until_ms: int = 0
     """The end of a break that the desk imposed, and of one that they chose."""
     decisions: int = 0
@@ -82,9 +82,9 @@ class ReviewerStats(msgspec.Struct):
     def on_duty_changed(self, event: DutyChanged) -> None:
         """Process a break or a delegation."""
         state = self._people.setdefault(event.person, _ReviewerState())
-        match event.word:
+        match event.action:
             case "rest" if event.by is None:
-                state.tired_until_ms, state.approvals_in_a_row = event.until_ms or 0, 0
+                state.mandatory_break_until_ms, state.approvals_in_a_row = event.until_ms or 0, 0
             case "rest":
                 state.away_until_ms = event.until_ms or 0
             case "back":
@@ -96,7 +96,7 @@ class ReviewerStats(msgspec.Struct):
                     if delegation.until_ms > event.at_ms
                     and (delegation.absent, delegation.person) != (event.person, event.to)
                 ]
-                if event.word == "delegate":
+                if event.action == "delegate":
                     self._people.setdefault(event.to or "", _ReviewerState())
                     self._delegations.append(
                         Delegation(event.person, event.to or "", tuple(event.queues), event.until_ms or 0)
@@ -105,7 +105,7 @@ class ReviewerStats(msgspec.Struct):
     def is_on_break(self, person: str, now_ms: int) -> bool:
         """Whether a person is on a break at a time: their own, or one from a lead or from the desk."""
         state = self._people.get(person)
-        return state is not None and max(state.tired_until_ms, state.away_until_ms) > now_ms
+        return state is not None and max(state.mandatory_break_until_ms, state.away_until_ms) > now_ms
 
     def acting_for(self, absent: str, queue: str, now_ms: int) -> list[str]:
         """The people to whom a person has delegated a queue."""
@@ -142,12 +142,12 @@ class ReviewerStats(msgspec.Struct):
     def build_record(self, person: str, now_ms: int) -> ReviewerRecord:
         """Build the current record of one person; it is empty if they never did anything."""
         state = self._people.get(person) or _ReviewerState()
-        rests_until_ms = max(state.tired_until_ms, state.away_until_ms)
+        rests_until_ms = max(state.mandatory_break_until_ms, state.away_until_ms)
         active = [delegation for delegation in self._delegations if delegation.until_ms > now_ms]
         return ReviewerRecord(
             person=person,
             rests_until_ms=rests_until_ms if rests_until_ms > now_ms else None,
-            sent_by_desk=state.tired_until_ms > now_ms,
+            sent_by_desk=state.mandatory_break_until_ms > now_ms,
             deputies=tuple(delegation for delegation in active if delegation.absent == person),
             acts_for=tuple(delegation for delegation in active if delegation.person == person),
             decisions=state.decisions,

@@ -23,7 +23,7 @@ from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line
 from sluicegate.adapters.mcp.notes import CallNoteStore, hash_json
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
-from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, Server, StdioServer
+from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
 from sluicegate.adapters.transport import parse_url
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.names import RESULT_TOOL, to_topic_segment
@@ -107,8 +107,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 async def _serve(args: argparse.Namespace) -> None:
-    if not 0 <= args.wait <= ANSWER_SEC_MAX:
-        raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {ANSWER_SEC_MAX:g} seconds")
+    if not 0 <= args.wait <= RESPONSE_TIMEOUT_SEC:
+        raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {RESPONSE_TIMEOUT_SEC:g} seconds")
     name, server = to_topic_segment(args.name or guess_server_name(args.server)), build_server(args.server, args.header)
     if name == "claude":
         raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")

@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX
+from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.locks import try_lock
 
@@ -61,7 +61,7 @@ class CallNoteStore:
 
         An equal call, also of another proxy, waits until the block ends, or takes another note once this call runs.
         """
-        number, deadline = 0, time.monotonic() + ANSWER_SEC_MAX
+        number, deadline = 0, time.monotonic() + RESPONSE_TIMEOUT_SEC
         while time.monotonic() < deadline:
             with (self._folder / hash_json(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
                 if _lock_existing(file):

@@ -24,7 +24,7 @@ from sluicegate.adapters.mcp.messages import (
     make_notification,
     parse_json,
 )
-from sluicegate.adapters.mcp.server import ANSWER_SEC_MAX, END_SEC_MAX, NewSession, NoAnswer, Server
+from sluicegate.adapters.mcp.server import END_SEC_MAX, RESPONSE_TIMEOUT_SEC, NewSession, NoAnswer, Server
 from sluicegate.adapters.transport import (
     TRANSPORT_ERRORS,
     build_pool_options,
@@ -35,7 +35,7 @@ from sluicegate.adapters.transport import (
 )
 
 CONNECT_SEC_MAX: Final = 10.0
-AGAIN_SEC: Final = 1.0
+RETRY_DELAY_SEC: Final = 1.0
 TRIES_MAX: Final = 5
 """The limit on redirects, and on connection attempts while a server restarts."""
 SESSION, REVISION = "Mcp-Session-Id", "MCP-Protocol-Version"
@@ -148,7 +148,7 @@ class HttpServer(Server):
         while (
             reply.last_event and request_id in self._pending
         ):  # a server may close the stream and send the rest on a new one
-            await asyncio.sleep(AGAIN_SEC)
+            await asyncio.sleep(RETRY_DELAY_SEC)
             reply = await self._exchange(request_id, "GET", self._session | {"Last-Event-ID": reply.last_event})
         # An error may lack the id, and the client needs its code to try another revision.
         self._receive(reply.body | {"id": request_id} if "code" in get_object(reply.body, "error") else reply.body)
@@ -195,12 +195,12 @@ class HttpServer(Server):
             cookies = {"Cookie": "; ".join(self._cookies.values())} if self._cookies else {}
             all_headers = cookies | self._headers | headers
             try:
-                request = make_request(method, url, all_headers, content, CONNECT_SEC_MAX, ANSWER_SEC_MAX)
+                request = make_request(method, url, all_headers, content, CONNECT_SEC_MAX, RESPONSE_TIMEOUT_SEC)
                 response = await self._http.send(request)
             except httpcore2.ConnectError:
                 if not (tries_left and self._initialize_params):
                     raise
-                await asyncio.sleep(AGAIN_SEC)
+                await asyncio.sleep(RETRY_DELAY_SEC)
                 continue
             set_cookies = (
                 value.decode("ascii", "ignore") for name, value in response.headers if name.lower() == b"set-cookie"
@@ -243,4 +243,4 @@ class HttpServer(Server):
                 with suppress(*TRANSPORT_ERRORS):
                     if (await self._exchange(None, "GET", self._session)).status != 200:
                         return
-                await asyncio.sleep(AGAIN_SEC)
+                await asyncio.sleep(RETRY_DELAY_SEC)

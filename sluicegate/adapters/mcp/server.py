@@ -22,7 +22,7 @@ from sluicegate.adapters.mcp.messages import (
 )
 from sluicegate.schemas.errors import BadInput, Unavailable
 
-ANSWER_SEC_MAX: Final = 3_600.0
+RESPONSE_TIMEOUT_SEC: Final = 3_600.0
 """The response timeout; it equals the agent API's timeout for an output."""
 END_SEC_MAX: Final = 1.0
 """The time for each step of shutting down. Clients kill the proxy after a few seconds."""
@@ -68,12 +68,12 @@ class Server(ABC):
         response = self._pending[request["id"]] = asyncio.Future[Message | NoAnswer]()
         try:
             # No timeout for a subscription: it is answered only when it ends.
-            async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else ANSWER_SEC_MAX):
+            async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else RESPONSE_TIMEOUT_SEC):
                 await self.send(request)
                 answer = await response
         except TimeoutError:
             await self._cancel(request)
-            answer = NoAnswer(f"the MCP server has not answered within {ANSWER_SEC_MAX:g} s")
+            answer = NoAnswer(f"the MCP server has not answered within {RESPONSE_TIMEOUT_SEC:g} s")
         except asyncio.CancelledError:
             await self._cancel(request)
             raise

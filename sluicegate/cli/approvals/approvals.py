@@ -177,7 +177,7 @@ def approve(
             answers = reviewer.approve_many(requests, reason)
         elif choice in FINDINGS:
             answers = [
-                reviewer.find(
+                reviewer.submit_finding(
                     requests[0],
                     choice,  # type: ignore[arg-type]  # one of the findings
                     reason or None,

@@ -136,8 +136,8 @@ def _summarize_workload(workload: Workload | None) -> object:
     """Return the measurements for --json, without the individual arrivals."""
     if workload is None:
         return None
-    queues = {name: msgspec.structs.asdict(flow) | {"came": None} for name, flow in workload.queues.items()}
-    return msgspec.structs.asdict(workload) | {"queues": queues}
+    summary = msgspec.to_builtins(workload)
+    return summary | {"queues": {name: flow | {"came": None} for name, flow in summary["queues"].items()}}
 
 
 SPANS_MAX: Final = 3
@@ -225,7 +225,7 @@ def print_workload(out: Output, workload: Workload) -> None:
         out.say("no job was judged in this time")
         return
     share = (
-        f"{format_percent(workload.held_share, 1)} of {format_count(workload.jobs, 'job')} ({workload.held_place} 5 "
+        f"{format_percent(workload.held_share, 1)} of {format_count(workload.jobs, 'job')} ({workload.held_rating} 5 "
         "to 10 %)"
     )
     out.print_list(f"held {share}; rules", len(workload.rules), workload.rules, RULE_COLUMNS)

@@ -117,7 +117,7 @@ def print_error_report(out: Output, report: AuditReport) -> None:
             f"{escape_line(access.scope)} by {escape_line(access.by)}, {format_time(access.at_ms)} to "
             f"{format_time(access.until_ms)}"
         )
-        not_accepted = "" if access.counted else " (NOT accepted by the gates; run `sluicegate verify`)"
+        not_accepted = "" if access.accepted else " (NOT accepted by the gates; run `sluicegate verify`)"
         columns: Columns = {**JOB_COLUMNS, "review": lambda job: REVIEW_TEXTS[job.review]}
         title = f"EMERGENCY ACCESS to {subject}: {escape_line(access.reason)}{not_accepted}; jobs"
         out.print_list(title, access.jobs_count, access.jobs, columns)
@@ -183,7 +183,7 @@ def report_confidence(out: Output, since: str, agent: str, log: Path | None) -> 
         report = _load_confidence_report(out, since, agent, log)
     out.print_json({"ok": report.whole.jobs > 0, **msgspec.to_builtins(report)})
     if not report.whole.jobs:
-        out.say(f"no finished job stated a confidence; {format_count(report.silent, 'job')} stated none")
+        out.say(f"no finished job stated a confidence; {format_count(report.without_confidence, 'job')} stated none")
         out.note("try a longer --since, or let agents state `confidence` with their intents")
         raise typer.Exit(output.NEGATIVE)
     print_confidence(out, report)
@@ -206,7 +206,7 @@ def print_confidence(out: Output, report: ConfidenceReport) -> None:
     out.say(
         f"{format_count(total.jobs, 'finished job')} with a stated confidence, from {begins} to before "
         f"{format_time(report.to_ms)}; "
-        f"{total.labelled} labelled, {format_count(total.errors, 'error')}; {report.silent} stated none"
+        f"{total.labelled} labelled, {format_count(total.errors, 'error')}; {report.without_confidence} stated none"
     )
     out.say("labelled: the job failed, its audit was answered, or a person approved it and no error was found")
     for group in report.groups[:LINES_MAX]:

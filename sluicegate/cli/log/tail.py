@@ -44,7 +44,7 @@ class EventFilter:
 
     def accepts(self, event: Event) -> bool:
         """Whether to show an event. Call it for every event, in order."""
-        if not self._everything and (type(event).__name__ in HIDDEN_EVENTS or getattr(event, "word", None) == "look"):
+        if not self._everything and (type(event).__name__ in HIDDEN_EVENTS or getattr(event, "action", None) == "look"):
             return False
         if self._agent and getattr(event, "agent_id", None) != self._agent:
             return False

@@ -75,7 +75,7 @@ def _collect_notes(report: ImpactReport, recorded: bool) -> list[str]:
 def _print_before_after(out: Output, report: ImpactReport) -> None:
     sides = {name: side for name, side in (("before", report.before), ("after", report.after)) if side is not None}
     rows: list[list[object]] = [
-        ["held", *[_format_share(side.held_share, side.held_place) for side in sides.values()]],
+        ["held", *[_format_share(side.held_share, side.held_rating) for side in sides.values()]],
         ["requests an hour", *[side.requests_per_hour_mean for side in sides.values()]],
         ["busiest hour", *[_format_busiest_hour(side) for side in sides.values()]],
     ]

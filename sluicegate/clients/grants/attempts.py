@@ -48,7 +48,7 @@ from sluicegate.streams.kafka.client import build_event_headers, build_signed_he
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import KeyRefused
 
-__all__ = ["Attempt", "Breach", "Call", "Finished", "Handler", "WorkerEvents", "finished"]
+__all__ = ["Attempt", "Breach", "Call", "Finished", "Handler", "WorkerEvents", "build_finished"]
 
 _PLAINTEXT_ERROR_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
     name for name, kind in vars(builtins).items() if isinstance(kind, type) and issubclass(kind, BaseException)
@@ -88,7 +88,7 @@ def _build_failure(grant: Grant, kind: str, message: str, detail: str | None = N
     return Finished(grant=grant, succeeded=False, content=content, detail=detail or kind, **fields)
 
 
-def finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
+def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
     """Build the outcome of a handler process that has ended; ``asked``: a stop command was sent to it."""
     reply = exit_info.result
     if exit_info.overran:
@@ -187,7 +187,7 @@ class Attempt:
         _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.log_extra)
         try:
             process.start()
-            result = finished(self.grant, process.wait(), terms, asked=self._stop_reason is not None)
+            result = build_finished(self.grant, process.wait(), terms, asked=self._stop_reason is not None)
             for breach in result.breaches:
                 process.breaches.put(breach)
             return result

@@ -38,11 +38,11 @@ def create_keyring(
     settings: Settings,
     signer: Signer | Callable[[], Signer],
     *,
-    creates: bool = False,
+    may_create: bool = False,
     request_id: str | None = None,
     records_looks: bool = False,
-    patience_sec: float = 0.0,
-    answer_sec_max: float = TIMEOUT_SEC,
+    retry_sec: float = 0.0,
+    timeout_sec: float = TIMEOUT_SEC,
 ) -> Keyring:
     """Create the keyring of one principal: keys from the key service, or no encryption if that is off.
 
@@ -50,9 +50,9 @@ def create_keyring(
     """
     if settings.sealing == NONE:
         return NoKeyring()
-    client = create_key_client(settings, signer() if callable(signer) else signer, answer_sec_max)
+    client = create_key_client(settings, signer() if callable(signer) else signer, timeout_sec)
     return ServiceKeyring(
-        client, creates=creates, request_id=request_id, records_looks=records_looks, patience_sec=patience_sec
+        client, may_create=may_create, request_id=request_id, records_looks=records_looks, retry_sec=retry_sec
     )
 
 
@@ -66,20 +66,20 @@ class ServiceKeyring(LeafKeyring):
         self,
         client: KeyClient,
         *,
-        creates: bool = False,
+        may_create: bool = False,
         request_id: str | None = None,
         records_looks: bool = False,
-        patience_sec: float = 0.0,
+        retry_sec: float = 0.0,
     ) -> None:
         """Create a keyring that fetches its keys through ``client``.
 
-        ``creates`` lets an agent create the key of a new month. ``request_id`` names the approval request that a person
-        reads. A request that gets no answer is retried for ``patience_sec``. If that is 0, further requests
+        ``may_create`` lets an agent create the key of a new month. ``request_id`` names the approval request that a
+        person reads. A request that gets no answer is retried for ``retry_sec``. If that is 0, further requests
         fail fast for a short time, so that a caller with many keys does not wait for each.
         ``records_looks`` is as in `KeyIssued`.
         """
-        self._client, self._retry_sec_max = client, patience_sec
-        self._may_create, self._request_id, self._records_looks = creates, request_id, records_looks
+        self._client, self._retry_sec_max = client, retry_sec
+        self._may_create, self._request_id, self._records_looks = may_create, request_id, records_looks
         self._last_failure: tuple[float, str] = (0.0, "")
         self._lock = threading.Lock()
         self._cache: OrderedDict[str, tuple[float, bytes]] = OrderedDict()

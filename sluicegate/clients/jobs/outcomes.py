@@ -42,7 +42,7 @@ from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.topics import INTENTS
 from sluicegate.streams.views.jobs import OUTCOMES, JobState, JobView, apply
 
-UNKNOWN_PLACE: Final = -1
+UNKNOWN_POSITION: Final = -1
 NOT_WITHDRAWN: Final = "not_withdrawn"
 """The code of `NotCancelled` if the withdrawal came too late."""
 E = TypeVar("E", bound=SubmissionEvent)
@@ -196,8 +196,8 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
     agent_id: str
     job_id: str
     job_hash: str = ""
-    partition: int = UNKNOWN_PLACE
-    offset: int = UNKNOWN_PLACE
+    partition: int = UNKNOWN_POSITION
+    offset: int = UNKNOWN_POSITION
     decisions_from: int = 0
     results_from: int = 0
     done: Literal[False] = False
@@ -324,7 +324,7 @@ class JobFold:
     @property
     def submission(self) -> Submission:
         """The submission that the handle selects; an empty one until the gate has accepted it with this content."""
-        seq = max(self._submissions, default=None) if self.handle.offset == UNKNOWN_PLACE else self._own_seq
+        seq = max(self._submissions, default=None) if self.handle.offset == UNKNOWN_POSITION else self._own_seq
         if seq is None or self._refused is not None:
             return Submission()
         submission = self._submissions[seq]

@@ -40,7 +40,7 @@ class ReviewerLoad(msgspec.Struct, frozen=True, kw_only=True):
 
     person: str
     name: str
-    holds: int
+    claim_count: int = msgspec.field(name="holds")
     record: ReviewerRecord
     wrong_at_most: float | None
     """With 95 % confidence, a second person would deny at most this share of their approvals."""
@@ -91,14 +91,14 @@ def compute_loads(
         compute_load(records_by_person.get(person) or ReviewerRecord(person=person), name, claim_counts[person])
         for person, name in policy.names.items()
     ]
-    return sorted(reviewer_loads, key=lambda load: (-load.holds, -load.record.decisions, load.name))
+    return sorted(reviewer_loads, key=lambda load: (-load.claim_count, -load.record.decisions, load.name))
 
 
 def compute_load(record: ReviewerRecord, name: str, claim_count: int) -> ReviewerLoad:
     """Compute one person's load."""
     count = record.second_reviews
     bound = float(compute_upper_bound(record.disagreements, count, CONFIDENCE)) if count else None
-    return ReviewerLoad(person=record.person, name=name, holds=claim_count, record=record, wrong_at_most=bound)
+    return ReviewerLoad(person=record.person, name=name, claim_count=claim_count, record=record, wrong_at_most=bound)
 
 
 def compute_queue_loads(requests: Sequence[Request], policy: ActivePolicy, now_ms: int) -> list[QueueLoad]:

@@ -39,9 +39,9 @@ class DutyChange(msgspec.Struct, forbid_unknown_fields=True):
 _DUTY_ACTIONS: Final[dict[str, tuple[str, Callable[[Reviewer, DutyChange, int], VerdictAnswer]]]] = {
     "rest": (
         N_("The break has started"),
-        lambda reviewer, body, until_ms: reviewer.rest(until_ms, None, body.person, DESK_TIMEOUT_SEC),
+        lambda reviewer, body, until_ms: reviewer.start_break(until_ms, None, body.person, DESK_TIMEOUT_SEC),
     ),
-    "back": (N_("The break has ended"), lambda reviewer, body, _: reviewer.back(body.person, DESK_TIMEOUT_SEC)),
+    "back": (N_("The break has ended"), lambda reviewer, body, _: reviewer.end_break(body.person, DESK_TIMEOUT_SEC)),
     "delegate": (
         N_("Delegated"),
         lambda reviewer, body, until_ms: reviewer.delegate(

@@ -108,7 +108,7 @@ def _approve(reviewer: Reviewer, request: Request, body: ApproveBody) -> Verdict
 
 def _make_finding_action(finding: Literal["correct", "wrong", "harmful"]) -> Callable[..., VerdictAnswer]:
     def send_finding(reviewer: Reviewer, request: Request, body: FindingBody) -> VerdictAnswer:
-        return reviewer.find(
+        return reviewer.submit_finding(
             request.request_id,
             finding,
             body.reason or None,

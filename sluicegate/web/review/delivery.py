@@ -54,7 +54,7 @@ def enqueue_decision(
         id=secrets.token_hex(12),
         person=me,
         request_ids=tuple(request.request_id for request in requests),
-        word=action_name,
+        action=action_name,
         given=form_values,
         at_ms=ctx.now_ms + UNDO_MS,
         survives=action_name == "deny" and any(request.on_timeout == "approve" for request in requests),
@@ -108,7 +108,7 @@ def _record_answers(app_state: AppState, entry: OutboxEntry, answers: list[Verdi
 def _resolve_unconfirmed(app_state: AppState, entry: OutboxEntry) -> None:
     """Work out from the requests' state whether an unanswered decision was accepted."""
     answers = []
-    verdict = "deny" if entry.word in ("deny", "destroy", "wrong", "harmful") else "approve"
+    verdict = "deny" if entry.action in ("deny", "destroy", "wrong", "harmful") else "approve"
     for request_id in entry.request_ids:
         request = app_state.desk.find(request_id, reader=entry.person)
         if request is not None and (entry.person, verdict) in [(vote.person, vote.verdict) for vote in request.votes]:

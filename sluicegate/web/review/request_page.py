@@ -123,11 +123,11 @@ def serve_image(ctx: RequestContext) -> Response:
 
 
 def record_look(ctx: RequestContext, request: Request, *, whole: bool, once: bool = False) -> None:
-    """Record that a response reveals a request's texts to the user, as `Reviewer.look` does. Raises Unavailable."""
+    """Record that a response reveals a request's texts to the user (`Reviewer.record_access`). Raises Unavailable."""
     if request.payload and ctx.request.method != "HEAD":
         if not once and "kafka" in ctx.app_state.get_down_services():  # writing would wait for half a minute
             raise Unavailable("Kafka does not answer, so your opening this request cannot be recorded; try again")
-        ctx.app_state.reviewer_for(ctx.me.id).look(request.request_id, whole=whole, once=once)
+        ctx.app_state.reviewer_for(ctx.me.id).record_access(request.request_id, whole=whole, once=once)
 
 
 def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: int) -> None:
@@ -136,7 +136,7 @@ def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: 
     def record() -> None:
         try:
             for request_id in request_ids:
-                ctx.app_state.reviewer_for(ctx.me.id).look(request_id, shown_ms)
+                ctx.app_state.reviewer_for(ctx.me.id).record_access(request_id, shown_ms)
         except SluicegateError as error:
             log.warning("could not record that `%s` was viewed: %s", ", ".join(request_ids), error)
 

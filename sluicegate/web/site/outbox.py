@@ -28,12 +28,12 @@ SendVerdicts = Callable[[], list[VerdictAnswer]]
 
 
 class OutboxEntry(msgspec.Struct, frozen=True, kw_only=True):
-    """One person's decision on one or more requests. ``word`` names the action, ``given`` is what they typed."""
+    """One person's decision on one or more requests. ``action`` names the action, ``given`` is what they typed."""
 
     id: str
     person: str
     request_ids: tuple[str, ...]
-    word: str
+    action: str
     given: dict[str, Any]
     at_ms: int
     """When it is sent; afterwards, when the answer came."""

@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from sluicegate.policies.documents.login import OidcEntry, PageEntry
+from sluicegate.policies.documents.login import OidcEntry, WebHostEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
@@ -49,14 +49,14 @@ class ActivePolicy:
         self.bundle: Bundle = parse_documents(msgspec.json.decode(documents))
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
-        self.web_entry: PageEntry | None = None
+        self.web_entry: WebHostEntry | None = None
         """What this web UI may do if it is enrolled. If it is not, it signs with people's own keys."""
         self.tokens: Mapping[str, str] = {
             person.id: person.login_sha256 for person in self.bundle.reviewers.people if person.login_sha256
         }
         self._people = {person.id: person for person in self.bundle.reviewers.people}
 
-    def with_logins(self, desk: DeskTerms, page: PageEntry | None) -> ActivePolicy:
+    def with_logins(self, desk: DeskTerms, page: WebHostEntry | None) -> ActivePolicy:
         """Return a copy whose desk terms include OIDC users, with this web UI's entry in the policy."""
         policy = copy.copy(self)
         policy.desk, policy.web_entry = desk, page
