@@ -45,7 +45,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Before any test module is loaded: some choose their cases then."""
-    effort.whole = config.getoption("--campaign")
+    effort.is_campaign = config.getoption("--campaign")
     # By default, Hypothesis fails a test on a slow machine.
     hypothesis.settings.register_profile(
         "any speed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]

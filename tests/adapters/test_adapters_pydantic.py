@@ -82,7 +82,7 @@ def run(agent: Any, **options: Any) -> Any:
     return asyncio.run(agent.run("go", **options))
 
 
-def go_on(agent: Any, parked: Any, results: Any) -> Any:
+def should_continue(agent: Any, parked: Any, results: Any) -> Any:
     return asyncio.run(agent.run(message_history=parked.all_messages(), deferred_tool_results=results))
 
 
@@ -208,13 +208,16 @@ def test_a_tools_own_approval_works_before_and_after_ours(api_tenant: ApiTenant,
 
     def approve_ours(result: Any) -> Any:
         api_tenant.approve(*gate.job_ids(result.output))
-        return go_on(agent, result, gate.resume(result.output))
+        return should_continue(agent, result, gate.resume(result.output))
 
     agent = make_agent(pay, gate, name="pay", order="o-1")
     asking = approve_ours(run(agent))
     ((call_id, metadata),) = asking.output.metadata.items()
     results = asking.output.build_results(approve_all=True, metadata={call_id: {"by": "ann"}})
-    assert (metadata, approve_ours(go_on(agent, asking, results)).output) == ({"why": "much"}, "o-1 {'by': 'ann'}")
+    assert (metadata, approve_ours(should_continue(agent, asking, results)).output) == (
+        {"why": "much"},
+        "o-1 {'by': 'ann'}",
+    )
 
 
 def test_arguments_keep_their_types_and_a_decimal_is_a_number(api_tenant: ApiTenant, gate: Sluicegate) -> None:
@@ -229,7 +232,10 @@ def test_arguments_keep_their_types_and_a_decimal_is_a_number(api_tenant: ApiTen
     parked = run(agent)
     assert '"amount":19.9,' in str(api_tenant.request(key).payload).replace("'", '"').replace(" ", "")
     api_tenant.approve(key)
-    assert go_on(agent, parked, gate.resume(parked.output)).output == run(make_agent(pay, name="pay", **given)).output
+    assert (
+        should_continue(agent, parked, gate.resume(parked.output)).output
+        == run(make_agent(pay, name="pay", **given)).output
+    )
 
 
 @pytest.mark.parametrize("ungated", [[], ["list"]])

@@ -17,7 +17,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-import mcp_careless
+import mcp_lenient_server
 import pytest
 from conformance import make_png
 from fixtures_api import HELD, REDACTED, ApiTenant
@@ -40,7 +40,7 @@ class ProxyProcess:
     def __init__(self, folder: Path, variables: dict[str, str], *options: str, url: str = "") -> None:
         self.log, self.seen, self._lines = folder / "got", list[Any](), queue.Queue[bytes]()
         self.log.touch()
-        server = [url] if url else [sys.executable, "-S", mcp_careless.__file__, str(self.log)]
+        server = [url] if url else [sys.executable, "-S", mcp_lenient_server.__file__, str(self.log)]
         self.process: Any = subprocess.Popen(
             [SLUICEGATE, "mcp", "--name", "order", "--wait", "0", *options, "--", *server],
             env={**os.environ, **variables, "XDG_STATE_HOME": str(folder)},

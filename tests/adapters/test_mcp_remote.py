@@ -84,7 +84,7 @@ def test_a_refused_connection_is_tried_again(toy: FakeMcpServer, monkeypatch: py
         return await send(client, request, **more)
 
     monkeypatch.setattr(AsyncPool, "send", refusing)
-    monkeypatch.setattr(remote, "AGAIN_SEC", 0)
+    monkeypatch.setattr(remote, "RETRY_DELAY_SEC", 0)
     assert ("result" in call(toy.url), refusals) == (True, [])
 
 

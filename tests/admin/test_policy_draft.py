@@ -9,7 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import mcp_careless
+import mcp_lenient_server
 import pytest
 from policy_workspace import PolicyWorkspace, make_workspace
 
@@ -166,7 +166,7 @@ def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: 
 
 def test_only_a_new_agent_gets_a_token(workspace: PolicyWorkspace) -> None:
     """A draft into another new folder does not revoke the first token. All pages of tools are read."""
-    assert run(["policy", "draft", "--json", "--", sys.executable, mcp_careless.__file__, "got"]) == 0
+    assert run(["policy", "draft", "--json", "--", sys.executable, mcp_lenient_server.__file__, "got"]) == 0
     first = json.loads(workspace.capsys.readouterr().out)
     assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
     assert first["client"]["mcpServers"]["careless"]["env"]["SLUICEGATE_TOKEN"] == first["token"]

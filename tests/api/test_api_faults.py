@@ -163,6 +163,6 @@ def test_generated_requests_get_only_what_the_document_says(api_tenant: ApiTenan
     (tmp_path / "schemathesis.toml").write_text('[parameters]\n"path.job_id" = "known"\n')
     command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{api_tenant.url}/openapi.json", "--seed=1"]
     command += [f"--checks={checks}", f"--header=Authorization: Bearer {token}", "--request-timeout=60"]
-    command += ["--max-examples=100"] if effort.whole else ["--max-examples=6", "--phases=examples,fuzzing"]
+    command += ["--max-examples=100"] if effort.is_campaign else ["--max-examples=6", "--phases=examples,fuzzing"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 0, done.stdout[-6_000:]

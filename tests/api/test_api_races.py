@@ -198,10 +198,12 @@ def test_a_large_body_is_not_parsed_in_the_event_loop(api_world: ApiWorld, monke
 
 def test_disconnecting_gives_an_agent_no_extra_threads(api_world: ApiWorld) -> None:
     """A thread keeps running, and counts against the limit, after its call is cancelled."""
-    jobs, go_on = AgentJobs(api_world.api, "deployer"), threading.Event()
+    jobs, should_continue = AgentJobs(api_world.api, "deployer"), threading.Event()
 
     async def hang_up() -> bool:
-        calls = [asyncio.ensure_future(jobs.run_in_thread(go_on.wait, 10)) for _ in range(agent_jobs.THREADS_MAX)]
+        calls = [
+            asyncio.ensure_future(jobs.run_in_thread(should_continue.wait, 10)) for _ in range(agent_jobs.THREADS_MAX)
+        ]
         await asyncio.wait(calls, timeout=0)
         for call in calls:
             call.cancel()
@@ -209,7 +211,7 @@ def test_disconnecting_gives_an_agent_no_extra_threads(api_world: ApiWorld) -> N
         return jobs._threads.locked()
 
     locked = asyncio.run(hang_up())
-    go_on.set()
+    should_continue.set()
     assert locked
 
 
@@ -230,7 +232,7 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world:
     actual = api_world.ask("POST", "/output", output="x" * 1_500_000)
     assert (actual["state"], actual["output"] == "x" * 1_500_000) == ("succeeded", True)
     assert api_world.last("job.outputs", Output).output_size_bytes < 200
-    assert api_world.verified().faults == []
+    assert api_world.verify().faults == []
 
 
 def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -168,7 +168,7 @@ def _write_policy(writer: Writer, at_ms: int, active: Snapshot, operator: Signer
 def _write_requests(writer: Writer, from_ms: int, count: int, open_count: int) -> None:
     """The requests of one day. The same few events are changed and written again, which is cheaper than new ones."""
     topics = {kind: topic for topic in TOPICS[:2] for kind in TOPICS_BY_NAME[topic].types}
-    events: list[Any] = [event for event in History().job("j", fate="approved") if type(event).__name__ in topics]
+    events: list[Any] = [event for event in History().job("j", scenario="approved") if type(event).__name__ in topics]
     for number in range(count):
         at_ms = from_ms + number * DAY_MS // count
         values = {

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from audit_world import HOSTILE
-from test_verify_classes import lives
+from test_verify_classes import build_worlds
 from workflow_world import WorkflowWorld
 from world import CODEC, TENANT, World, policy_files
 
@@ -163,7 +163,7 @@ def test_evidence_that_cannot_be_collected_is_an_error(
 def test_whatever_became_of_a_job_can_be_explained() -> None:
     """Jobs that were held, withdrawn, questioned, quarantined, audited, rerun or ownerless all get evidence."""
     explained = 0
-    for world in lives():
+    for world in build_worlds():
         records = world.records()
         jobs = {str(getattr(CODEC.decode_or_none(record.value), "job_id", None) or "") for record in records} - {""}
         for job in sorted(jobs):

@@ -14,12 +14,12 @@ import msgspec
 import pytest
 from audit_world import (
     HOSTILE,
+    append_approved_resolution,
     audit_world,
     build_audited_world,
+    build_report_from_log,
     find_event_index,
-    of_log,
     replace_event_fields,
-    with_time_out,
 )
 from test_audits import find
 from test_audits import run as finish
@@ -110,7 +110,7 @@ def workspace(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: p
 
 @pytest.fixture(scope="module")
 def records() -> list[Record]:
-    return with_time_out(build_audited_world().records(), ("policy:after-an-hour",))
+    return append_approved_resolution(build_audited_world().records(), ("policy:after-an-hour",))
 
 
 def hostile(records: list[Record]) -> list[Record]:
@@ -162,7 +162,7 @@ def test_zero_errors_are_reported_with_an_upper_bound(workspace: Workspace) -> N
             find(world, f"j{number}", "correct")
     finish(world, "d", "job.deploy", agent="reader")
     out, _ = workspace.report(world.records(), "--since", "1d")
-    high = next(agent.high for agent in of_log(world.records()).agents if agent.name == "deployer")
+    high = next(agent.high for agent in build_report_from_log(world.records()).agents if agent.name == "deployer")
     assert f"\tnone found\t0.00 % to {rounded_up(high)} %\n" in out
     assert "\nreader\t1\t1\t0\t1\t0\t0\t-\t0.00 % to 100.00 %\n" in out
 
@@ -173,7 +173,7 @@ def test_json_has_all_that_the_report_has(workspace: Workspace, records: list[Re
     read = [record for record in records if record.topic in REQUIRED_TOPICS]
     assert list(actual)[:6] == ["ok", "page", "timed_out_count", "timed_out", "break_glass_count", "break_glass"]
     assert (actual.pop("ok"), actual.pop("page")) == (True, None)
-    assert msgspec.convert(actual, AuditReport) == of_log(read, actual["evidence"]["from_ms"])
+    assert msgspec.convert(actual, AuditReport) == build_report_from_log(read, actual["evidence"]["from_ms"])
 
 
 def test_the_report_can_be_filtered_by_agent(workspace: Workspace, records: list[Record]) -> None:
@@ -238,7 +238,7 @@ def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(
 def test_the_page_shows_the_numbers_of_the_report(workspace: Workspace, records: list[Record]) -> None:
     """Rates with both bounds, errors one by one, epochs by commitment, the digest."""
     page = HtmlPage(workspace.render_html(records))
-    report = of_log(records)
+    report = build_report_from_log(records)
     for rate in (*report.agents, *report.topics, *report.strata):
         assert rate.name in page.words
         assert f"{rounded_up(rate.high)}\N{NO-BREAK SPACE}%" in page.words

@@ -133,12 +133,12 @@ def test_several_are_decided_at_once(cli: Cli, ask: Callable[..., str]) -> None:
     """Each request gets its own answer. A high-tier request cannot be approved in a batch."""
     low, other, high = ask(), ask(), ask(tier="high")
     assert cli("approvals", "approve", low, high, "--reason", "fine", "--as", "ken").code == 2
-    expected = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
-    assert (expected.code, expected.out) == (0, f"approved {low}\napproved {other}\n")
-    expected = cli("approvals", "deny", high, low, "--reason", "no", "--as", "mei")
-    assert expected.code == 1
-    assert f"denied {high}" in expected.out
-    assert f"{low}: refused [already_resolved]" in expected.out
+    result = cli("approvals", "approve", low, other, "--reason", "fine", "--as", "ken")
+    assert (result.code, result.out) == (0, f"approved {low}\napproved {other}\n")
+    result = cli("approvals", "deny", high, low, "--reason", "no", "--as", "mei")
+    assert result.code == 1
+    assert f"denied {high}" in result.out
+    assert f"{low}: refused [already_resolved]" in result.out
 
 
 def test_the_list_of_reviewers_shows_who_rests_and_who_acts(
@@ -147,7 +147,7 @@ def test_the_list_of_reviewers_shows_who_rests_and_who_acts(
     """What people do in the web UI or with `Reviewer` shows in the list. A resting reviewer cannot claim."""
     ask()
     with Reviewer(settings, "rosa") as rosa, Reviewer(settings, "ken") as ken:
-        assert rosa.rest(now_ms() + HOUR_MS, person="mei").status == "accepted"
+        assert rosa.start_break(now_ms() + HOUR_MS, person="mei").status == "accepted"
         assert ken.delegate("rosa", now_ms() + HOUR_MS).status == "accepted"
     assert refused(cli("approvals", "list", "--next", "--as", "mei")) == "resting"
     people = {load["record"]["person"]: load for load in json.loads(cli("reviewers", "list", "--json").out)}

@@ -88,10 +88,10 @@ def test_it_tells_what_is_gone_and_what_stays(capsys: pytest.CaptureFixture[str]
     """Evidence stays, and so do copies that the command cannot reach. Both text and JSON output say so."""
     units = (ErasedUnit("support", "2026-11", before=False), ErasedUnit("support", "2026-10", before=True))
     _print_result(Output(as_json=False), "job j of support", {"scope": "job:j"}, units)
-    expected = capsys.readouterr().out
-    assert "support\t2026-11\tnow\nsupport\t2026-10\tbefore\n" in expected
-    assert f"erased for job j of support: {ERASED_TEXT}" in expected
-    assert all(f"remains: {line}" in expected for line in REMAINING_TEXTS)
+    output = capsys.readouterr().out
+    assert "support\t2026-11\tnow\nsupport\t2026-10\tbefore\n" in output
+    assert f"erased for job j of support: {ERASED_TEXT}" in output
+    assert all(f"remains: {line}" in output for line in REMAINING_TEXTS)
     _print_result(Output(as_json=True), "", {"scope": "job:j"}, units)
     document = json.loads(capsys.readouterr().out)
     assert document["units"][0] == {"agent_id": "support", "month": "2026-11", "before": False}
@@ -102,8 +102,8 @@ def test_verify_says_what_it_recomputed_without_a_payload(capsys: pytest.Capture
     """The report has three separate counts: fully recomputed, recomputed from facts, and not recomputed."""
     report = VerifyReport({"Granted": 3}, 9, 0, [], 0, erased={"Decision": 2}, as_recorded={"Result": 1})
     _print_report(Output(as_json=False), report)
-    expected = capsys.readouterr().out
-    assert "recomputed: 3 Granted\n" in expected
-    assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in expected
-    assert "not recomputed, because the content is erased or has expired: 1 Result\n" in expected
-    assert "clean" in expected
+    output = capsys.readouterr().out
+    assert "recomputed: 3 Granted\n" in output
+    assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in output
+    assert "not recomputed, because the content is erased or has expired: 1 Result\n" in output
+    assert "clean" in output

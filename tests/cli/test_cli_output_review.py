@@ -142,9 +142,9 @@ def test_several_policy_paths_form_one_bundle(workspace: Workspace) -> None:
 
 def test_people_read_decision_rule_and_details(workspace: Workspace) -> None:
     """Without --json: the decision and who made it, the details, the document on one line."""
-    expected = workspace.run_as_text(workspace.write("o.json", {"ssn": "536-22-8471"})).splitlines()
-    assert expected[0].startswith("REDACT by `customer` of ")
-    assert expected[1:] == [
+    output = workspace.run_as_text(workspace.write("o.json", {"ssn": "536-22-8471"})).splitlines()
+    assert output[0].startswith("REDACT by `customer` of ")
+    assert output[1:] == [
         "field\treason\taction",
         "ssn\tPII detected\treplaced with [REDACTED]",
         '{"ssn": "[REDACTED]"}',
@@ -153,9 +153,9 @@ def test_people_read_decision_rule_and_details(workspace: Workspace) -> None:
 
 def test_an_output_cannot_control_the_terminal(workspace: Workspace) -> None:
     """Escape sequences in a hostile key or value are escaped."""
-    expected = workspace.run_as_text(workspace.write("o.json", {"\u001b[2J": "536-22-8471", "a": "\u202egnp"}))
-    assert "\u001b" not in expected
-    assert "\u202e" not in expected
+    output = workspace.run_as_text(workspace.write("o.json", {"\u001b[2J": "536-22-8471", "a": "\u202egnp"}))
+    assert "\u001b" not in output
+    assert "\u202e" not in output
 
 
 @pytest.mark.parametrize(

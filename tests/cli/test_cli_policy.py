@@ -38,12 +38,12 @@ def test_check_prints_every_fault_like_a_compiler(tmp_path: Path, capsys: pytest
     """Each fault is printed with file, line, column, message, source text and fix. The exit code is 1."""
     (tmp_path / "rules.yaml").write_text(BROKEN)
     assert run(["policy", "check", str(tmp_path)]) == 1
-    expected = capsys.readouterr().out
-    assert "rules.yaml:5:" in expected
-    assert "rules.yaml:6:" in expected
-    assert "rules.yaml:7:" in expected
-    assert expected.count("fix: ") == int(expected.splitlines()[-1].split()[0]) >= 3
-    assert "requires_approval" in expected
+    output = capsys.readouterr().out
+    assert "rules.yaml:5:" in output
+    assert "rules.yaml:6:" in output
+    assert "rules.yaml:7:" in output
+    assert output.count("fix: ") == int(output.splitlines()[-1].split()[0]) >= 3
+    assert "requires_approval" in output
 
 
 def test_check_gives_the_same_faults_as_json(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -30,8 +30,8 @@ def _own_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_with_every_answer_given_nothing_is_asked(capsys: pytest.CaptureFixture[str]) -> None:
     """One JSON document lists the answers, patterns and files. The first suggested next command works."""
     assert run(["policy", "new", *ALL, "my policies", "--json"]) == 0
-    expected, asked = capsys.readouterr()
-    answer = json.loads(expected)
+    output, asked = capsys.readouterr()
+    answer = json.loads(output)
     assert asked == ""
     assert [pattern["number"] for pattern in answer["patterns"]] == [1, 3, 5]
     assert {name for name, yes in answer["answers"].items() if yes} == {"irreversible", "new", "sensitive"}
@@ -67,12 +67,12 @@ def test_what_is_missing_is_asked_on_a_terminal(
     Path("taken/notes.txt").touch()
     monkeypatch.setattr("sys.stdin", Terminal("y\nn\ntaken\nfree\n"))
     assert run(["policy", "new", "--no-irreversible", "--no-routine", "--no-new", "--json"]) == 0
-    expected, asked = capsys.readouterr()
+    output, asked = capsys.readouterr()
     assert "4. " in asked
     assert "5. " in asked
     assert "3. " not in asked
     assert "`taken` already exists" in asked
-    answer = json.loads(expected)
+    answer = json.loads(output)
     assert (answer["folder"], answer["answers"]["high_volume"], answer["answers"]["sensitive"]) == ("free", True, False)
 
 

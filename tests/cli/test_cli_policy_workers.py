@@ -183,8 +183,8 @@ def test_a_broken_manifest_is_a_fault_with_its_line(
     """Manifests are read as strictly as policies."""
     actual = faults(workspace, workers, 1)
     assert any(
-        (file, at, severity) == ("workers.yaml", line, "error") and expected.startswith(message)
-        for file, at, severity, expected in actual
+        (file, at, severity) == ("workers.yaml", line, "error") and text.startswith(message)
+        for file, at, severity, text in actual
     ), actual
 
 

@@ -34,7 +34,7 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
     assert log.state.proposed is not None
     changes = ["wider: rule `x` is gone", "setting `y` from `3` to `9`"]
     print_proposal(Output(as_json=False), log.state, log.state.proposed, changes)
-    expected = capsys.readouterr().out
+    output = capsys.readouterr().out
     for words in (
         f"{snapshot_name('b')} instead of {snapshot_name('a')}, by operator/rex: faster",
         log.state.proposed.snapshot.digest,
@@ -42,8 +42,8 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
         "setting `y` from `3` to `9`",
         "must sign off: 1 with a role of boss and 2; signed off so far: nobody",
     ):
-        assert words in expected
-    assert "nothing changes" not in expected
+        assert words in output
+    assert "nothing changes" not in output
 
 
 @pytest.mark.parametrize("as_json", [False, True])

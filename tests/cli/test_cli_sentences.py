@@ -60,12 +60,12 @@ def sample_struct(cls: type, text: str, *, whole: bool = True) -> Any:
 @pytest.mark.parametrize("name", EVENT_TYPES)
 def test_every_event_class_is_one_plain_sentence(name: str, whole: bool) -> None:
     """Each event class has a sentence: one line, no full stop, nothing of Python in it, whatever is absent."""
-    expected = describe_event(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
-    assert len(expected) > 10
-    assert expected.isprintable()
-    assert not expected.endswith(".")
+    sentence = describe_event(sample_struct(EVENT_TYPES[name], "thing", whole=whole))
+    assert len(sentence) > 10
+    assert sentence.isprintable()
+    assert not sentence.endswith(".")
     for trace in ("None", "Sealed(", "b'", "{}", "  "):
-        assert trace not in expected
+        assert trace not in sentence
 
 
 @pytest.mark.parametrize("name", EVENT_TYPES)
@@ -80,10 +80,10 @@ def test_what_clickhouse_stores_gives_the_same_sentence(name: str) -> None:
 def test_text_in_an_event_cannot_control_the_terminal(name: str) -> None:
     """Escape sequences, line breaks, and bidirectional and zero-width characters are escaped in every sentence."""
     for hostile in (ESCAPE, BIDI, "two\nlines", "\x9b2J"):
-        expected = describe_event(sample_struct(EVENT_TYPES[name], hostile))
-        assert expected.isprintable()
-        assert "\u202e" not in expected
-        assert "\u200b" not in expected
+        sentence = describe_event(sample_struct(EVENT_TYPES[name], hostile))
+        assert sentence.isprintable()
+        assert "\u202e" not in sentence
+        assert "\u200b" not in sentence
 
 
 def test_every_outcome_has_its_own_words() -> None:
@@ -94,11 +94,11 @@ def test_every_outcome_has_its_own_words() -> None:
         assert isinstance(actual, inspect.StructType)
         for field in actual.fields:
             if isinstance(field.type, inspect.LiteralType):
-                expected = set()
+                sentences = set()
                 for word in field.type.values:
                     event = msgspec.structs.replace(sample_struct(cls, "thing"), **{field.name: word})
-                    expected.add(describe_event(event))
-                assert len(expected) == len(field.type.values), (name, field.name)
+                    sentences.add(describe_event(event))
+                assert len(sentences) == len(field.type.values), (name, field.name)
 
 
 def test_a_sentence_never_shows_sealed_bytes() -> None:
@@ -113,9 +113,9 @@ def test_a_decision_names_rule_and_reason() -> None:
     assert isinstance(event, Decision)
     event.decision, event.job_id, event.reason = "REQUIRE_APPROVAL", "job-1", "a person decides"
     event.rules = [msgspec.structs.replace(event.rules[0], layer="change-control", id="hold")]
-    expected = describe_event(event)
+    sentence = describe_event(event)
     for word in ("REQUIRE_APPROVAL", "job-1", "a person decides", "change-control/hold"):
-        assert word in expected
+        assert word in sentence
 
 
 def test_a_result_says_whether_it_is_delivered() -> None:
@@ -134,9 +134,9 @@ def test_a_resolution_names_its_reviewers() -> None:
 
 def test_long_text_is_truncated_with_an_ellipsis() -> None:
     """A line stays a line: long texts end in three dots."""
-    expected = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
-    assert len(expected) < 1_000
-    assert "xxx..." in expected
+    sentence = describe_event(msgspec.structs.replace(sample_struct(Intent, "thing"), job_id="x" * 10_000))
+    assert len(sentence) < 1_000
+    assert "xxx..." in sentence
 
 
 def test_escaping_keeps_other_alphabets() -> None:

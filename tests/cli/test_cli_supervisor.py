@@ -214,8 +214,8 @@ def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
         "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.web.process\n"
         "print(len(os.listdir('/proc/self/task')), len(set(sys.modules) - before))"
     )
-    expected = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    assert expected.stdout.split() == ["1", "0"]
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    assert result.stdout.split() == ["1", "0"]
 
 
 def test_an_interrupt_of_the_terminal_reaches_the_parent_only(make: Make) -> None:

@@ -78,9 +78,9 @@ def test_a_denial_reaches_the_agent_with_its_reason(cli: Cli) -> None:
 def test_an_owner_does_not_approve_their_own_agents_job(cli: Cli) -> None:
     """The desk's refusal is exit 1 with its code."""
     _, request = cli.submit_held_job()
-    expected = cli("approvals", "approve", request, "--as", "rosa")
-    assert expected.code == 1
-    assert expected.out.startswith("refused [")
+    result = cli("approvals", "approve", request, "--as", "rosa")
+    assert result.code == 1
+    assert result.out.startswith("refused [")
 
 
 def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
@@ -96,33 +96,33 @@ def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
 def test_a_job_is_withdrawn_before_it_starts(cli: Cli) -> None:
     """`job cancel` ends an open request; the outcome is withdrawn, not denied."""
     job, _ = cli.submit_held_job()
-    expected = cli("job", "cancel", job, "--as", "deployer", "--reason", "changed my mind", "--wait", "20", "--json")
-    assert expected.code == 0, expected
-    assert expected.json()["answer"]["outcome"] == "withdrawn"
+    result = cli("job", "cancel", job, "--as", "deployer", "--reason", "changed my mind", "--wait", "20", "--json")
+    assert result.code == 0, result
+    assert result.json()["answer"]["outcome"] == "withdrawn"
 
 
 def test_a_question_is_shown_and_answered(cli: Cli, up: Tenant) -> None:
     """`job status` shows what a reviewer asks, and `--answer` answers it once; the request stays open."""
     job, request = cli.submit_held_job()
     assert cli("job", "status", job, "--answer", "x", "--as", "deployer", "--wait", "1").code == 1
-    asking = Handling(handling_id="h1", request_id=request, desk="desk", word="ask", note="which branch?")
+    asking = Handling(handling_id="h1", request_id=request, desk="desk", action="ask", note="which branch?")
     signer, codec = load_person_signer(up.settings(), "ken"), Codec(get_registry(""))
     publisher = Publisher(up.settings(), "reviewer")
     publisher.publish_signed(signer, codec, "approval.verdicts", b"desk", asking, "h1", time.time_ns() // 1_000_000)
     publisher.close()
     status = cli("job", "status", job, "--as", "deployer", "--wait", "2")
     assert (status.code, "a reviewer asks: which branch?" in status.out) == (4, True)
-    expected = cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "20", "--json")
-    assert (expected.code, expected.json()["taken"], expected.json()["question"]["text"]) == (0, True, "which branch?")
+    result = cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "20", "--json")
+    assert (result.code, result.json()["taken"], result.json()["question"]["text"]) == (0, True, "which branch?")
     assert cli("job", "status", job, "--answer", "main", "--as", "deployer", "--wait", "1").code == 1
     assert cli("approvals", "approve", request, "--as", "ken").code == 0
 
 
 def test_an_unknown_job_is_reported_as_unknown(cli: Cli) -> None:
     """No answer about a job is exit 4, in words that name both possible causes."""
-    expected = cli("job", "status", "job-nobody", "--as", "deployer")
-    assert expected.code == 4
-    assert "no such job" in expected.out
+    result = cli("job", "status", "job-nobody", "--as", "deployer")
+    assert result.code == 4
+    assert "no such job" in result.out
 
 
 def test_a_pause_holds_and_a_resume_lets_go(cli: Cli) -> None:
@@ -180,8 +180,8 @@ def test_a_rollback_restores_the_previous_policy(cli: Cli, up: Tenant) -> None:
 def test_tail_prints_the_log_as_sentences(cli: Cli) -> None:
     """Sentences by default, JSON lines on request, filtered by agent and by queue; no sealed byte in either."""
     job, request = cli.submit_held_job()
-    expected = cli("tail", "--from-beginning", "--no-follow").out
-    assert f"deployer wants to run job.deploy.staging as job {job}" in expected
+    output = cli("tail", "--from-beginning", "--no-follow").out
+    assert f"deployer wants to run job.deploy.staging as job {job}" in output
     lines = [
         json.loads(line) for line in cli("tail", "--from-beginning", "--no-follow", "--all", "--json").out.splitlines()
     ]
@@ -201,9 +201,9 @@ def test_tail_prints_the_log_as_sentences(cli: Cli) -> None:
 
 def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenant) -> None:
     """An operator gives an agent a level; without a reason, or with an invalid agent name, nothing is sent."""
-    expected = cli("agents", "level", "deployer", "1", "--reason", "ran for a year elsewhere", "--json")
-    assert expected.code == 0, expected
-    actual = expected.json()
+    result = cli("agents", "level", "deployer", "1", "--reason", "ran for a year elsewhere", "--json")
+    assert result.code == 0, result
+    actual = result.json()
     assert (actual["kind"], actual["scope"], actual["level"]) == ("set_level", "agent:deployer", 1)
     assert cli("agents", "level", "deployer", "1").code == 2
     assert cli("agents", "level", "no'body").code == 2
@@ -214,8 +214,8 @@ def test_a_level_is_given_with_a_reason_and_every_gate_knows(cli: Cli, up: Tenan
 
 def test_an_incident_costs_the_level(cli: Cli) -> None:
     """The local monitor's report demotes the agent. An unknown monitor, or an empty note, is refused."""
-    expected = cli("agents", "incident", "deployer", "--kind", "safety", "--note", "it deployed on a Sunday", "--json")
-    assert expected.code == 0, expected
+    result = cli("agents", "incident", "deployer", "--kind", "safety", "--note", "it deployed on a Sunday", "--json")
+    assert result.code == 0, result
     assert cli("agents", "incident", "deployer", "--kind", "safety", "--note", " ").code == 2
     assert cli("agents", "incident", "deployer", "--kind", "x", "--note", "y", "--as", "nobody").code == 2
     rows = cli("agents", "level", "deployer", "--wait", "20", "--json").json()["rows"]
@@ -231,7 +231,7 @@ def test_a_sampled_job_is_found_wrong_and_counted_in_the_report(cli: Cli, up: Te
     """The refund is always sampled. Its approver may not review it, and another person's verdict is a finding."""
     assert cli("audit", "report", "--since", "1d").code == 1  # nothing has finished yet
     order = '{"order":{"id":"o-1","total_usd":6000,"age_days":3},"customer":{"prior_refunds_this_quarter":0}}'
-    expected = cli.submit_job("supporter", "job.support.refund", order)
+    submitted = cli.submit_job("supporter", "job.support.refund", order)
     worker = Worker(up.settings(), "default")
 
     @worker.handles("job.support.*", spends=("max_amount_usd",))
@@ -241,8 +241,8 @@ def test_a_sampled_job_is_found_wrong_and_counted_in_the_report(cli: Cli, up: Te
 
     worker.start()
     try:
-        assert cli("approvals", "approve", expected["decision"]["request_id"], "--as", "mei").code == 0
-        done = cli("job", "status", expected["job_id"], "--as", "supporter", "--wait", "30")
+        assert cli("approvals", "approve", submitted["decision"]["request_id"], "--as", "mei").code == 0
+        done = cli("job", "status", submitted["job_id"], "--as", "supporter", "--wait", "30")
         assert done.code == 0, done
     finally:
         worker.stop()
@@ -289,9 +289,9 @@ def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     job, request = cli.submit_held_job()
     asked = cli("erase", "--job", job, "--reason", "asked to")
     assert (asked.code, "give --yes" in asked.err) == (2, True)
-    expected = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
-    assert expected.code == 0, expected
-    assert "deployer" in [unit["agent_id"] for unit in expected.json()["units"]]
+    result = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
+    assert result.code == 0, result
+    assert "deployer" in [unit["agent_id"] for unit in result.json()["units"]]
     assert "[not_shown_whole]" in cli("approvals", "approve", request, "--as", "ken").out
     assert cli("approvals", "deny", request, "--reason", "erased", "--as", "ken").code == 0
     ended = cli("job", "status", job, "--as", "deployer", "--wait", "10", "--json").json()
@@ -332,11 +332,11 @@ def test_audit_commands_query_clickhouse(cli: Cli) -> None:
 def test_the_check_of_reviewers_measures_the_running_log(cli: Cli, up: Tenant) -> None:
     """How much comes to each queue, and how many of the jobs wait for a person."""
     cli.submit_held_job()
-    expected = cli("reviewers", "list", "--check", "--policies", str(up.policies), "--json")
-    work = expected.json()["work"]
+    result = cli("reviewers", "list", "--check", "--policies", str(up.policies), "--json")
+    work = result.json()["work"]
     assert 0 < work["held"] <= work["jobs"]
     assert sum(queue["requests"] for queue in work["queues"].values()) >= work["held"]
-    assert "no measurements" not in expected.err
+    assert "no measurements" not in result.err
 
 
 def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: Path) -> None:
@@ -344,19 +344,19 @@ def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: P
     before = cli("control", "show", "--json").json()
     shutil.copytree(up.policies, tmp_path / "broken")
     (tmp_path / "broken" / "more.yaml").write_text("rules:\n  - id: x\n    decision: perhaps\n")
-    expected = cli("policy", "publish", str(tmp_path / "broken"))
-    assert expected.code == 2
-    assert "more.yaml:3" in expected.err
+    result = cli("policy", "publish", str(tmp_path / "broken"))
+    assert result.code == 2
+    assert "more.yaml:3" in result.err
     assert cli("control", "show", "--json").json() == before
 
 
 def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
     """Token, login, key and entry all work without another command, and the folder is the active policy."""
-    expected = cli("agents", "add", "crawler", "--owner", "ken", "--json").json()
-    assert expected["login"] == "agent.crawler"
-    assert Path(expected["key_file"]).stat().st_mode & 0o077 == 0
-    headers = {"Authorization": f"Bearer {expected['token']}"}
-    assert httpx2.get(f"{expected['url']}/v1/tools", headers=headers, trust_env=False).status_code == 200
+    result = cli("agents", "add", "crawler", "--owner", "ken", "--json").json()
+    assert result["login"] == "agent.crawler"
+    assert Path(result["key_file"]).stat().st_mode & 0o077 == 0
+    headers = {"Authorization": f"Bearer {result['token']}"}
+    assert httpx2.get(f"{result['url']}/v1/tools", headers=headers, trust_env=False).status_code == 200
     judged = cli.submit_job("crawler", "job.report.read")
     published = cli("policy", "publish", "--json")
     assert published.code == 0, published
@@ -373,9 +373,9 @@ def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Pat
     shutil.copytree(up.policies, folder)
     text = (folder / "actions.yaml").read_text().replace("pool: deploy ", "pool: moonbase ")
     (folder / "actions.yaml").write_text(text)
-    expected = cli("policy", "publish", str(folder), "--json")
-    assert expected.json()["pools_without_topic"] == ["moonbase"]
-    assert "moonbase" in expected.err
+    result = cli("policy", "publish", str(folder), "--json")
+    assert result.json()["pools_without_topic"] == ["moonbase"]
+    assert "moonbase" in result.err
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 
@@ -400,8 +400,8 @@ def test_a_killed_processor_comes_back(cli: Cli, up: Tenant) -> None:
     """After `kill -9` of the gate the next job is judged all the same, once."""
     os.kill(up.ready["processes"]["gate.0"]["pid"], signal.SIGKILL)
     job = cli("job", "submit", "job.deploy.staging", "--as", "deployer", "--wait", "0.1", "--json").json()["job_id"]
-    expected = cli("job", "cancel", job, "--as", "deployer", "--wait", "40", "--json")
-    assert expected.json()["answer"]["outcome"] == "withdrawn"
+    result = cli("job", "cancel", job, "--as", "deployer", "--wait", "40", "--json")
+    assert result.json()["answer"]["outcome"] == "withdrawn"
     assert cli("verify").code == 0
 
 

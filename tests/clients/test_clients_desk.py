@@ -49,7 +49,7 @@ def handled(word: Any, by: str, at_ms: int = 1_000, **overrides: Any) -> Handled
         "queue": "ops",
         **overrides,
     }
-    return Handled(**at(at_ms, values.pop("offset", at_ms)), word=word, by=f"person/{by}", **values)
+    return Handled(**at(at_ms, values.pop("offset", at_ms)), action=word, by=f"person/{by}", **values)
 
 
 def verdict_accepted_by(
@@ -207,7 +207,7 @@ def test_second_review_is_shown_whatever_is_read_first() -> None:
 
 def test_every_input_has_its_answer() -> None:
     """The desk's answer to an input is found by that input's partition and offset."""
-    rest = DutyChanged(**at(1, 5), duty_id="d", word="rest", person="rosa", by="person/rosa", until_ms=9)
+    rest = DutyChanged(**at(1, 5), duty_id="d", action="rest", person="rosa", by="person/rosa", until_ms=9)
     alarm = Alarmed(**at(1, 6), code="p95_wait", message="too slow")
     noted = Noted(**at(1, 7), kind="release", detail="not held")
     fold = desk(handled("claim", "rosa", offset=4, until_ms=8), rest, alarm, noted)
@@ -250,19 +250,19 @@ def test_memory_is_bounded(monkeypatch: Any) -> None:
 
 def test_rest_ends_by_the_readers_clock() -> None:
     """The event says until when a reviewer rests, and whether the desk imposed the rest."""
-    fold = desk(DutyChanged(**at(1_000), duty_id="", word="rest", person="rosa", by=None, until_ms=5_000))
+    fold = desk(DutyChanged(**at(1_000), duty_id="", action="rest", person="rosa", by=None, until_ms=5_000))
     assert (fold.record("rosa", 4_000).rests_until_ms, fold.record("rosa", 4_000).sent_by_desk) == (5_000, True)
     assert fold.record("rosa", 5_000).rests_until_ms is None
 
 
 def test_delegation_is_known_on_both_sides() -> None:
     """The absent person and the deputy each see the other. Delegation ends at its time or by `undelegate`."""
-    acts = DutyChanged(**at(1), duty_id="d", word="delegate", person="rosa", by="person/rosa", to="ken", until_ms=9)
+    acts = DutyChanged(**at(1), duty_id="d", action="delegate", person="rosa", by="person/rosa", to="ken", until_ms=9)
     fold = desk(acts)
     assert [acting.person for acting in fold.record("rosa", 8).deputies] == ["ken"]
     assert [acting.absent for acting in fold.record("ken", 8).acts_for] == ["rosa"]
     assert fold.record("ken", 9).acts_for == ()
-    fold.apply(msgspec.structs.replace(acts, word="undelegate"))
+    fold.apply(msgspec.structs.replace(acts, action="undelegate"))
     assert fold.record("ken", 8).acts_for == ()
 
 
@@ -328,7 +328,7 @@ def send_to_desk(world: World, event: Any, person: str = "ken") -> None:
 
 
 def do(word: Any, **overrides: Any) -> Handling:
-    return Handling(handling_id=word, request_id="r1", desk="desk", word=word, **overrides)
+    return Handling(handling_id=word, request_id="r1", desk="desk", action=word, **overrides)
 
 
 def verdict(world: World, person: str, word: Any, request_id: str) -> Verdict:
@@ -382,7 +382,7 @@ def test_fold_knows_what_the_desk_knows(tier: Any) -> None:
 
 def test_batch_approval_does_not_set_shown_whole() -> None:
     """A list shows one line per request. An undecryptable request gets `shown_whole=False`, which the desk refuses."""
-    expected: list[Verdict] = []
+    verdicts: list[Verdict] = []
 
     class View:
         """A desk that takes everything, and two requests, one of them sealed."""
@@ -397,10 +397,10 @@ def test_batch_approval_does_not_set_shown_whole() -> None:
             )
 
         def send(self, signer: Any, event: Verdict, *_: Any) -> None:
-            expected.append(event)
+            verdicts.append(event)
 
         def await_answer(self, *_: Any) -> None: ...
 
     reviewer = Reviewer(Settings(), "rosa", signer=PEOPLE["rosa"], view=cast(Any, View()))
     reviewer.approve_many(["r1", "r2"], "fine", 0)
-    assert [(verdict.request_id, verdict.shown_whole) for verdict in expected] == [("r1", None), ("r2", False)]
+    assert [(verdict.request_id, verdict.shown_whole) for verdict in verdicts] == [("r1", None), ("r2", False)]

@@ -51,12 +51,12 @@ def answer_to(event: Event, record: Record) -> Event:
         )
     if isinstance(event, Handling):
         values = {
-            name: getattr(event, name) for name in ("request_id", "handling_id", "word", "to", "note", "shown_ms")
+            name: getattr(event, name) for name in ("request_id", "handling_id", "action", "to", "note", "shown_ms")
         }
         until_ms = event.until_ms or now_ms() + 60_000
         return Handled(**head, **values, job_id="j1", by="person/rosa", queue="ops", until_ms=until_ms)
     assert isinstance(event, Duty)
-    return DutyChanged(**head, duty_id=event.duty_id, word=event.word, person=event.person, by="person/rosa")
+    return DutyChanged(**head, duty_id=event.duty_id, action=event.action, person=event.person, by="person/rosa")
 
 
 class Desk:
@@ -64,7 +64,7 @@ class Desk:
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._hand, self._gate = settings, RawClient(settings, "desk"), RawClient(settings, "gate")
-        self.heard: list[Event] = []
+        self.received: list[Event] = []
         self._ending = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
@@ -76,8 +76,8 @@ class Desk:
         )
         while not self._ending.is_set():
             for record in tail.poll(0.05):
-                self.heard.append(codec.decode(record.value))
-                self._hand.write("approval.events", "desk", answer_to(self.heard[-1], record))
+                self.received.append(codec.decode(record.value))
+                self._hand.write("approval.events", "desk", answer_to(self.received[-1], record))
         tail.close()
 
     def asks(self, request_id: str, tier: RiskTier = "low", **overrides: object) -> ApprovalRequest:
@@ -94,7 +94,7 @@ class Desk:
         self._thread.join(WAIT_SEC)
 
     def verdicts(self) -> list[Verdict]:
-        return [event for event in self.heard if isinstance(event, Verdict)]
+        return [event for event in self.received if isinstance(event, Verdict)]
 
 
 @pytest.fixture
@@ -156,7 +156,7 @@ def test_closed_view_keeps_nobody_waiting(settings: Settings) -> None:
 
 def test_rest_is_answered(rosa: Reviewer) -> None:
     """A `Duty` event gets an answer like any other input."""
-    assert rosa.rest(now_ms() + 60_000, "lunch").status == "accepted"
+    assert rosa.start_break(now_ms() + 60_000, "lunch").status == "accepted"
 
 
 def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
@@ -164,10 +164,10 @@ def test_several_denials_are_a_verdict_each(desk: Desk, rosa: Reviewer) -> None:
     for request_id in ("r1", "r2"):
         desk.asks(request_id)
     assert [answer.request_id for answer in rosa.deny_many(["r2", "r1", "r2"], "not on a Friday")] == ["r2", "r1"]
-    expected = desk.verdicts()
-    assert [verdict.request_id for verdict in expected] == ["r2", "r1"]
-    assert len({verdict.batch_id for verdict in expected}) == 1
-    assert expected[0].batch_id
+    verdicts = desk.verdicts()
+    assert [verdict.request_id for verdict in verdicts] == ["r2", "r1"]
+    assert len({verdict.batch_id for verdict in verdicts}) == 1
+    assert verdicts[0].batch_id
 
 
 def test_several_approvals_are_of_one_kind_and_none_of_tier_high(desk: Desk, rosa: Reviewer) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from clients_events import intent
-from clients_world import RawClient, RecordingHandler, now_ms, of_grant
+from clients_world import RawClient, RecordingHandler, list_grant_event_names, now_ms
 from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.handler.call import Call
@@ -79,12 +79,12 @@ def test_a_stop_reaches_a_full_worker_and_a_revoked_grant_never_starts(
     """The running handler is told and answers `stopped`; what waited is refused once revoked, and nothing of it ran."""
     gate, outputs = RawClient(settings, "gate"), RawClient(settings, "outputs")
     long_grant(gate, "runs")
-    outputs.read_until(("job.starts",), lambda events: "Started" in of_grant(events, "runs"))
+    outputs.read_until(("job.starts",), lambda events: "Started" in list_grant_event_names(events, "runs"))
     gate.grant("waits", control_offset=-1)
     stopped = command(settings, "stop", "agent:a")
 
     def ended(events: list[Event]) -> bool:
-        return {"StopAnswered", "Ended", "Output"} <= set(of_grant(events, "runs"))
+        return {"StopAnswered", "Ended", "Output"} <= set(list_grant_event_names(events, "runs"))
 
     events = outputs.read_until(("job.starts", "job.outputs"), ended)
     answer = next(event for event in events if isinstance(event, StopAnswered))
@@ -94,13 +94,17 @@ def test_a_stop_reaches_a_full_worker_and_a_revoked_grant_never_starts(
     assert (output.succeeded, json.loads(unseal(output.output)[0])["error"]["type"]) == (False, "Stopped")
 
     command(settings, "revoke", "topic:job.read")
-    events = outputs.read_until(("job.starts",), lambda events: "GrantRefused" in of_grant(events, "waits"))
+    events = outputs.read_until(
+        ("job.starts",), lambda events: "GrantRefused" in list_grant_event_names(events, "waits")
+    )
     refused = next(event for event in events if isinstance(event, GrantRefused))
-    assert (refused.code, of_grant(events, "waits")) == ("revoked", ["GrantRefused"])
+    assert (refused.code, list_grant_event_names(events, "waits")) == ("revoked", ["GrantRefused"])
 
     command(settings, "resume", "agent:a")
     gate.grant("later", control_offset=9, job_id="j2", **_other("j2"))
-    events = outputs.read_until(("job.starts", "job.outputs"), lambda events: "Output" in of_grant(events, "later"))
+    events = outputs.read_until(
+        ("job.starts", "job.outputs"), lambda events: "Output" in list_grant_event_names(events, "later")
+    )
     assert handler.jobs == ["j1", "j2"]
     assert [event.grant_id for event in events if isinstance(event, StopAnswered)] == ["runs"]
 

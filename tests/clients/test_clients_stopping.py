@@ -9,7 +9,7 @@ import pytest
 from clients_events import grant
 from clients_world import Control
 
-from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents, finished
+from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents, build_finished
 from sluicegate.clients.handler.call import Call, run_call
 from sluicegate.clients.handler.frames import Note, Spend
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
@@ -64,7 +64,7 @@ def ran(handler: Any, stopping: Stopping) -> Finished:
     reply = run_call(handler, call(stopping))
     assert not isinstance(reply, Note | Spend)
     ending = ExitInfo(result=reply, ended=ProcessEnded(code=0), overran=False)
-    return finished(grant(), ending, EnforcedLimits(), asked=stopping.is_set())
+    return build_finished(grant(), ending, EnforcedLimits(), asked=stopping.is_set())
 
 
 def test_a_handler_learns_that_it_should_stop_and_why() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from clients_events import grant, intent
-from clients_world import WAIT_SEC, Control, RawClient, RecordingHandler, now_ms, of_grant
+from clients_world import WAIT_SEC, Control, RawClient, RecordingHandler, list_grant_event_names, now_ms
 from engine_processes import END_TXN, Proxy
 from fixtures_kafka import TenantFactory
 from project_sources import ROOT
@@ -76,7 +76,7 @@ def worker(settings: Settings, calls: RecordingHandler, control: Control) -> Ite
 
 
 def has(grant_id: str, *names: str) -> Any:
-    return lambda events: set(names) <= set(of_grant(events, grant_id))
+    return lambda events: set(names) <= set(list_grant_event_names(events, grant_id))
 
 
 def test_granted_job_runs_and_its_output_is_in_the_log(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
@@ -86,7 +86,7 @@ def test_granted_job_runs_and_its_output_is_in_the_log(worker: Worker, gate: Raw
     output = next(event for event in events if isinstance(event, Output))
     assert json.loads(unseal(output.output)[0]) == {"got": {"n": 1}}
     assert output.succeeded
-    assert Counter(of_grant(events, "g1")) == {"Started": 1, "Output": 1}
+    assert Counter(list_grant_event_names(events, "g1")) == {"Started": 1, "Output": 1}
 
 
 def test_a_second_start_waits_until_the_worker_is_ready(worker: Worker, settings: Settings) -> None:
@@ -130,7 +130,7 @@ def test_grant_read_too_late_lapses(
     """A grant that is read after its start-by time commits `Lapsed`, and nothing runs."""
     gate.grant("g1", start_by_ms=now_ms() - 1)
     events = outputs.read_until(STARTS, has("g1", "Lapsed"))
-    assert of_grant(events, "g1") == ["Lapsed"]
+    assert list_grant_event_names(events, "g1") == ["Lapsed"]
     assert calls.jobs == []
 
 
@@ -163,7 +163,7 @@ def test_grant_written_twice_starts_once(worker: Worker, gate: RawClient, output
     gate.grant("g1")
     gate.grant("g1")
     events = outputs.read_until(STARTS, has("g1", "Started", "GrantRefused"))
-    assert Counter(of_grant(events, "g1"))["Started"] == 1
+    assert Counter(list_grant_event_names(events, "g1"))["Started"] == 1
 
 
 def test_long_job_blocks_no_other(worker: Worker, gate: RawClient, outputs: RawClient, calls: RecordingHandler) -> None:
@@ -174,7 +174,7 @@ def test_long_job_blocks_no_other(worker: Worker, gate: RawClient, outputs: RawC
     for number in range(5):
         gate.grant(f"g{number}")
     events = outputs.read_until(BOTH, lambda events: all(has(f"g{number}", "Output")(events) for number in range(5)))
-    assert "Output" not in of_grant(events, "long")
+    assert "Output" not in list_grant_event_names(events, "long")
     calls.release.set()
     outputs.read_until(BOTH, has("long", "Output"))
 
@@ -202,14 +202,14 @@ def test_paused_agent_waits_and_holds_up_nobody(
     gate.grant("paused", agent_id="b", payload=other.payload, job_hash=other.job_hash)
     gate.grant("behind")
     events = outputs.read_until(BOTH, has("behind", "Output"))
-    assert of_grant(events, "paused") == []
+    assert list_grant_event_names(events, "paused") == []
     worker.stop()
     second = worker_of(settings, calls, Control())
     second.start()
     events = outputs.read_until(BOTH, has("paused", "Output"))
     second.stop()
-    assert Counter(of_grant(events, "behind"))["Started"] == 1
-    assert Counter(of_grant(events, "paused"))["Started"] == 1
+    assert Counter(list_grant_event_names(events, "behind"))["Started"] == 1
+    assert Counter(list_grant_event_names(events, "paused"))["Started"] == 1
 
 
 def intent_of(agent_id: str) -> Any:
@@ -296,7 +296,7 @@ def test_worker_obeys_the_operators_pause(
     made = intent({"n": 1}, topic="job.other")
     gate.grant("other", topic="job.other", payload=made.payload, job_hash=made.job_hash)
     events = outputs.read_until(BOTH, has("other", "Output"))
-    assert of_grant(events, "paused") == []
+    assert list_grant_event_names(events, "paused") == []
     command(settings, "resume", "topic:job.read*")
     outputs.read_until(BOTH, has("paused", "Output"))
     worker.stop()

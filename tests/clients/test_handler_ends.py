@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
-from handler_world import World, grows_no_more
+from handler_world import World, has_stopped_growing
 
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.process import KILL_AFTER_SEC, HandlerProcess
@@ -19,7 +19,7 @@ def test_a_handler_runs_in_a_process_and_its_value_comes_back(any_isolation: Wor
     """What it returns is the output, byte for byte as JSON writes it."""
     payload = {"n": 1, "word": "straße \u2028", "large": 2**70, "small": 1e-7, "list": [None, True, [], {}]}
     handler_run = any_isolation.run("noop", payload)
-    assert (handler_run.word, handler_run.value) == ("finished", {"got": payload})
+    assert (handler_run.outcome, handler_run.value) == ("finished", {"got": payload})
 
 
 def test_a_coroutine_function_is_awaited(any_isolation: World) -> None:
@@ -47,13 +47,13 @@ def test_a_handler_gets_the_whole_call(sandboxed: World) -> None:
 def test_what_a_handler_raises_is_its_failure(any_isolation: World, name: str, kind: str) -> None:
     """The failure has the exception's type. A return value that cannot be an output is a failure too."""
     handler_run = any_isolation.run(name)
-    assert (handler_run.word, handler_run.error) == ("failed", kind)
+    assert (handler_run.outcome, handler_run.error) == ("failed", kind)
 
 
 def test_an_output_above_the_grant_s_own_limit_is_a_breach(sandboxed: World) -> None:
     """The output is refused, and the breach is reported."""
-    handler_run = sandboxed.run("noop", "x" * 100, terms=EnforcedLimits(output_bytes_max=50))
-    assert (handler_run.word, handler_run.error) == ("failed", "OutputTooLarge")
+    handler_run = sandboxed.run("noop", "x" * 100, limits=EnforcedLimits(output_bytes_max=50))
+    assert (handler_run.outcome, handler_run.error) == ("failed", "OutputTooLarge")
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_output_bytes", True)]
 
 
@@ -68,7 +68,7 @@ def test_an_output_above_the_grant_s_own_limit_is_a_breach(sandboxed: World) -> 
 def test_a_crash_is_a_failure_that_says_how(any_isolation: World, name: str, words: str) -> None:
     """The worker goes on, and the log has the signal or the code."""
     handler_run = any_isolation.run(name)
-    assert (handler_run.word, handler_run.error) == ("failed", "Crashed")
+    assert (handler_run.outcome, handler_run.error) == ("failed", "Crashed")
     assert words in handler_run.value["error"]["message"]
 
 
@@ -77,8 +77,8 @@ def test_what_overruns_is_asked_and_then_killed(
     sandboxed: World, unsandboxed: World, name: str, namespaces: bool
 ) -> None:
     """The handler is asked to stop at `max_runtime_sec`, and killed `KILL_AFTER_SEC` later, whatever it ignores."""
-    handler_run = (sandboxed if namespaces else unsandboxed).run(name, terms=BRIEF)
-    assert (handler_run.word, handler_run.error) == ("overran", "Overran")
+    handler_run = (sandboxed if namespaces else unsandboxed).run(name, limits=BRIEF)
+    assert (handler_run.outcome, handler_run.error) == ("overran", "Overran")
     assert handler_run.took_sec >= SHORT + KILL_AFTER_SEC
     assert handler_run.cut_short
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_runtime_sec", False)]
@@ -86,20 +86,20 @@ def test_what_overruns_is_asked_and_then_killed(
 
 def test_a_handler_cannot_stop_the_process_that_kills_it(sandboxed: World) -> None:
     """A signal to its parent has no effect: that is process 1 of the namespace."""
-    handler_run = sandboxed.run("frozen_parent", terms=BRIEF)
-    assert (handler_run.word, handler_run.cut_short) == ("overran", True)
+    handler_run = sandboxed.run("frozen_parent", limits=BRIEF)
+    assert (handler_run.outcome, handler_run.cut_short) == ("overran", True)
 
 
 def test_what_is_returned_after_the_bound_is_not_taken(any_isolation: World) -> None:
     """A handler that ends when it is asked to has overrun all the same."""
-    handler_run = any_isolation.run("late", terms=BRIEF)
-    assert (handler_run.word, handler_run.error) == ("overran", "Overran")
+    handler_run = any_isolation.run("late", limits=BRIEF)
+    assert (handler_run.outcome, handler_run.error) == ("overran", "Overran")
 
 
 def test_a_handler_within_its_bound_has_not_overrun(any_isolation: World) -> None:
     """A handler that finishes within its runtime limit causes no breach."""
-    handler_run = any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=20))
-    assert (handler_run.word, handler_run.breaches) == ("finished", [])
+    handler_run = any_isolation.run("noop", limits=EnforcedLimits(runtime_sec_max=20))
+    assert (handler_run.outcome, handler_run.breaches) == ("finished", [])
 
 
 @pytest.mark.parametrize(
@@ -108,8 +108,8 @@ def test_a_handler_within_its_bound_has_not_overrun(any_isolation: World) -> Non
 def test_no_process_or_thread_outlives_the_attempt(any_isolation: World, tmp_path: Path, name: str) -> None:
     """A detached grandchild in its own session, a program, a thread: gone once the attempt has ended."""
     file = tmp_path / "ticks"
-    any_isolation.run(name, str(file), terms=BRIEF)
-    assert grows_no_more(file)
+    any_isolation.run(name, str(file), limits=BRIEF)
+    assert has_stopped_growing(file)
 
 
 def test_a_fork_bomb_is_killed(any_isolation: World) -> None:
@@ -127,7 +127,7 @@ def test_the_kernel_allows_a_few_more_processes_than_the_limit(sandboxed: World)
 def test_killing_everything_kills_the_handler_alone(sandboxed: World) -> None:
     """A handler can signal only its own processes, so the worker still runs the next attempt."""
     sandboxed.run("kills_everything")
-    assert sandboxed.run("noop").word == "finished"
+    assert sandboxed.run("noop").outcome == "finished"
 
 
 def test_a_handler_that_is_asked_stops(any_isolation: World) -> None:
@@ -135,7 +135,7 @@ def test_a_handler_that_is_asked_stops(any_isolation: World) -> None:
     handler_run = any_isolation.run(
         "patient", during=lambda process: process.request_stop("`operator/olga` stopped `agent:a`")
     )
-    assert (handler_run.word, handler_run.error, handler_run.value["error"]["message"]) == (
+    assert (handler_run.outcome, handler_run.error, handler_run.value["error"]["message"]) == (
         "stopped",
         "Stopped",
         "`operator/olga` stopped `agent:a`; its changes are not undone",
@@ -161,7 +161,7 @@ def test_a_handler_that_was_asked_before_it_began_stops(sandboxed: World) -> Non
 def test_a_killed_handler_is_gone(any_isolation: World) -> None:
     """At once, without being asked."""
     handler_run = any_isolation.run("patient", during=HandlerProcess.kill)
-    assert (handler_run.word, handler_run.error) == ("stopped", "Crashed")
+    assert (handler_run.outcome, handler_run.error) == ("stopped", "Crashed")
 
 
 def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_path: Path) -> None:
@@ -172,16 +172,16 @@ def test_a_handler_dies_with_its_worker(sandboxed: World, run_dir: Path, tmp_pat
     process.start()
     assert process.wait().result is None
     until = time.monotonic() + 5  # here nobody waits for the kernel
-    while not grows_no_more(file):
+    while not has_stopped_growing(file):
         assert time.monotonic() < until
 
 
 def test_what_a_handler_prints_goes_where_the_worker_says(any_isolation: World) -> None:
     """The log gets the output of the handler and its children. Without a log, the output is discarded."""
     printed: list[bytes] = []
-    assert any_isolation.run("prints", log=printed.append).word == "finished"
+    assert any_isolation.run("prints", log=printed.append).outcome == "finished"
     assert b"".join(printed).split(b"\n") == [b"said aloud", b"by a child", b"and as an error", b""]
-    assert any_isolation.run("prints").word == "finished"
+    assert any_isolation.run("prints").outcome == "finished"
 
 
 def test_an_attempt_finds_nothing_of_the_last_one_in_its_cell(sandboxed: World) -> None:

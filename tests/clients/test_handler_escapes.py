@@ -79,7 +79,7 @@ def test_a_handler_gets_a_scrubbed_environment(
 
 def test_a_handler_with_a_network_allowlist_gets_only_its_own_proxy(sandboxed: World) -> None:
     """All proxy variables point to the sandbox's loopback, and there is no `NO_PROXY`."""
-    now = sandboxed.run("environment", terms=CLOSED).value["now"]
+    now = sandboxed.run("environment", limits=CLOSED).value["now"]
     proxies = {name for name in now if name.lower().endswith("_proxy")}
     assert proxies == {"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy"}
     assert all(now[name].startswith("http://127.0.0.1:") for name in proxies)
@@ -99,8 +99,8 @@ def test_a_file_can_be_hidden_too(sandboxed: World, run_dir: Path, tmp_path: Pat
     process = sandboxed.process("reads", str(logins))
     process._hidden = [record_hidden_path(logins), record_hidden_path(tmp_path / "not there")]
     process.start()
-    expected: Any = process.wait().result
-    assert bytes(expected.content) == b'""'
+    result: Any = process.wait().result
+    assert bytes(result.content) == b'""'
 
 
 def test_the_mount_that_hides_the_run_folder_cannot_be_removed(sandboxed: World, run_dir: Path) -> None:
@@ -143,7 +143,7 @@ def test_processes_outside_cannot_be_seen_signalled_or_read(sandboxed: World) ->
     assert (value["signal"], value["pidfd"]) == ("ProcessLookupError No such process",) * 2
     assert not [how for how in [*value["mem"], value["environ"]] if how.startswith("got")], value
     assert value["traced"] == [-1, -1]
-    assert sandboxed.run("noop").word == "finished"
+    assert sandboxed.run("noop").outcome == "finished"
 
 
 def test_shared_memory_of_others_cannot_be_found(sandboxed: World) -> None:
@@ -161,7 +161,7 @@ def test_shared_memory_of_others_cannot_be_found(sandboxed: World) -> None:
 def test_there_is_no_way_out_of_the_network(sandboxed: World, listeners: Listeners) -> None:
     """No protocol, no form of address, no kind of socket, no other network; what listens on this host is not there."""
     asked = [listeners.port, listeners.path, listeners.abstract]
-    value = sandboxed.run("network", asked, terms=CLOSED).value
+    value = sandboxed.run("network", asked, limits=CLOSED).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
     assert len(value) >= 20
 
@@ -188,7 +188,7 @@ def test_another_process_cannot_speak_for_an_attempt(sandboxed: World) -> None:
             tried.append(outside.connect_ex(("127.0.0.1", int(port))))
         process.request_stop("enough")
 
-    process = sandboxed.process("tells_its_proxy", terms=CLOSED, on_note=knock)
+    process = sandboxed.process("tells_its_proxy", limits=CLOSED, on_note=knock)
     process.start()
     process.wait()
     assert tried == [errno.ECONNREFUSED]
@@ -208,7 +208,7 @@ def test_the_proxy_lets_out_what_is_listed(any_isolation: World) -> None:
             pass_fds=[server.fileno()],
         )
         listed, other = f"127.0.0.1:{port}", "evil.example:443"
-        handler_run = any_isolation.run("by_proxy", [listed, other], terms=EnforcedLimits(network=(listed,)))
+        handler_run = any_isolation.run("by_proxy", [listed, other], limits=EnforcedLimits(network=(listed,)))
         answering.wait(10)
     assert handler_run.value[listed].endswith(" PING")
     assert " 403 " in handler_run.value[other]

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from handler_world import World, grows_no_more
+from handler_world import World, has_stopped_growing
 
 from sluicegate.clients.handler.frames import ERROR_KIND_PATTERN, NAME_CHARS_MAX, Returned
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
@@ -36,25 +36,25 @@ BRIEF = EnforcedLimits(runtime_sec_max=0.5)
 )
 def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tmp_path: Path, name: str) -> None:
     """Whichever process it stops, starves or deceives, the handler and all its children are ended early."""
-    handler_run = sandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
-    assert handler_run.word in ("overran", "failed")
+    handler_run = sandboxed.run(name, str(tmp_path / "ticks"), limits=BRIEF)
+    assert handler_run.outcome in ("overran", "failed")
     assert handler_run.cut_short
-    assert grows_no_more(tmp_path / "ticks")
-    assert sandboxed.run("noop").word == "finished"
+    assert has_stopped_growing(tmp_path / "ticks")
+    assert sandboxed.run("noop").outcome == "finished"
 
 
 @pytest.mark.parametrize("name", ["freezes_its_group", "traced_by_its_parent", "becomes_a_program"])
 def test_without_namespaces_its_group_is_its_own_too(unsandboxed: World, tmp_path: Path, name: str) -> None:
     """A signal to its group reaches what it made, and neither the monitor process nor the other attempts."""
-    handler_run = unsandboxed.run(name, str(tmp_path / "ticks"), terms=BRIEF)
-    assert handler_run.word in ("overran", "failed")
-    assert grows_no_more(tmp_path / "ticks")
+    handler_run = unsandboxed.run(name, str(tmp_path / "ticks"), limits=BRIEF)
+    assert handler_run.outcome in ("overran", "failed")
+    assert has_stopped_growing(tmp_path / "ticks")
 
 
 def test_a_killed_group_is_its_own(any_isolation: World) -> None:
     """The process that all handlers are forked from lives on, and so does another attempt."""
     zygote = any_isolation.zygote._process.pid
-    other = any_isolation.process("patient", terms=EnforcedLimits(runtime_sec_max=20))
+    other = any_isolation.process("patient", limits=EnforcedLimits(runtime_sec_max=20))
     other.start()
     assert any_isolation.run("kills_its_group").error == "Crashed"
     other.request_stop("over")
@@ -75,7 +75,7 @@ def test_a_slowed_group_is_its_own(sandboxed: World) -> None:
 def test_nothing_that_hides_runs_on(any_isolation: World, tmp_path: Path, name: str) -> None:
     """Processes that are gone as soon as they are found, or that another one adopts."""
     any_isolation.run(name, str(tmp_path / "ticks"))
-    assert grows_no_more(tmp_path / "ticks")
+    assert has_stopped_growing(tmp_path / "ticks")
 
 
 def test_threads_count_as_processes(any_isolation: World) -> None:
@@ -86,7 +86,7 @@ def test_threads_count_as_processes(any_isolation: World) -> None:
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])
 def test_a_very_long_runtime_limit_works(any_isolation: World, runtime: float) -> None:
     """A limit of a month or more does not overflow the timeout of a wait."""
-    assert any_isolation.run("noop", terms=EnforcedLimits(runtime_sec_max=runtime)).word == "finished"
+    assert any_isolation.run("noop", limits=EnforcedLimits(runtime_sec_max=runtime)).outcome == "finished"
 
 
 FREE_TEXT = [
@@ -104,7 +104,7 @@ def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words
     """The error kind is in the log unencrypted and must fit into a record, so only a short name is accepted."""
     content = words.encode()
     handler_run = sandboxed.run(
-        "says", (len(content).to_bytes(4, "big") + content).hex(), terms=EnforcedLimits(runtime_sec_max=5)
+        "says", (len(content).to_bytes(4, "big") + content).hex(), limits=EnforcedLimits(runtime_sec_max=5)
     )
     assert (handler_run.error, handler_run.done.detail) == ("BadFrame", "BadFrame")
     assert len(handler_run.done.content) < 500
@@ -118,7 +118,7 @@ def test_an_error_with_an_invalid_class_name_is_logged_as_exception(sandboxed: W
 
 def test_a_forged_budget_answer_does_not_raise_the_budget(sandboxed: World) -> None:
     """The worker keeps the ledger. A forged answer only misleads the handler, and the breach is reported."""
-    handler_run = sandboxed.run("answers_itself", terms=EnforcedLimits(budget={"max_affected_rows": 5}))
+    handler_run = sandboxed.run("answers_itself", limits=EnforcedLimits(budget={"max_affected_rows": 5}))
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
 
 
@@ -191,8 +191,8 @@ def test_process_1_cannot_be_looked_into(sandboxed: World) -> None:
     """Neither its descriptors nor its memory nor its namespaces, by any newer call."""
     value = sandboxed.run("processes_by_descriptor").value
     assert (value["places"], value["seize"]) == ([], -1)
-    expected = [*value["descriptor"], value["memory"], value["namespaces"]]
-    assert not [item for item in expected if item.startswith("got")], value
+    attempts = [*value["descriptor"], value["memory"], value["namespaces"]]
+    assert not [item for item in attempts if item.startswith("got")], value
 
 
 def test_newer_calls_mount_nothing(sandboxed: World, run_dir: Path) -> None:
@@ -206,7 +206,7 @@ def test_rare_sockets_lead_nowhere(sandboxed: World) -> None:
     with tempfile.TemporaryDirectory(prefix="s") as folder, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{folder}/socket")
         listener.listen()
-        value = sandboxed.run("rare_sockets", f"{folder}/socket", terms=EnforcedLimits(network=())).value
+        value = sandboxed.run("rare_sockets", f"{folder}/socket", limits=EnforcedLimits(network=())).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
 
@@ -236,9 +236,9 @@ def test_hidden_paths_may_be_nested(sandboxed: World, run_dir: Path) -> None:
     process = sandboxed.process("run_folder", str(run_dir))
     process._hidden = [record_hidden_path(run_dir), record_hidden_path(run_dir / "secret")]
     process.start()
-    expected = process.wait().result
-    assert isinstance(expected, Returned)
-    assert b'"listed":[]' in bytes(expected.content)
+    result = process.wait().result
+    assert isinstance(result, Returned)
+    assert b'"listed":[]' in bytes(result.content)
 
 
 def test_a_log_that_was_taken_away_is_written_to_no_other_file(tmp_path: Path) -> None:

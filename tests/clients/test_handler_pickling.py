@@ -172,9 +172,9 @@ def test_a_zygote_that_was_killed_is_replaced() -> None:
     zygote._process.wait()
     process = HandlerProcess(zygote, 0, make_call_message(7), EnforcedLimits())
     process.start()
-    expected = process.wait().result
+    result = process.wait().result
     zygote.close()
-    assert isinstance(expected, Returned)
+    assert isinstance(result, Returned)
 
 
 def test_detect_isolation_is_cached_and_gives_a_reason() -> None:

@@ -27,8 +27,8 @@ def secret() -> Iterator[Server]:
 @pytest.fixture
 def gate(good: Server, secret: Server) -> Iterator[World]:
     """`good.example` at its port is listed, and so is its address, at that port alone."""
-    good.heard.clear()
-    secret.heard.clear()
+    good.received.clear()
+    secret.received.clear()
     names = {
         LISTED: ["127.0.0.1"],
         "rebound.example": ["127.0.0.1"],
@@ -56,8 +56,10 @@ def test_what_is_listed_goes_through(gate: World, good: Server) -> None:
     raw = f"GET http://{LISTED}:{good.port}/x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n\r\n"
     assert status(gate.send(raw.encode())) == 200
     assert status(gate.connect(f"{LISTED}:{good.port}")) == 200
-    assert good.heard[0] == f"GET /x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nConnection: close\r\n\r\n".encode()
-    assert gate.told == []
+    assert (
+        good.received[0] == f"GET /x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nConnection: close\r\n\r\n".encode()
+    )
+    assert gate.refusals == []
 
 
 NAMES_NOT_LISTED = [
@@ -80,8 +82,8 @@ def test_what_is_not_listed_is_refused_and_not_looked_up(gate: World, asked: str
     """An unlisted host, port or address is refused and reported once. No DNS query is made that could leak data."""
     assert status(gate.connect(asked)) == 403
     assert gate.looked_up == []
-    assert len(gate.told) == 1
-    assert gate.told[0].startswith(f"CONNECT {asked}: ")
+    assert len(gate.refusals) == 1
+    assert gate.refusals[0].startswith(f"CONNECT {asked}: ")
 
 
 ODD_SPELLINGS = [
@@ -110,10 +112,10 @@ ODD_SPELLINGS = [
 def test_an_odd_spelling_of_a_host_is_refused(gate: World, good: Server, secret: Server, host: str) -> None:
     """An ambiguous host gets 400 and is reported once. No server is reached."""
     for port in (good.port, secret.port):
-        gate.told.clear()
+        gate.refusals.clear()
         assert status(gate.connect(f"{host}:{port}", host="x")) == 400
-        assert len(gate.told) == 1
-    assert (good.heard, secret.heard, gate.looked_up) == ([], [], [])
+        assert len(gate.refusals) == 1
+    assert (good.received, secret.received, gate.looked_up) == ([], [], [])
 
 
 @pytest.mark.parametrize("host", ["GOOD.example", "good.EXAMPLE.", "good.example."])
@@ -146,12 +148,12 @@ def test_a_listed_name_opens_no_private_address(gate: World, name: str) -> None:
     """A listed name that resolves to a private, local or IPv4-carrying address, even beside a public one: refused."""
     assert status(gate.connect(f"{name}.example:443")) == 403
     assert gate.looked_up == [f"{name}.example"]
-    assert len(gate.told) == 1
+    assert len(gate.refusals) == 1
 
 
 def test_a_second_answer_of_dns_counts_for_nothing(good: Server, secret: Server) -> None:
     """Rebinding: a name is looked up once a request, and the connection is to the address that was judged."""
-    good.heard.clear()
+    good.received.clear()
     answers = iter([["127.0.0.1"], ["127.0.0.2"], ["10.0.0.1"]])
     allow = [f"turning.example:{good.port}", f"127.0.0.1:{good.port}"]
     with world(allow, {"turning.example": lambda: next(answers)}) as made:
@@ -189,7 +191,7 @@ def test_a_line_that_two_readers_could_read_differently_is_refused(gate: World, 
     """Anything but one plain request line for one host: 400, reported once, nothing looked up."""
     assert status(gate.send(raw)) == 400
     assert gate.looked_up == []
-    assert len(gate.told) == 1
+    assert len(gate.refusals) == 1
 
 
 HEADS = [
@@ -226,15 +228,15 @@ def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes
         431,
     )
     assert gate.looked_up == []
-    assert len(gate.told) == 1
+    assert len(gate.refusals) == 1
 
 
 def test_a_second_request_on_a_connection_goes_nowhere(gate: World, good: Server) -> None:
     """Pipelining: the server gets the first request, which says `close`, and not a byte of the second."""
     first = f"POST http://{LISTED}:{good.port}/ HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nContent-Length: 2\r\n\r\nhi"
     gate.send((first + "GET http://internal.example/ HTTP/1.1\r\nHost: internal.example\r\n\r\n").encode())
-    assert not any(b"internal" in reply for reply in good.heard)
-    assert gate.told == [f"POST {LISTED}:{good.port}: a second request on one connection"]
+    assert not any(b"internal" in reply for reply in good.received)
+    assert gate.refusals == [f"POST {LISTED}:{good.port}: a second request on one connection"]
 
 
 def test_hop_by_hop_headers_are_not_forwarded(gate: World, good: Server) -> None:
@@ -249,20 +251,20 @@ def test_hop_by_hop_headers_are_not_forwarded(gate: World, good: Server) -> None
     wanted = (
         f"POST / HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nKeep: 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\n"
     )
-    assert good.heard[0].startswith(wanted.encode())
+    assert good.received[0].startswith(wanted.encode())
 
 
 def test_a_redirect_is_judged_when_it_comes_back(good: Server, secret: Server) -> None:
     """A listed host that sends its client elsewhere opens nothing: the next request is judged like any other."""
-    secret.heard.clear()
+    secret.received.clear()
     where = f"http://127.0.0.1:{secret.port}/"
     redirect = f"HTTP/1.1 302 Found\r\nLocation: {where}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     with served(answer=redirect.encode()) as server, world([f"127.0.0.1:{server.port}"]) as made:
         raw = f"GET http://127.0.0.1:{server.port}/ HTTP/1.1\r\nHost: 127.0.0.1:{server.port}\r\n\r\n"
-        expected = made.send(raw.encode())
-        assert where.encode() in expected
+        response = made.send(raw.encode())
+        assert where.encode() in response
         assert status(made.send(f"GET {where} HTTP/1.1\r\nHost: 127.0.0.1:{secret.port}\r\n\r\n".encode())) == 403
-    assert secret.heard == []
+    assert secret.received == []
 
 
 def test_a_tunnel_carries_both_ways_and_passes_on_a_half_close(good: Server) -> None:
@@ -275,7 +277,7 @@ def test_a_tunnel_carries_both_ways_and_passes_on_a_half_close(good: Server) -> 
             actual.sendall(bytes(range(256)) * 1_000)
             actual.shutdown(1)
             assert read_all(actual) == bytes(range(256)) * 1_000
-        assert made.told == []
+        assert made.refusals == []
 
 
 def test_a_refusal_tells_neither_path_nor_secrets(gate: World) -> None:
@@ -283,7 +285,7 @@ def test_a_refusal_tells_neither_path_nor_secrets(gate: World) -> None:
     gate.send(b"GET http://evil.example/private?key=k1 HTTP/1.1\r\nHost: evil.example\r\n\r\n")
     gate.send(b"GET http://me:word@evil.example/private HTTP/1.1\r\nHost: evil.example\r\nCookie: c\r\n\r\n")
     gate.send(b"GET http://evil.example/private HTTP/1.1\r\nHost: evil.example\r\nToken:\x01hidden\r\n\r\n")
-    assert gate.told == [
+    assert gate.refusals == [
         "GET evil.example:80: not in the allowlist",
         "GET http://evil.example: user information in the address is not allowed",
         "GET http://evil.example: `Token` is not a valid header",

@@ -32,7 +32,7 @@ def test_headers_above_the_limit_are_refused() -> None:
     """`header_bytes_max`: longer headers are refused whatever they contain, and reported once."""
     with world([], limits=ProxyLimits(header_bytes_max=1_000)) as made:
         assert status(made.send(b"GET http://a.example/ HTTP/1.1\r\nX: " + b"y" * 3_000 + b"\r\n\r\n")) == 431
-        assert made.told == ["request: its headers have more than 1000 bytes"]
+        assert made.refusals == ["request: its headers have more than 1000 bytes"]
 
 
 def test_more_connections_than_the_limit_are_refused() -> None:
@@ -43,11 +43,11 @@ def test_more_connections_than_the_limit_are_refused() -> None:
     ):
         with ExitStack() as stack:
             assert [status(tunnel(made, server, stack)) for _ in range(3)] == [200, 200, 0]
-        assert made.told == ["connection: more than 2 at once"]
+        assert made.refusals == ["connection: more than 2 at once"]
         raw = b"GET http://a.example/ HTTP/1.1\r\nHost: a.example\r\n\r\n"
-        while not (expected := _send_ignoring_errors(made, raw)):  # the first two connections are still closing
+        while not (response := _send_ignoring_errors(made, raw)):  # the first two connections are still closing
             pass
-        assert status(expected) == 403
+        assert status(response) == 403
 
 
 def _send_ignoring_errors(world: World, raw: bytes) -> bytes:
@@ -75,9 +75,9 @@ def test_bytes_above_the_limit_are_not_forwarded() -> None:
         sending.start()
         assert len(read_all(actual)) <= 100_000
         sending.join()
-        assert len(server.heard[0]) <= 100_000
+        assert len(server.received[0]) <= 100_000
         assert status(tunnel(made, server, stack)) == 403
-        assert made.told == ["transfer: more than 100000 bytes"]
+        assert made.refusals == ["transfer: more than 100000 bytes"]
 
 
 def _send(found: socket.socket, data: bytes) -> None:
@@ -93,7 +93,7 @@ def test_an_idle_connection_is_closed() -> None:
             actual.sendall(f"CONNECT {asked} HTTP/1.1\r\nHost: {asked}\r\n\r\n".encode())
             assert status(read_head(actual)) == 200
             assert read_all(actual) == b""
-        assert made.told == []
+        assert made.refusals == []
 
 
 def test_a_client_that_does_not_finish_its_headers_is_disconnected() -> None:
@@ -109,7 +109,7 @@ def test_a_hanging_dns_lookup_times_out() -> None:
     names: dict[str, Any] = {"slow.example": lambda: hanging.wait(60) and []}
     with world(["slow.example"], names, limits=ProxyLimits(connect_sec_max=0.2)) as made:
         assert status(made.connect("slow.example:443")) == 502
-        assert made.told == []
+        assert made.refusals == []
     hanging.set()
 
 
@@ -117,14 +117,14 @@ def test_a_name_with_too_many_addresses_is_refused() -> None:
     """A name resolves to 1 to 32 addresses, else none is tried."""
     with world(["wide.example"], {"wide.example": [f"93.184.215.{n}" for n in range(40)]}) as made:
         assert status(made.connect("wide.example:443")) == 403
-        assert made.told == ["CONNECT wide.example:443: the name has 40 addresses, not 1 to 32"]
+        assert made.refusals == ["CONNECT wide.example:443: the name has 40 addresses, not 1 to 32"]
 
 
 def test_the_number_of_reported_refusals_is_limited() -> None:
     """`refusals_max`: all requests are refused, but only that many are reported, plus a line that says so."""
     with world([], limits=ProxyLimits(refusals_max=3)) as made:
         assert [status(made.connect("evil.example:443")) for _ in range(8)] == [403] * 8
-        assert made.told == [
+        assert made.refusals == [
             *["CONNECT evil.example:443: not in the allowlist"] * 3,
             "more than 3 refusals; the rest is not reported",
         ]
@@ -136,8 +136,8 @@ def test_a_reported_refusal_is_one_short_printable_line() -> None:
         made.send(b"GET http://\xe2\x80\xae" + b"a" * 2_000 + b"/ HTTP/1.1\r\nHost: a\r\n\r\n")
         made.send(b"GET http://a.example/ HTTP/1.1\r\nHost: \xe2\x80\xae\x1b[2J" + b"a" * 2_000 + b"\r\n\r\n")
         made.connect("a" * 2_000 + ":443")
-        assert len(made.told) == 3
-        assert all(text.isascii() and text.isprintable() and len(text) <= REFUSAL_CHARS_MAX for text in made.told)
+        assert len(made.refusals) == 3
+        assert all(text.isascii() and text.isprintable() and len(text) <= REFUSAL_CHARS_MAX for text in made.refusals)
 
 
 def test_the_refusal_callback_may_raise() -> None:
@@ -181,7 +181,7 @@ def test_a_request_without_the_token_gets_407(header: bytes) -> None:
         raw = b"GET http://" + where + b"/ HTTP/1.1\r\nHost: " + where + b"\r\n" + header + b"\r\n"
         assert status(made.send(raw)) == 407
         assert status(made.send(b"nonsense\r\n" + header + b"\r\n")) == 407
-        assert (made.told, server.heard) == ([], [])
+        assert (made.refusals, server.received) == ([], [])
 
 
 def test_a_request_with_two_tokens_is_refused() -> None:
@@ -206,7 +206,7 @@ def test_urllib_and_httpx_reach_only_listed_hosts() -> None:
         with httpx.Client(proxy=url, timeout=10) as client:
             assert client.get(f"http://127.0.0.1:{server.port}/").text == "ok"
             assert client.get("http://evil.example/").status_code == 403
-        assert made.told == [
+        assert made.refusals == [
             "CONNECT evil.example:443: not in the allowlist",
             "GET evil.example:80: not in the allowlist",
         ]

@@ -53,7 +53,7 @@ def test_a_refused_trigger_of_another_agent_does_not_hide_a_run() -> None:
             flow.begin("r1")
     assert outcome(flow, "r1") == RunResult("r1", None)
     flow.signed(
-        agent_key("deployer"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", word="cancel")
+        agent_key("deployer"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", action="cancel")
     )
     flow.run()
     assert outcome(flow, "r1").outcome == "cancelled"

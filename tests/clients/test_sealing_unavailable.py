@@ -65,7 +65,7 @@ def test_a_gate_that_cannot_read_the_store_decides_nothing(tmp_path: Path, monke
     path = tmp_path / "keystore.db"
 
     class Sealing(World):
-        keys = StoreKeyring(KeyStore(path, make=True), creates=True)
+        keys = StoreKeyring(KeyStore(path, make=True), may_create=True)
 
     world = Sealing(policy_files(), sealing=AES_256_GCM)
     world.submit("j0", "job.crm.list")
@@ -76,7 +76,7 @@ def test_a_gate_that_cannot_read_the_store_decides_nothing(tmp_path: Path, monke
     assert len(world.records()) == len(before) + 1
     world.run()
     assert world.grants("j1")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def judged(now_ms: int, seen: Any = (), revoked: str | None = None) -> Judgement:
@@ -141,7 +141,7 @@ def test_an_output_whose_key_was_erased_is_never_written() -> None:
 
 
 def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> None:
-    """The agent retries for `patience_sec`. After that, the error says which service to start."""
+    """The agent retries for `retry_sec`. After that, the error says which service to start."""
     asked = threading.Event()
 
     def endpoint() -> str:
@@ -151,9 +151,9 @@ def test_an_agent_waits_for_a_key_service_that_comes_back(tmp_path: Path) -> Non
         raise KeyErased("a service that answers")
 
     with pytest.raises(KeyErased, match="that answers"):
-        ServiceKeyring(KeyClient(endpoint, SIGNER, "default"), patience_sec=5).leaf(KEY_ID)
+        ServiceKeyring(KeyClient(endpoint, SIGNER, "default"), retry_sec=5).leaf(KEY_ID)
     with pytest.raises(Unavailable, match="start `sluicegate up`, or `sluicegate run keys`"):
-        ServiceKeyring(KeyClient(lambda: read_endpoint(tmp_path), SIGNER, "default"), patience_sec=0.1).leaf(KEY_ID)
+        ServiceKeyring(KeyClient(lambda: read_endpoint(tmp_path), SIGNER, "default"), retry_sec=0.1).leaf(KEY_ID)
 
 
 def test_an_unreachable_key_service_is_not_retried_for_every_key(tmp_path: Path) -> None:

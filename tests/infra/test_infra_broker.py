@@ -112,9 +112,9 @@ def test_a_killed_broker_is_fenced_before_it_restarts(own_broker: EmbeddedBroker
     own_broker.kill()
     begin = own_broker.log_path.stat().st_size
     own_broker.start()
-    expected = own_broker.log_path.read_bytes()[begin:]
-    dead, committed = expected.index(b"Fencing broker 1"), expected.rindex(b"Processed maybeFenceStaleBroker")
-    assert dead < committed < expected.rindex(b"Performing controller activation")
+    log = own_broker.log_path.read_bytes()[begin:]
+    dead, committed = log.index(b"Fencing broker 1"), log.rindex(b"Processed maybeFenceStaleBroker")
+    assert dead < committed < log.rindex(b"Performing controller activation")
 
 
 @pytest.mark.campaign

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from handler_world import World, grows_no_more
+from handler_world import World, has_stopped_growing
 from test_watchdog import BEGIN, HANDLED, READY
 from waiting import until
 from without_linux import environment_without_linux
@@ -108,17 +108,17 @@ def test_handlers_run_without_isolation_and_say_why(world: World) -> None:
 
 def test_a_handler_is_killed_after_its_time(world: World) -> None:
     """Also one that ignores every signal."""
-    handler_run = world.run("deaf", terms=EnforcedLimits(runtime_sec_max=0.1))
+    handler_run = world.run("deaf", limits=EnforcedLimits(runtime_sec_max=0.1))
     assert [breach.constraint for breach in handler_run.breaches] == ["max_runtime_sec"]
 
 
 def test_an_orphan_of_a_handler_ends_with_the_job(world: World, tmp_path: Path) -> None:
     """It is found by its session, though it has a process group of its own."""
     assert world.run("leaves_an_orphan", str(tmp_path / "ticks")).value == {}
-    assert grows_no_more(tmp_path / "ticks")
+    assert has_stopped_growing(tmp_path / "ticks")
 
 
 def test_a_handler_ends_with_the_process_that_supervises_it(world: World, tmp_path: Path) -> None:
     """Without Linux, the kernel sends the handler no signal when its parent dies."""
     assert "was killed" in str(world.run("kills_its_parent_and_ticks", str(tmp_path / "ticks")).value)
-    until(lambda: grows_no_more(tmp_path / "ticks"))
+    until(lambda: has_stopped_growing(tmp_path / "ticks"))

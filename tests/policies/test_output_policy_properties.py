@@ -191,9 +191,9 @@ REMOVING: Final = OutputPolicy(
 def test_removing_fields_and_list_entries_leaves_no_secret() -> None:
     """Later list entries move up, but every detail still points to a field of the original document."""
     for seed in range(SEEDS):
-        expected = check(seed, "internal", REMOVING)
-        assert expected.decision != "QUARANTINE"
-        assert {detail.action for detail in expected.details} <= {REMOVED}
+        result = check(seed, "internal", REMOVING)
+        assert result.decision != "QUARANTINE"
+        assert {detail.action for detail in result.details} <= {REMOVED}
 
 
 @pytest.mark.campaign

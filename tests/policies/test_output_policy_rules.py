@@ -122,41 +122,39 @@ def test_a_failing_scanner_quarantines_and_tells_nothing() -> None:
     def broken(data: bytes) -> Iterable[Hit]:
         raise ValueError(f"cannot read {data!r}")
 
-    expected = reviewed({"a": "very secret"}, finding(broken))
-    assert (expected.decision, expected.document, expected.redacted) == ("QUARANTINE", None, None)
-    assert expected.reason == "Review failed: ValueError"
+    result = reviewed({"a": "very secret"}, finding(broken))
+    assert (result.decision, result.document, result.redacted) == ("QUARANTINE", None, None)
+    assert result.reason == "Review failed: ValueError"
 
 
 def test_what_does_not_become_clean_is_quarantined() -> None:
     """A detector that still finds something in what is redacted: nothing leaves, nothing can be released redacted."""
-    expected = reviewed({"who": "Ada"}, finding(who))
-    assert (expected.decision, expected.document, expected.redacted) == ("QUARANTINE", None, None)
-    assert expected.reason == "The redacted output still has findings"
+    result = reviewed({"who": "Ada"}, finding(who))
+    assert (result.decision, result.document, result.redacted) == ("QUARANTINE", None, None)
+    assert result.reason == "The redacted output still has findings"
 
 
 def test_the_final_output_is_scanned_again() -> None:
     """The exact bytes that would leave are scanned last. A finding there quarantines the output."""
     scans = iter(range(99))
-    expected = reviewed(
-        {"who": "Ada", "ssn": "536-22-8471"}, finding(lambda data: who(data) if next(scans) > 1 else [])
-    )
-    assert (expected.decision, expected.reason) == ("QUARANTINE", "The redacted output still has findings")
+    result = reviewed({"who": "Ada", "ssn": "536-22-8471"}, finding(lambda data: who(data) if next(scans) > 1 else []))
+    assert (result.decision, result.reason) == ("QUARANTINE", "The redacted output still has findings")
 
 
 def test_a_scan_that_stops_at_a_limit_quarantines() -> None:
     """An output that was not fully scanned does not leave, whatever was found before."""
-    expected = reviewed(TOO_MANY)
-    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
-    assert expected.reason.startswith("Cannot be scanned: ")
+    result = reviewed(TOO_MANY)
+    assert (result.decision, result.redacted) == ("QUARANTINE", None)
+    assert result.reason.startswith("Cannot be scanned: ")
 
 
 def test_too_many_redacted_fields_quarantine() -> None:
     """A result carries a detail for each field, so their number has a limit."""
     mails = [f"ada{number}@mail-example.org" for number in range(FIELDS_MAX + 1)]
     assert reviewed(mails[:-1]).decision == "REDACT"
-    expected = reviewed(mails)
-    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
-    assert expected.details[0].field == "$"
+    result = reviewed(mails)
+    assert (result.decision, result.redacted) == ("QUARANTINE", None)
+    assert result.details[0].field == "$"
 
 
 def test_a_redacted_document_beyond_the_size_is_quarantined() -> None:
@@ -169,9 +167,9 @@ def test_a_redacted_document_beyond_the_size_is_quarantined() -> None:
 def test_every_held_output_has_a_detail_that_says_so() -> None:
     """QUARANTINE has no document, and at least one detail; each is `held`."""
     for document in ({"a": "AKIAQ4J7XW2MN5RTB3KD"}, {"tenant_id": "globex"}, {"a": "we guarantee a full refund"}):
-        expected = reviewed(document)
-        assert (expected.decision, expected.document) == ("QUARANTINE", None)
-        assert {detail.action for detail in expected.details} == {HELD}
+        result = reviewed(document)
+        assert (result.decision, result.document) == ("QUARANTINE", None)
+        assert {detail.action for detail in result.details} == {HELD}
 
 
 # --- phrases as tags
@@ -239,5 +237,5 @@ def test_a_formatted_json_path_has_a_length_limit() -> None:
 
 def test_an_empty_output_policy_quarantines_everything() -> None:
     """Code can build such a model. It has no rule and no default."""
-    expected = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
-    assert (expected.decision, expected.reason) == ("QUARANTINE", "No rule allows this output")
+    result = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
+    assert (result.decision, result.reason) == ("QUARANTINE", "No rule allows this output")

@@ -92,8 +92,8 @@ def test_every_rule_of_a_shipped_bundle_decides_some_case(name: str) -> None:
     policy = compile_bundle(bundle)
     decided: set[str] = set()
     for case in _cases(name):
-        expected = explain(bundle, policy, case.intent, case.facts, case.level)
-        for judgement_view in (expected, expected.observed):
+        explanation = explain(bundle, policy, case.intent, case.facts, case.level)
+        for judgement_view in (explanation, explanation.observed):
             decided |= (
                 {f"{rule.layer}/{rule.id}" for rule in judgement_view.rules} if judgement_view is not None else set()
             )

@@ -53,8 +53,8 @@ def _steps(explanation: Explanation, layer: str) -> dict[str, tuple[str, str]]:
 
 def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> None:
     """A failed rule names its first unmet condition. An open rule names every absent fact."""
-    expected = _explained({"a.yaml": LAYER}, {"amount_usd": None}, confidence=0.9, risk_tags=["hot"])
-    assert _steps(expected, "a") == {
+    explanation = _explained({"a.yaml": LAYER}, {"amount_usd": None}, confidence=0.9, risk_tags=["hot"])
+    assert _steps(explanation, "a") == {
         "shaky": ("failed", "confidence 0.9 is not below 0.7"),
         "fresh": ("failed", "first_time_action is true, not false"),
         "fence": ("open", "amount_usd is absent"),
@@ -62,23 +62,23 @@ def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> Non
         "both": ("failed", "does not have the tag `wet`; its tags are `hot`"),
         "pass": ("matched", "topic `pay.bill` matches `pay.*`"),
     }
-    assert expected.steps[0].unasked == 1
-    assert expected.decision == "ALLOW_WITH_CONSTRAINTS"
-    assert expected.constraints == {"read_only": True}
-    assert expected.missing == ("amount_usd",)
+    assert explanation.steps[0].unasked == 1
+    assert explanation.decision == "ALLOW_WITH_CONSTRAINTS"
+    assert explanation.constraints == {"read_only": True}
+    assert explanation.missing == ("amount_usd",)
 
 
 def test_an_undeclared_fact_is_reported_as_undeclared() -> None:
     """An undeclared fact never matches. A declared but absent fact leaves the rule open."""
-    expected = _explained({"a.yaml": LAYER}, confidence=0.9)
-    assert _steps(expected, "a")["fence"] == ("failed", "the fact amount_usd is not declared for this topic")
+    explanation = _explained({"a.yaml": LAYER}, confidence=0.9)
+    assert _steps(explanation, "a")["fence"] == ("failed", "the fact amount_usd is not declared for this topic")
 
 
 def test_a_fact_of_the_wrong_type_is_shown_with_its_value() -> None:
     """A boolean in place of a number, or the reverse, leaves the rule open."""
-    expected = _explained({"a.yaml": LAYER}, {"amount_usd": True, "first_time_action": 1}, confidence=0.9)
-    assert _steps(expected, "a")["fence"] == ("open", "amount_usd is true, which is not a number")
-    assert _steps(expected, "a")["fresh"] == ("open", "first_time_action is 1, not true or false")
+    explanation = _explained({"a.yaml": LAYER}, {"amount_usd": True, "first_time_action": 1}, confidence=0.9)
+    assert _steps(explanation, "a")["fence"] == ("open", "amount_usd is true, which is not a number")
+    assert _steps(explanation, "a")["fresh"] == ("open", "first_time_action is 1, not true or false")
 
 
 def test_the_effect_of_an_open_rule_is_shown() -> None:
@@ -86,15 +86,15 @@ def test_the_effect_of_an_open_rule_is_shown() -> None:
 
     Otherwise it adds its constraints or does nothing.
     """
-    expected = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
-    effects = {step.id: step.effect for step in expected.steps[0].rules if step.outcome == "open"}
+    explanation = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
+    effects = {step.id: step.effect for step in explanation.steps[0].rules if step.outcome == "open"}
     assert effects == {
         "shaky": "counts, because it is stricter than the rule that matches",
         "fresh": "counts, because it is stricter than the rule that matches",
         "fence": "adds its constraints",
     }
-    assert expected.decision == "DENY"
-    assert expected.constraints == {}
+    assert explanation.decision == "DENY"
+    assert explanation.constraints == {}
 
 
 @pytest.mark.parametrize(
@@ -113,8 +113,8 @@ def test_an_open_rule_counts_by_its_strictness(opened: str, sure: str, effect: s
   - {{ id: maybe, match: {{ confidence_above: 0.5 }}, decision: {opened} }}
   - {{ id: surely, match: {{ topics: ["*"] }}, decision: {sure} }}
 """
-    expected = _explained({"a.yaml": rules})
-    assert [(step.outcome, step.effect) for step in expected.steps[0].rules] == [("open", effect), ("matched", None)]
+    explanation = _explained({"a.yaml": rules})
+    assert [(step.outcome, step.effect) for step in explanation.steps[0].rules] == [("open", effect), ("matched", None)]
 
 
 def test_thresholds_are_strict_in_words_too() -> None:
@@ -126,30 +126,30 @@ def test_thresholds_are_strict_in_words_too() -> None:
 
 def test_layers_are_shown_by_name() -> None:
     """They are sorted by name, including the layer `autonomy`."""
-    expected = _explained({"z.yaml": LAYER, "grow.yaml": AUTONOMY, "a.yaml": LAYER})
-    assert [layer.layer for layer in expected.steps] == ["a", "autonomy", "z"]
+    explanation = _explained({"z.yaml": LAYER, "grow.yaml": AUTONOMY, "a.yaml": LAYER})
+    assert [layer.layer for layer in explanation.steps] == ["a", "autonomy", "z"]
 
 
 def test_the_default_is_shown_as_a_rule_without_a_reason() -> None:
     """Where every layer abstains the default decides as layer and id `default`; nobody wrote a reason for it."""
     rules = 'rules:\n  - { match: { topics: ["other"] }, decision: deny }\n'
-    expected = _explained({"a.yaml": rules})
-    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [("default", "default", None)]
-    assert expected.decision == "REQUIRE_APPROVAL"
+    explanation = _explained({"a.yaml": rules})
+    assert [(rule.layer, rule.id, rule.reason) for rule in explanation.rules] == [("default", "default", None)]
+    assert explanation.decision == "REQUIRE_APPROVAL"
 
 
 def test_reason_defaults_to_null_and_id_to_the_rules_index() -> None:
     """`reason` is what the author wrote, or null; `id` is `<layer>/<index>` where none was given."""
-    expected = _explained({"a.yaml": LAYER}, topic="x")
-    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [("a", "a/6", None)]
+    explanation = _explained({"a.yaml": LAYER}, topic="x")
+    assert [(rule.layer, rule.id, rule.reason) for rule in explanation.rules] == [("a", "a/6", None)]
 
 
 def test_rules_are_sorted_by_layer() -> None:
     """All rules whose decision is the final one, by layer name; those of milder layers are not among them."""
     deny = 'rules:\n  - { id: never, match: { topics: ["*"] }, decision: deny, reason: because }\n'
     allow = 'rules:\n  - { id: fine, match: { topics: ["*"] }, decision: allow }\n'
-    expected = _explained({"z.yaml": deny, "b.yaml": deny, "m.yaml": allow})
-    assert [(rule.layer, rule.id, rule.reason) for rule in expected.rules] == [
+    explanation = _explained({"z.yaml": deny, "b.yaml": deny, "m.yaml": allow})
+    assert [(rule.layer, rule.id, rule.reason) for rule in explanation.rules] == [
         ("b", "never", "because"),
         ("z", "never", "because"),
     ]
@@ -161,8 +161,8 @@ def test_facts_say_where_they_come_from() -> None:
     match = '{ topics: ["x"], amount_usd_24h_above: 3, count_1h_above: 5, users_above: 1 }'
     rules = f"rules:\n  - {{ match: {match}, decision: deny }}\n"
     payload = {"total": 50, "who": ["a", "b"]}
-    expected = _explained({"actions.yaml": actions, "a.yaml": rules}, {"users": 9}, payload=payload, confidence=0.5)
-    assert {fact.name: (fact.value, fact.source) for fact in expected.facts} == {
+    explanation = _explained({"actions.yaml": actions, "a.yaml": rules}, {"users": 9}, payload=payload, confidence=0.5)
+    assert {fact.name: (fact.value, fact.source) for fact in explanation.facts} == {
         **{name: (value, "computed") for name, value in COMPUTED_FACTS.items()},
         "amount_usd": (50, "payload"),
         "users": (9, "given"),
@@ -178,10 +178,12 @@ def test_facts_say_where_they_come_from() -> None:
 def test_tags_of_the_topic_are_added() -> None:
     """What is judged are the tags of actions.yaml and the intent's own."""
     actions = "actions:\n  - { topics: [pay.*], risk_tags: [red] }\n"
-    expected = _explained({"actions.yaml": actions, "a.yaml": LAYER}, risk_tags=["hot"], topic="pay.x", confidence=1.0)
-    assert expected.risk_tags == ("hot", "red")
-    assert expected.decision == "DENY"
-    assert expected.rules[0].id == "tagged"
+    explanation = _explained(
+        {"actions.yaml": actions, "a.yaml": LAYER}, risk_tags=["hot"], topic="pay.x", confidence=1.0
+    )
+    assert explanation.risk_tags == ("hot", "red")
+    assert explanation.decision == "DENY"
+    assert explanation.rules[0].id == "tagged"
 
 
 AUTONOMY = """
@@ -214,25 +216,27 @@ def test_the_level_is_given_or_the_agents_own_or_0(agent_id: str, level: int | N
 
 def test_the_observed_decision_is_shown_beside_the_enforced_one() -> None:
     """In observe mode `decision` is what is enforced, and `observed` is what the rules would have decided."""
-    expected = _explained({"bundle.yaml": "mode: observe\n", "a.yaml": LAYER}, confidence=0.1)
-    assert expected.decision == "ALLOW"
-    assert [(rule.layer, rule.id) for rule in expected.rules] == [("mode", "observe")]
-    assert expected.observed is not None
-    assert expected.observed.decision == "REQUIRE_APPROVAL"
-    assert [(rule.layer, rule.id, rule.reason) for rule in expected.observed.rules] == [("a", "shaky", "unsure")]
+    explanation = _explained({"bundle.yaml": "mode: observe\n", "a.yaml": LAYER}, confidence=0.1)
+    assert explanation.decision == "ALLOW"
+    assert [(rule.layer, rule.id) for rule in explanation.rules] == [("mode", "observe")]
+    assert explanation.observed is not None
+    assert explanation.observed.decision == "REQUIRE_APPROVAL"
+    assert [(rule.layer, rule.id, rule.reason) for rule in explanation.observed.rules] == [("a", "shaky", "unsure")]
     assert _explained({"a.yaml": LAYER}, confidence=0.1).observed is None
 
 
 def test_an_observed_layer_says_so_in_its_steps() -> None:
     """Its steps are shown like those of any layer. Only its mode shows that it is not enforced."""
-    expected = _explained({"a.yaml": "mode: observe\n" + LAYER, "b.yaml": LAYER.replace("0.7", "0.05")}, confidence=0.1)
-    assert [(layer.layer, layer.mode, layer.decision) for layer in expected.steps] == [
+    explanation = _explained(
+        {"a.yaml": "mode: observe\n" + LAYER, "b.yaml": LAYER.replace("0.7", "0.05")}, confidence=0.1
+    )
+    assert [(layer.layer, layer.mode, layer.decision) for layer in explanation.steps] == [
         ("a", "observe", "REQUIRE_APPROVAL"),
         ("b", "enforce", "ALLOW"),
     ]
-    assert expected.decision == "ALLOW"
-    assert expected.observed is not None
-    assert expected.observed.decision == "REQUIRE_APPROVAL"
+    assert explanation.decision == "ALLOW"
+    assert explanation.observed is not None
+    assert explanation.observed.decision == "REQUIRE_APPROVAL"
 
 
 def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: int | None = None, **intent: Any) -> str:
@@ -244,16 +248,16 @@ def _notes(files: dict[str, str], given: dict[str, Any] | None = None, level: in
 def test_notes_say_what_the_gate_would_refuse() -> None:
     """An unlisted agent or a payload that breaks its schema is still explained, with a note."""
     actions = "actions:\n  - { topics: [pay.*], payload_schema: { type: object, required: [total] } }\n"
-    expected = _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, agent_id="b")
-    assert "agent `b` is not in agents.yaml" in expected
-    assert "does not match the topic's schema" in expected
+    notes = _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, agent_id="b")
+    assert "agent `b` is not in agents.yaml" in notes
+    assert "does not match the topic's schema" in notes
     assert not _notes({"actions.yaml": actions, "agents.yaml": AGENTS, "a.yaml": LAYER}, payload={"total": 1})
 
 
 def test_a_note_names_the_fact_that_was_probably_meant() -> None:
     """A fact that no rule uses is not an error, because every given name counts as declared. It gets a note."""
-    expected = _notes({"agents.yaml": AGENTS, "a.yaml": LAYER}, {"ammount_usd": 5, "amount_usd": 5})
-    assert expected == "no rule uses the fact `ammount_usd`; did you mean `amount_usd`?"
+    notes = _notes({"agents.yaml": AGENTS, "a.yaml": LAYER}, {"ammount_usd": 5, "amount_usd": 5})
+    assert notes == "no rule uses the fact `ammount_usd`; did you mean `amount_usd`?"
 
 
 def test_a_fact_that_a_window_sums_counts_as_used() -> None:
@@ -321,10 +325,12 @@ def test_the_steps_shown_lead_to_the_decision(files: dict[str, str]) -> None:
     default = DECISIONS[bundle.settings.default]
     rng = random.Random(8)
     for asked, given in _random_intents(files, rng):
-        expected = explain(bundle, policy, asked, given, rng.choice(policy.levels or (0,)))
-        assert expected.decision == _decided_by(expected.steps, default), (asked, given)
-        reply = {(layer.layer, step.id) for layer in expected.steps for step in layer.rules if step.outcome != "failed"}
-        named = {(rule.layer, rule.id) for rule in expected.rules}
+        explanation = explain(bundle, policy, asked, given, rng.choice(policy.levels or (0,)))
+        assert explanation.decision == _decided_by(explanation.steps, default), (asked, given)
+        reply = {
+            (layer.layer, step.id) for layer in explanation.steps for step in layer.rules if step.outcome != "failed"
+        }
+        named = {(rule.layer, rule.id) for rule in explanation.rules}
         assert named <= reply | {("default", "default")}, (asked, given)
 
 
@@ -336,8 +342,8 @@ def test_the_judgement_is_the_compiled_policys_own() -> None:
             return Judgement("DENY", (), {}, ("x",), (), "other")
 
     bundle = parse_bundle({"a.yaml": LAYER})
-    expected = explain(bundle, Other(bundle), IntentDocument(job_id="j", agent_id="a", topic="pay.x"), {})
-    assert (expected.decision, expected.missing, expected.reason) == ("DENY", ("x",), "other")
+    explanation = explain(bundle, Other(bundle), IntentDocument(job_id="j", agent_id="a", topic="pay.x"), {})
+    assert (explanation.decision, explanation.missing, explanation.reason) == ("DENY", ("x",), "other")
 
 
 @pytest.mark.parametrize(

@@ -64,8 +64,8 @@ def terms(world: World) -> Any:
 
 def claims(world: World, person: str, request_id: str) -> bool:
     """Whether the desk lets a person take a request."""
-    handling_id = world.number("handling")
-    handling = Handling(handling_id=handling_id, request_id=request_id, desk="desk", word="claim")
+    handling_id = world.new_id("handling")
+    handling = Handling(handling_id=handling_id, request_id=request_id, desk="desk", action="claim")
     world.signed(PEOPLE[person], "approval.verdicts", "desk", handling)
     world.run()
     return any(event.handling_id == handling_id for event in world.events("approval.events", Handled))
@@ -100,7 +100,9 @@ def test_what_is_offered_is_granted_and_nothing_else(world: World, person: str, 
 def test_deputy_is_offered_what_the_absent_may_decide(world: World) -> None:
     """A delegation opens another person's queues, and no more than those."""
     open_request(world, "r1")
-    duty = Duty(duty_id="d", desk="desk", word="delegate", person="ken", to="rosa", until_ms=world.log.clock_ms + 9_000)
+    duty = Duty(
+        duty_id="d", desk="desk", action="delegate", person="ken", to="rosa", until_ms=world.log.clock_ms + 9_000
+    )
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", duty)
     world.run()
     acts_for = fold_of(world).record("rosa", world.log.clock_ms).acts_for

@@ -85,8 +85,8 @@ def test_a_rule_with_an_approval_count_is_not_approved_by_timeout(people: str) -
     """Even at tier low, a timeout approves only if such a rule has `on_timeout: approve`."""
     low: dict[str, Any] = {"topic": "job.read.a", "facts": {"amount_usd": 1.0}}
     assert terms(policy(people), **low).on_timeout == "escalate"
-    expected = f"{people}, on_timeout: approve"
-    assert terms(policy(expected), **low).on_timeout == "approve"
+    rule_text = f"{people}, on_timeout: approve"
+    assert terms(policy(rule_text), **low).on_timeout == "approve"
 
 
 def test_a_timeout_never_approves_tier_high_or_what_asked_for_a_person() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from effort import scale_tries
-from growth import grows_with_its_input
+from growth import scales_linearly
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules
@@ -222,7 +222,7 @@ SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {
 def test_ten_thousand_rules_are_not_compared_pairwise(shape: str) -> None:
     """A large bundle is checked as fast as it is read; none of these rules shadows another."""
     rules = _rules(*(SHAPES[shape](at) for at in range(10_000)))
-    assert grows_with_its_input(lambda size: list(find_shadowed_rules(rules[:size])), 2_500)
+    assert scales_linearly(lambda size: list(find_shadowed_rules(rules[:size])), 2_500)
     assert list(find_shadowed_rules([*rules, *rules[:1]])) == [(10_000, 0)]
 
 

@@ -66,29 +66,29 @@ def reviewed(policy: CompiledPolicy, case: dict[str, Any]) -> Review:
 def test_a_case_of_the_corpus_is_reviewed_as_it_says(policy: CompiledPolicy, case: dict[str, Any]) -> None:
     """A case gives the decision, every detail in order, what leaves, and where it matters rule, classes, release."""
     assert set(case) <= GIVEN | EXPECTED
-    expected = reviewed(policy, case)
-    details = [(detail.field, detail.reason, detail.action) for detail in expected.details]
-    assert expected.decision == case["decision"]
+    result = reviewed(policy, case)
+    details = [(detail.field, detail.reason, detail.action) for detail in result.details]
+    assert result.decision == case["decision"]
     assert details == [(field, reason, ACTIONS[action]) for field, reason, action in case.get("details", [])]
     if "leaves" not in case:
-        assert (expected.decision, expected.document) == ("QUARANTINE", None)
+        assert (result.decision, result.document) == ("QUARANTINE", None)
     elif case["leaves"] == "same":
-        assert expected.document == _content(case)
+        assert result.document == _content(case)
     else:
-        assert expected.document is not None
-        assert parse_strict(expected.document) == case["leaves"]
+        assert result.document is not None
+        assert parse_strict(result.document) == case["leaves"]
     if "released" in case:
-        assert expected.redacted is not None
-        assert parse_strict(expected.redacted) == case["released"]
-    assert expected.rule == case.get("rule", expected.rule)
-    assert list(expected.classes) == case.get("classes", list(expected.classes))
+        assert result.redacted is not None
+        assert parse_strict(result.redacted) == case["released"]
+    assert result.rule == case.get("rule", result.rule)
+    assert list(result.classes) == case.get("classes", list(result.classes))
 
 
 @pytest.mark.parametrize(("policy", "case"), _cases())
 def test_what_review_lets_out_it_lets_out_again(policy: CompiledPolicy, case: dict[str, Any]) -> None:
     """What leaves, and what a person may release redacted, is clean by the same rule: a second review finds nothing."""
-    expected = reviewed(policy, case)
-    for content in {expected.document, expected.redacted} - {None}:
+    result = reviewed(policy, case)
+    for content in {result.document, result.redacted} - {None}:
         assert content is not None
         again = reviewed(policy, {**case, "text": content.decode(), "hex": content.hex()})
         assert (again.details, again.redacted) == ((), content) or again.details[0].field == "$"

@@ -8,7 +8,7 @@ import random
 from typing import Any
 
 import pytest
-from growth import grows_with_its_input
+from growth import scales_linearly
 
 from bench.dirty_documents import ENCODINGS
 from bench.honest.large import LARGE
@@ -148,7 +148,7 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
 )
 def test_no_text_takes_long(text: str) -> None:
     """40 KB made to be slow take about four times as long as 10 KB, at a limit or not."""
-    assert grows_with_its_input(lambda size: scan({"a": text * (size // len(text))}, DETECTORS), 10_000)
+    assert scales_linearly(lambda size: scan({"a": text * (size // len(text))}, DETECTORS), 10_000)
 
 
 @pytest.mark.parametrize("size", [300_000, pytest.param(20_000_000, marks=pytest.mark.campaign)])

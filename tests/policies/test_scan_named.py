@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from growth import grows_with_its_input
+from growth import scales_linearly
 
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.naming import choose_validator
@@ -136,4 +136,4 @@ def test_all_lines_of_a_private_key_are_found() -> None:
 )
 def test_no_text_makes_the_search_slow(text: Callable[[int], str]) -> None:
     """Agents choose the text: the work grows with its length only."""
-    assert grows_with_its_input(lambda size: scan({"log": text(size) + " password"}, DETECTORS), 10_000)
+    assert scales_linearly(lambda size: scan({"log": text(size) + " password"}, DETECTORS), 10_000)

@@ -223,9 +223,9 @@ def test_what_is_no_workflow_is_unusable_input(tmp_path: Path, capsys: pytest.Ca
     """The command exits with 2 and a one-line error. With `--json` it also prints one JSON object."""
     (tmp_path / "rules.yaml").write_text("rules: []\n")
     assert run(["workflow", "simulate", "--draw", "--json", str(tmp_path / "rules.yaml")]) == 2
-    expected = capsys.readouterr()
-    assert json.loads(expected.out)["ok"] is False
-    assert "this is not a workflow; give a file with `name`, `trigger` and `steps`" in expected.err
+    captured = capsys.readouterr()
+    assert json.loads(captured.out)["ok"] is False
+    assert "this is not a workflow; give a file with `name`, `trigger` and `steps`" in captured.err
     assert run(["workflow", "check", str(tmp_path)]) == 2
     assert run(["workflow", "check", str(tmp_path / "none.yaml")]) == 2
 

@@ -51,7 +51,7 @@ def test_an_approval_that_was_given_stands_when_another_step_is_retried(met: tup
         assert run.run.steps["pay"].phase != "running"
         state = run.run.steps[name]
         if state.phase == "asked":
-            run.meet(
+            run.apply(
                 agreed(name, state.attempt)
                 if state.requesting_action is None
                 else ("granted", ("pay", states["pay"].attempt))
@@ -67,9 +67,9 @@ def test_a_retry_asks_for_approval_again_even_if_the_next_attempt_was_paused() -
     pay: { type: action, topic: t, depends_on: [ask], retry: { attempts: 3, backoff_sec: 9 } }
     """)
     list_submitted_actions(
-        run, ("granted", ("pay", 1)), lost("pay"), ("pause", ()), ("fired", ("pay", 1, "again")), lost("x")
+        run, ("granted", ("pay", 1)), lost("pay"), ("pause", ()), ("fired", ("pay", 1, "retry")), lost("x")
     )
-    run.meet(retried("x"))
+    run.apply(retried("x"))
     assert run.run.steps["pay"].phase == "asked"
 
 

@@ -22,7 +22,7 @@ def test_the_step_after_a_race_gets_the_winners_result() -> None:
     """
     run = journal(steps)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a"), ("failed", "b")):
-        run.meet((word, (step, 1, "withdrawn", "")[: 2 if word != "failed" else 4]))
+        run.apply((word, (step, 1, "withdrawn", "")[: 2 if word != "failed" else 4]))
     assert run.values.build_payload(run.run, run.definition.steps["last"]) == {"x": 1, "a": {"x": 1}}
 
 
@@ -40,17 +40,17 @@ def test_a_skipped_step_is_not_waited_for() -> None:
     """
     run = journal(steps)
     for step in ("a", "c"):
-        run.meet(("granted", (step, 1)))
-        run.meet(("completed", (step, 1)))
+        run.apply(("granted", (step, 1)))
+        run.apply(("completed", (step, 1)))
     assert run.run.outcome == "completed"
 
 
 def test_the_request_to_extend_a_run_is_withdrawn_when_the_run_ends() -> None:
     """Nobody needs to answer it any more."""
     run = journal("{ a: { type: action, topic: t } }", timeout_sec=5, on_timeout="escalate")
-    run.meet(("granted", ("a", 1)))
-    run.meet(("fired", ("", 0, "timeout")))
-    run.meet(("completed", ("a", 1)))
+    run.apply(("granted", ("a", 1)))
+    run.apply(("fired", ("", 0, "timeout")))
+    run.apply(("completed", ("a", 1)))
     assert run.run.outcome == "completed"
     assert Withdraw("", 1, is_request=True) in run.effects
 
@@ -58,20 +58,20 @@ def test_the_request_to_extend_a_run_is_withdrawn_when_the_run_ends() -> None:
 def test_an_escalated_action_waits_for_people_after_its_intent_is_withdrawn() -> None:
     """With `on_timeout: escalate`, the withdrawal does not fail the step."""
     run = journal("{ a: { type: action, topic: t, timeout_sec: 5, on_timeout: escalate } }")
-    run.meet(("granted", ("a", 1)))
-    run.meet(("fired", ("a", 1, "timeout")))
-    assert run.meet(("failed", ("a", 1, "withdrawn", ""))) == (False, [])
-    run.meet(("resolved", ("a", 1, "done")))
+    run.apply(("granted", ("a", 1)))
+    run.apply(("fired", ("a", 1, "timeout")))
+    assert run.apply(("failed", ("a", 1, "withdrawn", ""))) == (False, [])
+    run.apply(("resolved", ("a", 1, "done")))
     assert run.run.outcome == "completed"
 
 
 def test_a_part_of_a_parallel_step_is_not_retried_alone() -> None:
     """Nothing would wait for the child. The parallel step itself can be retried."""
     run = journal("{ all: { type: parallel, steps: [a] }, a: { type: action, topic: t } }")
-    run.meet(("failed", ("a", 1, "denied", "no")))
+    run.apply(("failed", ("a", 1, "denied", "no")))
     assert run.run.outcome == "denied"
-    assert run.meet(("retry", ("a",))) == (False, [])
-    assert run.meet(("retry", ("all",)))[1][-1] == SubmitAction("a", 2)
+    assert run.apply(("retry", ("a",))) == (False, [])
+    assert run.apply(("retry", ("all",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_the_loser_of_a_race_does_not_run_again_when_a_later_step_is_retried() -> None:
@@ -89,9 +89,9 @@ def test_the_loser_of_a_race_does_not_run_again_when_a_later_step_is_retried() -
         ("completed", ("a", 1)),
         ("failed", ("last", 1, "failed", "")),
     ):
-        run.meet((word, more))
+        run.apply((word, more))
     assert run.run.outcome == "failed"
-    assert [item for item in run.meet(("retry", ("last",)))[1] if isinstance(item, SubmitAction)] == [
+    assert [item for item in run.apply(("retry", ("last",)))[1] if isinstance(item, SubmitAction)] == [
         SubmitAction("last", 2)
     ]
 
@@ -99,32 +99,32 @@ def test_the_loser_of_a_race_does_not_run_again_when_a_later_step_is_retried() -
 def test_a_run_that_was_paused_when_it_was_cancelled_goes_on_when_it_is_retried() -> None:
     """A retry clears the pause. Otherwise the run would stay paused with nothing to show it."""
     run = journal("{ a: { type: action, topic: t } }")
-    run.meet(("pause", ()))
-    run.meet(("cancel", ("a mistake",)))
-    run.meet(("failed", ("a", 1, "withdrawn", "")))
-    assert run.meet(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
+    run.apply(("pause", ()))
+    run.apply(("cancel", ("a mistake",)))
+    run.apply(("failed", ("a", 1, "withdrawn", "")))
+    assert run.apply(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_nothing_is_retried_while_it_may_still_run() -> None:
     """The run was cancelled after the grant. Until that attempt ends, a second one could do the action twice."""
     run = journal("{ a: { type: action, topic: t } }")
-    run.meet(("granted", ("a", 1)))
-    run.meet(("cancel", ("a mistake",)))
-    assert run.meet(("retry", ("a",))) == (False, [])
-    run.meet(("completed", ("a", 1)))
-    assert run.meet(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
+    run.apply(("granted", ("a", 1)))
+    run.apply(("cancel", ("a mistake",)))
+    assert run.apply(("retry", ("a",))) == (False, [])
+    run.apply(("completed", ("a", 1)))
+    assert run.apply(("retry", ("a",)))[1][-1] == SubmitAction("a", 2)
 
 
 def test_a_retry_restarts_the_runs_timeout() -> None:
     """The timer from before the retry does not end the retried run."""
     run = journal("{ a: { type: action, topic: t } }", timeout_sec=60)
     (first,) = (effect for effect in run.effects if isinstance(effect, StartTimer))
-    run.meet(("cancel", ("a mistake",)))
-    run.meet(("failed", ("a", 1, "withdrawn", "")))
-    (second,) = (item for item in run.meet(("retry", ("a",)))[1] if isinstance(item, StartTimer))
-    run.meet(("fired", (first.step, first.attempt, "timeout")))
+    run.apply(("cancel", ("a mistake",)))
+    run.apply(("failed", ("a", 1, "withdrawn", "")))
+    (second,) = (item for item in run.apply(("retry", ("a",)))[1] if isinstance(item, StartTimer))
+    run.apply(("fired", (first.step, first.attempt, "timeout")))
     assert run.run.outcome is None
-    run.meet(("fired", (second.step, second.attempt, "timeout")))
+    run.apply(("fired", (second.step, second.attempt, "timeout")))
     assert run.run.outcome == "failed"
 
 
@@ -132,7 +132,7 @@ def test_the_backoff_of_a_postponed_action_is_capped() -> None:
     """Even after thousands of postponements, the action is resubmitted within a minute."""
     run = journal("{ a: { type: action, topic: t } }")
     run.run.steps["a"].postponements = 5_000
-    assert run.meet(("postponed", ("a", 1, "full")))[1][-1] == StartTimer("a", 1, "again", 60)
+    assert run.apply(("postponed", ("a", 1, "full")))[1][-1] == StartTimer("a", 1, "retry", 60)
 
 
 def test_step_outputs_are_computed_once() -> None:
@@ -144,7 +144,7 @@ def test_step_outputs_are_computed_once() -> None:
         lines.append(f"s{number}: {{ type: action, topic: t, depends_on: [s{number - 1}], output: {output} }}")
     run = journal("\n".join(lines))
     for number in range(41):
-        run.meet(("completed", (f"s{number}", 1)))
+        run.apply(("completed", (f"s{number}", 1)))
     assert run.run.outcome == "completed"
     assert run.values.get_result(run.run, "s40") == {"a": 821, "b": 41}
 
@@ -188,7 +188,7 @@ def test_a_missing_output_field_does_not_fall_back_to_the_trigger() -> None:
     pay: { type: action, topic: t, depends_on: [cap] }
     """
     run = journal(steps)
-    run.meet(("completed", ("cap", 1)))
+    run.apply(("completed", ("cap", 1)))
     with pytest.raises(ExpressionError, match="capped"):
         run.values.build_payload(run.run, run.definition.steps["pay"])
 
@@ -258,5 +258,5 @@ def test_a_parallel_step_that_needs_what_nobody_can_approve_is_left_out() -> Non
     last: { type: action, topic: t, depends_on: [both] }
     """)
     assert StepEvent("both", "withdrawn", 1, "it was not approved: `ask` was skipped") in run.effects
-    run.meet(("fired", ("d", 1, "wait")))
+    run.apply(("fired", ("d", 1, "wait")))
     assert (run.run.outcome, run.run.steps["last"].attempt) == ("completed", 0)

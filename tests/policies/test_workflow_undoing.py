@@ -25,9 +25,9 @@ def test_an_action_that_completes_despite_its_withdrawal_is_undone() -> None:
     """The loser of a race finishes before its withdrawal arrives: the run waits until that is undone."""
     run = journal(RACE)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a"), ("completed", "b")):
-        run.meet((word, (step, 1)))
+        run.apply((word, (step, 1)))
     assert (run.run.outcome, run.effects[-1]) == (None, SubmitAction("undo-b", 1))
-    run.meet(("completed", ("undo-b", 1)))
+    run.apply(("completed", ("undo-b", 1)))
     assert run.run.outcome == "completed"
 
 
@@ -36,20 +36,20 @@ def test_an_action_that_completes_after_its_timeout_is_undone() -> None:
     steps = "{ a: { type: action, topic: t, timeout_sec: 5 }, undo: { type: compensate, undoes: a, topic: t } }"
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(steps)
-        run.meet(("granted", ("a", 1)))
-        run.meet(("fired", ("a", 1, "timeout")))
+        run.apply(("granted", ("a", 1)))
+        run.apply(("fired", ("a", 1, "timeout")))
         assert run.run.outcome is None
-        run.meet((word, ("a", 1, *more)))
+        run.apply((word, ("a", 1, *more)))
         assert (run.run.outcome, run.run.undone) == ((None, ["a"]) if word == "completed" else ("failed", []))
 
 
 def test_a_run_fails_when_what_people_are_asked_about_cannot_be_undone() -> None:
     """A subworkflow takes too long, people are asked whether to go on without it, and undoing its action fails."""
     run = journal("{ sub: { type: subworkflow, workflow: inner, timeout_sec: 9, on_timeout: escalate } }")
-    run.meet(("granted", ("sub.one", 1)))
-    run.meet(("fired", ("sub", 1, "timeout")))
-    run.meet(("completed", ("sub.one", 1)))
-    assert Withdraw("sub", 1, is_request=True) in run.meet(("failed", ("sub.undo", 1, "failed", "no")))[1]
+    run.apply(("granted", ("sub.one", 1)))
+    run.apply(("fired", ("sub", 1, "timeout")))
+    run.apply(("completed", ("sub.one", 1)))
+    assert Withdraw("sub", 1, is_request=True) in run.apply(("failed", ("sub.undo", 1, "failed", "no")))[1]
     assert (run.run.outcome, run.run.reason) == ("failed", "`sub.undo` failed: `sub.one` is not undone")
 
 
@@ -61,10 +61,10 @@ def test_a_compensation_has_its_own_timeout() -> None:
     undo: { type: compensate, undoes: a, topic: t, timeout_sec: 5 }
     """
     run = journal(steps)
-    run.meet(("completed", ("a", 1)))
-    run.meet(("failed", ("b", 1, "failed", "")))
-    assert run.meet(("granted", ("undo", 1)))[1] == [StartTimer("undo", 1, "timeout", 5)]
-    run.meet(("fired", ("undo", 1, "timeout")))
+    run.apply(("completed", ("a", 1)))
+    run.apply(("failed", ("b", 1, "failed", "")))
+    assert run.apply(("granted", ("undo", 1)))[1] == [StartTimer("undo", 1, "timeout", 5)]
+    run.apply(("fired", ("undo", 1, "timeout")))
     assert (run.run.outcome, run.run.reason) == ("failed", "`undo` failed: `a` is not undone")
 
 
@@ -76,9 +76,9 @@ def test_a_failed_run_does_not_wait_for_a_postponed_intent() -> None:
     undo: { type: compensate, undoes: a, topic: t }
     """
     run = journal(steps)
-    run.meet(("failed", ("b", 1, "failed", "")))
+    run.apply(("failed", ("b", 1, "failed", "")))
     assert run.run.outcome is None
-    run.meet(("postponed", ("a", 1, "full")))
+    run.apply(("postponed", ("a", 1, "full")))
     ended = run.run
     assert (ended.outcome, ended.undone) == ("failed", [])
 
@@ -93,9 +93,9 @@ def test_what_lost_a_race_is_undone_though_the_run_has_failed_since() -> None:
     last: { type: action, topic: t, depends_on: [race] }
     """
     run = journal(steps)
-    run.meet(("completed", ("a", 1)))
-    run.meet(("failed", ("last", 1, "failed", "")))
-    assert run.meet(("completed", ("b", 1)))[1][-1] == SubmitAction("undo-b", 1)
+    run.apply(("completed", ("a", 1)))
+    run.apply(("failed", ("last", 1, "failed", "")))
+    assert run.apply(("completed", ("b", 1)))[1][-1] == SubmitAction("undo-b", 1)
 
 
 def test_a_compensation_gets_the_steps_result_and_is_retried_during_a_pause() -> None:
@@ -103,9 +103,9 @@ def test_a_compensation_gets_the_steps_result_and_is_retried_during_a_pause() ->
     run = journal(RACE)
     assert list_submitted_actions(run, ("completed", ("a", 1)), ("completed", ("b", 1))) == ["undo-b"]
     assert run.values.build_payload(run.run, run.definition.steps["undo-b"]) == {"charge": 1}
-    run.meet(("failed", ("undo-b", 1, "failed", "no")))
-    run.meet(("pause", ()))
-    assert list_submitted_actions(run, ("fired", ("undo-b", 1, "again"))) == ["undo-b"]
+    run.apply(("failed", ("undo-b", 1, "failed", "no")))
+    run.apply(("pause", ()))
+    assert list_submitted_actions(run, ("fired", ("undo-b", 1, "retry"))) == ["undo-b"]
 
 
 @pytest.mark.parametrize("word", ["continue", "escalate", "fail"])
@@ -117,8 +117,8 @@ def test_what_was_done_after_its_time_is_undone_when_the_run_fails(word: str) ->
     undo: {{ type: compensate, undoes: charge, topic: t }}
     """
     run = journal(steps)
-    run.meet(("granted", ("charge", 1)))
-    run.meet(("fired", ("charge", 1, "timeout")))
+    run.apply(("granted", ("charge", 1)))
+    run.apply(("fired", ("charge", 1, "timeout")))
     actual = list_submitted_actions(run, ("completed", ("charge", 1)))
     actual += list_submitted_actions(
         run, ("resolved", ("charge", 1, "denied")), ("failed", ("ship", 1, "failed", "no"))

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 import pytest
-from crash_audits import TOLD_AFTER_MS, audit_findings
-from crash_levels import level_findings
+from crash_audits import REVEAL_DEADLINE_MS, check_audit_invariants
+from crash_levels import check_level_invariants
 from crash_load import TOPICS, agent_names, build_verdict_fields, documents, get_output_kind, payload_of
 from crash_process import BUDGET, secret_of
 from crash_review import Entry, Place
@@ -114,7 +114,7 @@ class Tenant:
                 if request.kind != "output":
                     reply = build_verdict_fields(request.kind, request.request_id, request.job_id)
                 verdict = Verdict(
-                    verdict_id=self.world.number("verdict"),
+                    verdict_id=self.world.new_id("verdict"),
                     request_id=request.request_id,
                     desk=request.desk,
                     approver_id="ken",
@@ -134,8 +134,8 @@ class Tenant:
     def broken(self, but: Container[Place] = ()) -> Broken:
         """Return the invariants that the log breaks, ignoring the records at the positions in ``but``."""
         records = [record for record in self.world.records() if _get_position(record) not in but]
-        _, audited = audit_findings(records, self.numbers, self.world.audit_master)
-        _, moved = level_findings(records, self.state())
+        _, audited = check_audit_invariants(records, self.numbers, self.world.audit_master)
+        _, moved = check_level_invariants(records, self.state())
         return audited | moved
 
 
@@ -151,8 +151,8 @@ def sound() -> Tenant:
 def test_a_sound_tenant_breaks_no_invariant(sound: Tenant) -> None:
     """The checks' own computation agrees with the steps, and the log contains everything that they check."""
     assert sound.broken() == {}
-    counts, _ = audit_findings(sound.world.records(), sound.numbers, sound.world.audit_master)
-    moves, _ = level_findings(sound.world.records(), sound.state())
+    counts, _ = check_audit_invariants(sound.world.records(), sound.numbers, sound.world.audit_master)
+    moves, _ = check_level_invariants(sound.world.records(), sound.state())
     wanted = {"drawn across epochs", "drawn because they must be", "findings correct", "findings wrong"}
     assert {name for name, count in counts.items() if count} >= wanted
     assert moves.keys() >= {"levels requested", "levels promoted", "levels demoted"}
@@ -313,7 +313,7 @@ LOGS: Final[list[tuple[str, Callable[[Tenant], None]]]] = [
     ("an epoch told another key", lambda tenant: _reveal_epochs(tenant, 1, key_of=2)),
     ("a key was told twice", lambda tenant: _reveal_epochs(tenant, 1, 1)),
     ("a key was told while its epoch went on", lambda tenant: _reveal_epochs(tenant, 3)),
-    ("a key was not told", lambda tenant: _reveal_epochs(tenant, 1, after_ms=TOLD_AFTER_MS)),
+    ("a key was not told", lambda tenant: _reveal_epochs(tenant, 1, after_ms=REVEAL_DEADLINE_MS)),
     ("a finding of nothing resolved", _forged_finding),
     ("a finding did not count once", _forged_finding),
     ("a sample has not one resolution", _resolved_twice),
@@ -336,5 +336,5 @@ def test_a_log_that_breaks_an_invariant_is_caught(
 def test_a_gate_that_forgot_its_trust_is_caught(sound: Tenant) -> None:
     """The check fails if the gate's state has lost the agents' scores."""
     kept = [entry for entry in sound.state() if entry[1] != trust.ENTRY]
-    _, broken = level_findings(sound.world.records(), kept)
+    _, broken = check_level_invariants(sound.world.records(), kept)
     assert "agents have no trust, or nobody has" in broken

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from crash_audits import audit_findings
-from crash_findings import Findings, effects_of, findings
-from crash_levels import level_findings
+from crash_audits import check_audit_invariants
+from crash_findings import InvariantReport, check_invariants, effects_of
+from crash_levels import check_level_invariants
 from crash_load import FAST, prepare_crash_tenant
-from crash_review import entries, review_findings, state_findings
-from crash_runs import run_findings
+from crash_review import check_review_invariants, check_state_invariants, entries
+from crash_runs import check_run_invariants
 from crash_world import World, plan
 from fixtures_kafka import RunningBroker
 from project_sources import ROOT
@@ -51,7 +51,7 @@ TRUST: Final = {
     "drawn because they must be",
 }
 
-Found = tuple[Findings, VerifyReport, list[str]]
+Found = tuple[InvariantReport, VerifyReport, list[str]]
 
 
 class Tenants:
@@ -92,15 +92,15 @@ def check_log(world: World, folder: Path) -> Found:
     others = [record for record in records if record.topic not in reply or record.key.startswith(b"crasher")]
     jobs = world.runs.jobs()
     submitted, numbers = {**world.load.submitted, **dict.fromkeys(jobs, True)}, {**world.load.numbers, **jobs}
-    found = findings(records, submitted, effects, to_the_end=not world.alone)
+    found = check_invariants(records, submitted, effects, to_the_end=not world.alone)
     if not world.alone:
         keys = None if store is None else StoreKeyring(KeyStore(store))
-        counts, broken = review_findings(others, numbers, world.load.intents, keys)
+        counts, broken = check_review_invariants(others, numbers, world.load.intents, keys)
         gates = list(entries(world.settings, "gate"))
-        found.broken |= broken | state_findings(world.settings, gates)
-        drawn, undrawn = audit_findings(records, numbers, load_audit_master(world.settings))
-        moved, unmoved = level_findings(records, gates)
-        ran = run_findings(records, world.runs.count, Counter())
+        found.broken |= broken | check_state_invariants(world.settings, gates)
+        drawn, undrawn = check_audit_invariants(records, numbers, load_audit_master(world.settings))
+        moved, unmoved = check_level_invariants(records, gates)
+        ran = check_run_invariants(records, world.runs.count, Counter())
         found.counts |= counts | drawn | moved | {f"runs {word}": count for word, count in ran.outcomes.items()}
         found.broken |= undrawn | unmoved | {what: [example] for what, example in ran.broken.items()}
     process = subprocess.run(
@@ -129,7 +129,7 @@ def assert_copied(world: World) -> None:
 def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, Any]:
     """Check the log against all invariants and return the figures."""
     began = time.monotonic()
-    findings, report, second = check_log(world, folder)
+    invariants, report, second = check_log(world, folder)
     figures: dict[str, Any] = {
         "intents": len(world.load.submitted),
         "kills": dict(world.kills),
@@ -141,12 +141,12 @@ def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, An
         "records": report.records,
         "recomputed": report.recomputed,
         "not_answered_yet": report.pending,
-        "events": findings.counts,
+        "events": invariants.counts,
         "faults": report.faults_count,
         "second_checker_faults": len(second),
     }
     (folder / FIGURES).write_text(json.dumps(figures, indent=1))
-    assert findings.broken == {}
+    assert invariants.broken == {}
     assert report.faults == []
     assert second == []
     assert world.moves > 0, "no partition ever moved between the gates"
@@ -168,9 +168,9 @@ def test_a_crash_loses_and_duplicates_nothing(tenants: Tenants) -> None:
     with World(ready, 150, plan(150, 0.0, **kills)) as world:
         world.run(120)
         world.end()
-        findings, report, second = check_log(world, folder)
+        invariants, report, second = check_log(world, folder)
         assert world.kills == kills
-    assert (findings.broken, report.faults, second) == ({}, [], [])
+    assert (invariants.broken, report.faults, second) == ({}, [], [])
 
 
 @pytest.mark.campaign
@@ -234,8 +234,8 @@ def broken(tenants: Tenants) -> dict[str, Found]:
 @pytest.mark.campaign
 def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -> None:
     """Without transactions, one kill duplicates decisions and grants, and all three checks report it."""
-    findings, report, second = broken["at_least_once"]
-    assert {"an intent was answered twice", "an intent has two decisions", "a grant is doubled"} <= findings.names()
+    invariants, report, second = broken["at_least_once"]
+    assert {"an intent was answered twice", "an intent has two decisions", "a grant is doubled"} <= invariants.names()
     assert {"twice", "seq"} & {fault.kind for fault in report.faults}
     assert "a second decision for one intent" in second
 
@@ -243,13 +243,13 @@ def test_an_engine_that_runs_at_least_once_is_caught(broken: dict[str, Found]) -
 @pytest.mark.campaign
 def test_an_engine_that_commits_offsets_apart_is_caught(broken: dict[str, Found]) -> None:
     """If offsets are committed before outputs, one kill loses intents. Both checks that know the intents report it."""
-    findings, report, _ = broken["offsets_apart"]
-    assert {"an intent has no decision", "an intent has no answer"} <= findings.names()
+    invariants, report, _ = broken["offsets_apart"]
+    assert {"an intent has no decision", "an intent has no answer"} <= invariants.names()
     assert "skipped" in {fault.kind for fault in report.faults}
 
 
 @pytest.mark.campaign
 def test_the_engine_is_unharmed_where_the_wrong_ones_are_caught(tenants: Tenants) -> None:
     """The control case: the real engine, killed at the moment at which the faulty ones lose or duplicate records."""
-    findings, report, second = run_variant(*tenants.prepared("crash-patient"), "patient")
-    assert (findings.broken, report.faults, second) == ({}, [], [])
+    invariants, report, second = run_variant(*tenants.prepared("crash-patient"), "patient")
+    assert (invariants.broken, report.faults, second) == ({}, [], [])

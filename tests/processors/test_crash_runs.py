@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from crash_load import FAST
-from crash_runs import RunsWorld, prepare_workflow_tenant, run_findings
+from crash_runs import RunsWorld, check_run_invariants, prepare_workflow_tenant
 from crash_world import plan
 from fixtures_kafka import RunningBroker
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.campaign
 
 def check(world: RunsWorld) -> dict[str, int]:
     """Check the log against the invariants and return the counts of the runs' outcomes."""
-    found = run_findings(read_log(world.settings).records, world.runs, world.effects())
+    found = check_run_invariants(read_log(world.settings).records, world.runs, world.effects())
     assert found.broken == {}
     assert sum(found.outcomes.values()) == world.runs
     report = verify_live(world.settings)

@@ -62,6 +62,6 @@ def test_the_campaign_of_floods(
     """The long form: the flood crosses a minute boundary, and the log is verified."""
     with prepared_flood("floods", broker, kafka_dir, tmp_path) as flood:
         figures = assert_withstood(flood, 70, 1_500)
-        assert flood.verified() == []
+        assert flood.verify() == []
     with capsys.disabled():
         sys.stdout.write(f"\n{json.dumps(figures, indent=1)}\n")

@@ -182,7 +182,7 @@ def _intent(rng: random.Random, world: World, agent: str) -> Intent:
         rng.choice(JOBS),
         rng.sample(["read", "prod", "\u2028"], rng.choice([0, 0, 1, 2])),
     )
-    intent = world.intent(world.number("job"), topic, payload, agent, risk_tags=tags)
+    intent = world.intent(world.new_id("job"), topic, payload, agent, risk_tags=tags)
     if rng.random() < 0.3:
         numbers = (None, 0.5, 1.0, -1.0, float("nan"), float("inf"), 1e308)
         changes: dict[str, Any] = {
@@ -220,7 +220,7 @@ def _send(rng: random.Random, world: World) -> tuple[Record, bool]:
     broken = rng.choice(["nothing"] * 4 + ["before signing", "after signing", "after signing", "headers", "key"])
     if broken == "before signing":
         value = rng.choice([mutated(rng, value), value[: rng.randrange(len(value))]])
-    headers = sign_record(agent_key(agent), "job.intents", world.number("record"), world.log.clock_ms, key, value)
+    headers = sign_record(agent_key(agent), "job.intents", world.new_id("record"), world.log.clock_ms, key, value)
     sent = (key, value, dict(headers))
     if broken == "after signing":
         value = rng.choice([mutated(rng, value), value[: rng.randrange(len(value))]])

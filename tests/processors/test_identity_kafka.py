@@ -176,7 +176,7 @@ def _all_attacks(world: World) -> None:
     attacks.attack_outputs_after_start(world)
     world.flush()
     _read_answers(world)
-    attacks.copies_of_the_last_word(world)
+    attacks.replay_last_journal_records(world)
     world.flush()
     _read_answers(world)
 

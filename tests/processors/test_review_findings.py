@@ -60,7 +60,7 @@ def test_a_huge_key_stops_no_gate(world: World, key: bytes, readable: bool) -> N
     assert world.last("job.decisions", Refused).code == ("misrouted" if readable else "malformed")
     world.submit("j2", "job.crm.read")
     assert len(world.grants("j2")) == 1
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize("name", ["traceparent", "tracestate", "ce_subject"])
@@ -73,7 +73,7 @@ def test_a_huge_header_stops_no_gate(world: World, name: str, readable: bool) ->
     world.run()
     world.submit("j2", "job.crm.read")
     assert (len(world.grants("j1")), len(world.grants("j2"))) == (int(readable), 1)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_huge_job_id_of_a_worker_stops_no_outputs(world: World) -> None:
@@ -81,7 +81,7 @@ def test_a_huge_job_id_of_a_worker_stops_no_outputs(world: World) -> None:
     grant = Grant(**{**grant_fields(world), "job_id": "j" * 600_000})
     world.start(grant, granted_seq=10_000)
     assert world.last("job.results", Refused).code in ("malformed", "oversize")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def grant_fields(world: World) -> dict[str, Any]:
@@ -95,7 +95,7 @@ def test_an_entry_too_large_for_the_state_changes_none_of_it(world: World) -> No
     world.submit("j1", "job.deploy.web", context=context)
     assert world.events("job.decisions", Decision) == []
     assert world.last("job.decisions", Refused).job_id == "j1"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 # --- keys: a journal belongs to one key and its numbers do not repeat
@@ -116,7 +116,7 @@ def test_no_choice_of_keys_makes_verify_find_a_fault(world: World, keys: tuple[b
         for partition in range(3):
             world.log.produce("job.intents", key, b"rubbish", partition=partition)
     world.run()
-    report = world.verified()
+    report = world.verify()
     assert report.clean, report.faults[:3]
 
 
@@ -162,7 +162,7 @@ def test_a_pause_is_no_way_past_the_limits() -> None:
         world.finish(world.grants(f"j{number}")[0])
     world.submit("next", "job.crm.read")
     assert len(world.grants("next")) == 1
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 # --- job ids that are reused after the idempotency window
@@ -189,7 +189,7 @@ def test_a_reused_job_id_gets_its_result(world: World, sec: int) -> None:
         world.advance(30 * 86_400 + sec)
     assert [event.outcome for event in world.events("job.decisions", Closed)] == ["succeeded", "succeeded"]
     assert len({grant.grant_id for grant in world.grants("j1")}) == 2
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize("hours", [1, 49, 150])
@@ -231,7 +231,7 @@ def test_a_withdrawn_job_does_not_run_though_a_person_approves_in_the_meantime(w
     world.run()
     assert [event.outcome for event in world.events("approval.resolutions", Resolution)] == ["approved"]
     assert (world.grants("j1"), world.last("job.decisions", Closed).outcome) == ([], "withdrawn")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize("end", ["lapsed", "withdrawn", "denied", "policy"])
@@ -258,7 +258,7 @@ def test_a_job_that_may_have_run_ends_as_unknown(end: str) -> None:
         world.advance(31)
         world.lapse(world.grants("j1")[1])
     assert world.last("job.decisions", Closed).outcome == "unknown"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_job_that_only_lapsed_is_still_lapsed() -> None:
@@ -297,7 +297,7 @@ def test_a_grant_that_no_handler_takes_ends(world: World) -> None:
     assert not any(event.incident for event in world.events("job.results", Refused))
     assert [event.outcome for event in world.events("job.results", AttemptEnded)] == ["lapsed"] * 3
     assert world.last("job.decisions", Closed).outcome == "lapsed"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_no_handler_refusal_of_an_unknown_grant_ends_nothing(world: World) -> None:

@@ -147,7 +147,7 @@ def test_a_held_job_waits_for_room_among_the_requests() -> None:
     world.decide("d0", "deny")
     world.advance(60)
     assert [event.job_id for event in world.events("job.decisions", Decision)] == ["d0", "d1"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_duplicate_of_a_paused_job_is_answered_as_paused(world: World) -> None:
@@ -265,7 +265,7 @@ def test_the_gate_refuses_what_does_not_belong_on_a_topic(world: World, topic: s
     world.run()
     refused = world.last("job.decisions", Refused)
     assert (refused.code, refused.incident) == ("wrong_topic", True)
-    assert {fault.kind for fault in world.verified().faults} <= {"foreign"}
+    assert {fault.kind for fault in world.verify().faults} <= {"foreign"}
 
 
 @pytest.mark.parametrize("topic", ["job.starts", "job.outputs", "timer.fired.outputs"])

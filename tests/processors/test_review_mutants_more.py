@@ -285,7 +285,7 @@ def replaced(world: World, position: tuple[str, int], **changes: Any) -> list[st
     value = CODEC.encode(msgspec.structs.replace(event, **changes))
     return [
         fault.kind
-        for fault in world.verified(
+        for fault in world.verify(
             [msgspec.structs.replace(item, value=value) if item is chosen else item for item in world.records()]
         ).faults
     ]
@@ -312,7 +312,7 @@ def test_verify_finds_a_command_of_the_future(world: World) -> None:
             else item
             for item in world.records()
         ]
-        actual = {fault.kind for fault in world.verified(moved).faults if "was written after" in fault.message}
+        actual = {fault.kind for fault in world.verify(moved).faults if "was written after" in fault.message}
         assert actual == kinds
 
 
@@ -320,7 +320,7 @@ def test_verify_needs_every_cause(world: World) -> None:
     """A missing input is reported at the event that it caused."""
     world.submit("j1", "job.crm.read")
     left = [item for item in world.records() if item.topic != "job.intents"]
-    assert "missing_input" in {fault.kind for fault in world.verified(left).faults}
+    assert "missing_input" in {fault.kind for fault in world.verify(left).faults}
 
 
 @pytest.mark.parametrize(
@@ -351,7 +351,7 @@ def test_an_input_at_the_tail_is_pending(world: World) -> None:
     """An unprocessed input at the end is no fault. One before a processed input is."""
     world.submit("j1", "job.crm.read")
     world.signed(agent_key("deployer"), "job.intents", "deployer", world.intent("j2", "job.crm.read"))
-    report = world.verified()
+    report = world.verify()
     assert (report.clean, report.pending) == (True, 1)
 
 
@@ -393,7 +393,7 @@ def test_firings_that_find_nothing_are_no_dead_letters(world: World) -> None:
 def test_verify_counts_its_faults(world: World) -> None:
     """The count includes faults that the report no longer lists."""
     world.submit("j1", "job.crm.read")
-    report = world.verified([item for item in world.records() if item.topic != "job.intents"])
+    report = world.verify([item for item in world.records() if item.topic != "job.intents"])
     assert report.faults_count == len(report.faults) > 0
 
 

@@ -44,7 +44,7 @@ def test_poison_becomes_a_dead_letter_with_its_bytes(world: World, value: bytes,
     assert (dead_letter.application, dead_letter.reason) == ("gate", "malformed")
     assert why in dead_letter.message
     assert world.last("job.decisions", Refused).code == "malformed"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_record_with_bytes_left_over_is_refused(world: World) -> None:
@@ -63,7 +63,7 @@ def test_a_binary_key_is_answered_under_the_same_key(world: World) -> None:
     record = world.log.records("job.decisions")[-1]
     assert record.key == key
     assert world.last("job.decisions", Refused).agent_id == "\\xff\\xfe"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_output_too_large_for_a_record_keeps_its_cause(world: World) -> None:
@@ -77,7 +77,7 @@ def test_an_output_too_large_for_a_record_keeps_its_cause(world: World) -> None:
     assert world.last("job.results", Refused).code == "oversize"
     world.finish(grant)
     assert world.last("job.results", Result).succeeded
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_fault_of_ours_is_a_dead_letter_and_changes_no_state(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -144,12 +144,12 @@ def test_every_record_has_its_cloud_events_headers(world: World) -> None:
 
 
 def test_state_holds_two_entries_per_open_job(world: World) -> None:
-    """A card per agent and an entry per job, whatever came before."""
+    """One state per agent and an entry per job, whatever came before."""
     for number in range(5):
         world.submit(f"j{number}", "job.crm.read")
     entries = next(iter(world.engines[0]._group.state.values()))
-    assert sorted(entries) == ["card", *[f"job/j{number}" for number in range(5)]]
-    state = msgspec.msgpack.decode(entries["card"])
+    assert sorted(entries) == [*[f"job/j{number}" for number in range(5)], "state"]
+    state = msgspec.msgpack.decode(entries["state"])
     assert (state["in_flight"], state.get("open_requests", 0)) == (5, 0)
 
 
@@ -167,4 +167,4 @@ def test_finished_work_is_evicted_from_the_state(world: World) -> None:
     for engine, bound in zip(world.engines, (20, 12, 12, 0), strict=True):
         entries = [name for names in engine._group.state.values() for name in names]
         assert len(entries) <= bound, entries
-    assert world.verified().clean
+    assert world.verify().clean

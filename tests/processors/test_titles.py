@@ -14,7 +14,7 @@ import msgspec
 import play
 import pytest
 from audit_world import audit_world, use_break_glass
-from erasure_world import ErasureWorld, changed, finish, make_erasure_world, pay, quarantined
+from erasure_world import ErasureWorld, finish, make_erasure_world, make_quarantined_job, pay, verify_with_changed_event
 from key_log import make_key_manager
 from test_audits import run
 from world import CODEC, TENANT, policy_files
@@ -183,16 +183,16 @@ def test_every_job_has_a_title_that_the_log_does_not_show(title_world: TitleWorl
 def test_without_a_template_nothing_is_written(tmp_path: Path) -> None:
     """No event has a title then."""
     world = make_erasure_world(tmp_path)
-    quarantined(world)
+    make_quarantined_job(world)
     assert not any(getattr(CODEC.decode(record.value), "title", None) for record in world.records())
 
 
 def test_a_held_output_has_the_title_of_its_job(title_world: TitleWorld) -> None:
     """Output review never sees the payload, so it asks the gate."""
-    quarantined(title_world.world)
+    make_quarantined_job(title_world.world)
     title_world.read()
     assert (title_world.world.request("j1").kind, title_world.shown()) == ("output", ASKED)
-    assert title_world.world.verified().faults == []
+    assert title_world.world.verify().faults == []
 
 
 def test_after_an_edit_the_title_says_what_was_approved(title_world: TitleWorld) -> None:
@@ -214,10 +214,10 @@ def test_verify_recomputes_titles_and_survives_their_erasure(title_world: TitleW
     title_world.edit()
     finish(world, {})
     first = world.events("job.decisions", Decision)[0].title
-    swapped = changed(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
+    swapped = verify_with_changed_event(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
     assert [fault.kind for fault in swapped.faults] == ["differs"]
     world.erase("j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_an_erased_title_disappears_from_a_running_web_ui(title_world: TitleWorld) -> None:

@@ -36,8 +36,8 @@ def test_what_an_agent_asks_is_in_its_encrypted_context(ask: Any, context: Any) 
     assert intent.ask is not None
     assert (intent.ask.reason, intent.ask.timeout_sec) == ("", None if ask is WORDS else 60)
     assert intent.context is not None
-    expected = json.loads(unseal(intent.context)[0])
-    assert expected == {"asks": WORDS} | ({} if context is None else {"context": context})
+    actual = json.loads(unseal(intent.context)[0])
+    assert actual == {"asks": WORDS} | ({} if context is None else {"context": context})
 
 
 MARK: Final = "marked"

@@ -61,10 +61,10 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
     try:
         assert agent.stdout is not None
         assert "REQUIRE_APPROVAL" in agent.stdout.readline()
-        expected, deadline = "", time.monotonic() + WAIT_SEC
-        while "accepted" not in expected and time.monotonic() < deadline:
-            expected = start(up, program("Reviewer(")).communicate(timeout=WAIT_SEC)[0]
-        assert "accepted" in expected
+        output, deadline = "", time.monotonic() + WAIT_SEC
+        while "accepted" not in output and time.monotonic() < deadline:
+            output = start(up, program("Reviewer(")).communicate(timeout=WAIT_SEC)[0]
+        assert "accepted" in output
         result = agent.communicate(timeout=WAIT_SEC)[0]
     finally:
         for process in (worker, agent):
@@ -78,8 +78,8 @@ def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
     """The block of docs/agent-api.md, as printed."""
     (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "agent-api.md").read_text("utf-8"), re.DOTALL)
     environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    expected = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
-    assert '"state":"waiting"' in expected
+    output = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
+    assert '"state":"waiting"' in output
 
 
 def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
@@ -88,8 +88,8 @@ def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
     (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (shell,) = re.findall(r"```sh\ncd \.sluicegate\n(.*?)```", page, re.DOTALL)
     Auditor(up.settings()).coverage(WAIT_SEC)
-    expected = start(up, code).communicate(timeout=WAIT_SEC)[0]
-    assert re.search(r"^complete up to 20\d\d-", expected, re.MULTILINE), expected
+    output = start(up, code).communicate(timeout=WAIT_SEC)[0]
+    assert re.search(r"^complete up to 20\d\d-", output, re.MULTILINE), output
     asked = subprocess.run(
         ["sh", "-c", shell],
         cwd=up.settings().run_dir,
@@ -137,10 +137,10 @@ def test_the_first_rule_of_the_readme_holds(up: Tenant, tmp_path: Path) -> None:
     (tmp_path / "my-policies" / "refunds.yaml").write_text(rule)
     *publishing, trying = commands.splitlines()
     for line in publishing:
-        code, expected = typed(line)
-        assert code == 0, f"{line}: {expected}"
-    code, expected = typed(trying)
-    assert (code, "look-at-medium-refunds" in expected) == (4, True), expected
+        code, output = typed(line)
+        assert code == 0, f"{line}: {output}"
+    code, output = typed(trying)
+    assert (code, "look-at-medium-refunds" in output) == (4, True), output
 
 
 @pytest.mark.parametrize("block", re.findall(r"```console\n\$ sluicegate (.*?)```", POLICIES, re.DOTALL))

@@ -64,7 +64,7 @@ def test_no_agent_sends_it_and_no_gate_judges_it(topic: str, tags: tuple[str, ..
     refused = world.last("job.decisions", Refused)
     assert (refused.code, "is not spelled right" in refused.message) == ("malformed", True)
     assert world.events("job.decisions", Decision) == []
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize(

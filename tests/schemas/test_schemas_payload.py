@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from growth import grows_with_its_input
+from growth import scales_linearly
 
 from sluicegate.schemas.errors import BadPayload, SealingError
 from sluicegate.schemas.payload import DEPTH_MAX, SALT_BYTES, job_hash, join_framed, parse_strict, seal, unseal
@@ -113,7 +113,7 @@ def test_the_depth_is_found_in_one_pass() -> None:
     for piece in (b'"', b'\\"', b'"\\', b'["', b'[\\"', b'{"a":"', b"[]"):
         for begin in (b"[" * 70 + b"]" * 70, b'["', b'["' + b"[" * 70):
             assert _get_error(begin + piece * 20_000) != "read"
-            assert grows_with_its_input(partial(_repeated, begin, piece), 20_000)
+            assert scales_linearly(partial(_repeated, begin, piece), 20_000)
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_a_doubled_key_is_found_in_one_pass() -> None:
         return _get_error(f'{{{keys},"{count - 1}":2}}'.encode())
 
     assert "key 10001 " in expected(10_000)
-    assert grows_with_its_input(expected, 10_000)
+    assert scales_linearly(expected, 10_000)
 
 
 def test_hostile_bytes_raise_bad_payload_and_nothing_else() -> None:

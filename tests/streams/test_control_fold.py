@@ -101,8 +101,8 @@ def test_no_stop_of_a_burst_is_dropped() -> None:
     assert log.state.find_stops_after(-1, *JOB[:3], "j0") != ()
     log.send_command("stop", "agent:deployer")
     assert log.refused() == "too_many_stops"
-    assert log.state.find_pause(*JOB) == log.blind.find_pause(*JOB) == "agent:deployer"
-    assert len(log.state.stops) == len(log.blind.stops) == STOPS_MAX
+    assert log.state.find_pause(*JOB) == log.state_without_bundles.find_pause(*JOB) == "agent:deployer"
+    assert len(log.state.stops) == len(log.state_without_bundles.stops) == STOPS_MAX
 
 
 @pytest.mark.parametrize(("scope", "kept"), [("everything", 1), ("job:deployer/j0", STOPS_MAX)])
@@ -136,7 +136,7 @@ def test_a_snapshot_is_what_its_digest_says(lie: dict[str, str]) -> None:
     log.terms["a"] = SnapshotTerms()
     log.publish("a", **lie)
     assert log.state.last_snapshot is not None
-    assert log.state.last_snapshot.code == log.blind.last_snapshot.code == "bad_digest"  # type: ignore[union-attr]
+    assert log.state.last_snapshot.code == log.state_without_bundles.last_snapshot.code == "bad_digest"  # type: ignore[union-attr]
     log.publish("a")
     log.activate("a")
     assert log.active == "a"
@@ -241,7 +241,7 @@ def test_an_id_is_used_up_by_a_refused_command(log: ControlLog) -> None:
     assert log.refused() == "unknown_snapshot"
     log.send_command("pause", command_id="once")
     assert log.refused() == "repeated"
-    assert log.state.pauses == log.blind.pauses == ()
+    assert log.state.pauses == log.state_without_bundles.pauses == ()
 
 
 def test_a_replay_is_stale_before_its_id_is_forgotten(log: ControlLog) -> None:
@@ -271,13 +271,17 @@ def test_each_kind_has_its_signers(kind: str, signer: Any) -> None:
 def test_the_shortest_lease_of_all_activations_is_known_without_bundles() -> None:
     """A worker cannot tell which activation was accepted, so it sends heartbeats for the shortest lease of all."""
     log = ControlLog(a=SnapshotTerms(sign_off_people=1), bad=None)
-    assert log.blind.lease_sec == 30
+    assert log.state_without_bundles.lease_sec == 30
     log.activate("a", settings='{"attempt_lease_sec":60}')
-    assert (log.blind.lease_sec, log.blind.active, log.blind.settings.attempt_lease_sec) == (60, None, 30)
+    assert (
+        log.state_without_bundles.lease_sec,
+        log.state_without_bundles.active,
+        log.state_without_bundles.settings.attempt_lease_sec,
+    ) == (60, None, 30)
     log.activate("a", settings='{"attempt_lease_sec":20}')
-    assert (log.state.settings.attempt_lease_sec, log.blind.lease_sec) == (60, 20)
+    assert (log.state.settings.attempt_lease_sec, log.state_without_bundles.lease_sec) == (60, 20)
     log.activate("bad", settings='{"attempt_lease_sec":90}')
-    assert (log.state.lease_sec, log.blind.lease_sec) == (20, 20)
+    assert (log.state.lease_sec, log.state_without_bundles.lease_sec) == (20, 20)
 
 
 KINDS = ("pause", "resume", "stop", "revoke", "activate", "sign_off", "break_glass", "wait")
@@ -311,8 +315,12 @@ def test_a_reader_without_bundles_has_the_same_pauses_stops_and_revocations(seed
             until_ms=log.now_ms + 1000,
         )
         for field in ("offset", "at_ms", "pauses", "stops", "revocations", "shortest_lease_sec"):
-            assert getattr(log.state, field) == getattr(log.blind, field), field
-        assert (log.blind.active, log.blind.proposed, log.blind.break_glass_accesses) == (None, None, ())
+            assert getattr(log.state, field) == getattr(log.state_without_bundles, field), field
+        assert (
+            log.state_without_bundles.active,
+            log.state_without_bundles.proposed,
+            log.state_without_bundles.break_glass_accesses,
+        ) == (None, None, ())
 
 
 def test_the_limits_are_named() -> None:

@@ -68,9 +68,9 @@ def test_inputs_of_a_key_are_processed_in_order_and_share_one_state(world: World
     world.start()
     records = world.outputs(EVENTS, 60)
     assert_exactly_once(records, 60)
-    for expected in bodies(records).values():
+    for key_bodies in bodies(records).values():
         for topic in (REQUESTS, VERDICTS, FIRED):
-            offsets = [body["cause"][2] for body in expected if body["cause"][0] == topic]
+            offsets = [body["cause"][2] for body in key_bodies if body["cause"][0] == topic]
             assert offsets == sorted(offsets)
 
 

@@ -49,7 +49,7 @@ def test_a_fault_between_any_two_effects_loses_and_doubles_nothing(fault: Fault)
         faults = Faults(script={at: fault})
         log = _log()
         run_until_idle(log, _engine(log, faults))
-        assert faults.struck == [(at, fault)]
+        assert faults.injected == [(at, fault)]
         assert_exactly_once(log.records(EVENTS), INPUTS)
         assert_exactly_once(log.records(RESOLUTIONS), INPUTS)
 
@@ -63,7 +63,7 @@ def _storm(seed: int) -> tuple[list[Record], int, Faults]:
         shuffled=True,
     )
     run_until_idle(log, *(_engine(log, faults, instance) for instance in ("0", "1")))
-    doubled = sum(1 for _, fault in foreign.struck if fault == "duplicate")
+    doubled = sum(1 for _, fault in foreign.injected if fault == "duplicate")
     return log.records(EVENTS), 200 + doubled, faults
 
 
@@ -71,7 +71,7 @@ def _storm(seed: int) -> tuple[list[Record], int, Faults]:
 def test_many_faults_at_once_lose_and_double_nothing(seed: int) -> None:
     """Crashes, rebalances, stale control, clock jumps, late and duplicate records, and topics in any order."""
     records, inputs, faults = _storm(seed)
-    assert {fault for _, fault in faults.struck} >= {"crash", "rebalance"}
+    assert {fault for _, fault in faults.injected} >= {"crash", "rebalance"}
     assert_exactly_once(records, inputs)
 
 

@@ -24,7 +24,7 @@ from sluicegate.streams.settings import Settings
 from sluicegate.streams.views import request_sink, store
 from sluicegate.streams.views.follower import Follower
 from sluicegate.streams.views.request_sink import RequestsSink
-from sluicegate.streams.views.requests import CLOSED_KEPT_MS, RequestsView
+from sluicegate.streams.views.requests import CLOSED_RETENTION_MS, RequestsView
 
 pytestmark = pytest.mark.kafka
 
@@ -101,7 +101,7 @@ def test_a_stored_request_expires_by_age_unless_it_is_open(log: Log) -> None:
     """Age is measured by the desk's timestamps."""
     for request_id in ("open", "old", "recent"):
         log.open(request_id)
-    log.journal(resolved("old"), at_ms=now_ms() - CLOSED_KEPT_MS - 60_000)
+    log.journal(resolved("old"), at_ms=now_ms() - CLOSED_RETENTION_MS - 60_000)
     log.journal(resolved("recent"), at_ms=now_ms())
     with following(log) as (view, _, follower):
 

@@ -142,7 +142,7 @@ def test_what_was_erased_says_when_by_whom_and_why(store: KeyStore) -> None:
 
 def test_after_an_agents_erasure_nothing_of_it_opens(store: KeyStore) -> None:
     """All months, also for a job that comes later in one of them; other agents are not touched."""
-    keys = StoreKeyring(store, creates=True)
+    keys = StoreKeyring(store, may_create=True)
     names = [key_of(job, at_ms=at) for job in ("j", "k") for at in (OCTOBER_MS, NOVEMBER_MS)]
     envelopes = [keys.seal(b"{}", SALT, name) for name in names]
     other = keys.seal(b"{}", SALT, key_of("j", "ops"))
@@ -404,7 +404,7 @@ def test_a_damaged_or_newer_store_is_named(path: Path, store: KeyStore) -> None:
 
 def test_opening_makes_no_unit(store: KeyStore) -> None:
     """Decrypting an envelope that names an unknown unit does not create it, even for a keyring that may create keys."""
-    sealed = StoreKeyring(store, creates=True).seal(b"{}", SALT, key_of("j"))
+    sealed = StoreKeyring(store, may_create=True).seal(b"{}", SALT, key_of("j"))
     sealed.key_id = key_of("j", "ghost")
     with pytest.raises(SealingError, match="has no keys of agent `ghost`"):
-        StoreKeyring(store, creates=True).open(sealed)
+        StoreKeyring(store, may_create=True).open(sealed)

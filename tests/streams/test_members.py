@@ -47,7 +47,7 @@ class Hosts(World):
     def send_command(self, by: Ed25519Signer, cls: Any, **fields: Any) -> str | None:
         """Write a command and return its refusal code, if any."""
         self.log.advance(1)
-        event = cls(command_id=self.number("command"), by=strip_member(by.key_id), **fields)
+        event = cls(command_id=self.new_id("command"), by=strip_member(by.key_id), **fields)
         self.signed(by, COMMANDS, fields.get("scope", "member"), event)
         last = self.state().last_result
         assert last is not None
@@ -79,7 +79,7 @@ def test_only_records_written_before_a_members_revocation_are_accepted() -> None
     world.ask("renewed", "new")
     assert world.judged() == ["before", "renewed"]
     assert world.last("job.decisions", Refused).code == "unknown_key"
-    assert not world.verified().faults
+    assert not world.verify().faults
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_a
         world.submit(job_id, "job.a.read")
         (grant,) = [record for record in world.log.records("job.grants.default") if record.key == job_id.encode()]
         assert (find_signature_fault(grant, TENANT, {}, world.state().members) is None) == taken
-        assert (not world.verified().faults) == taken
+        assert (not world.verify().faults) == taken
         world.log.advance(1_000)
 
 

@@ -41,7 +41,7 @@ def test_an_unknown_command_blocks_until_an_operator_says_to_ignore_it() -> None
     """It blocks workers too. A plain `resume` is not enough."""
     log = after_unknown(OLGA)
     log.send_command("resume")
-    for state in (log.state, log.blind):
+    for state in (log.state, log.state_without_bundles):
         with pytest.raises(NewerVersion, match="command at offset 0"):
             state.check_understood()
     log.send_command("resume", reason=IGNORE_UNKNOWN)

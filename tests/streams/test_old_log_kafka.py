@@ -92,7 +92,7 @@ def test_notify_knows_the_messages_of_an_old_request(
     desk, other_end, end = RawClient(settings, "desk"), resolved("other"), resolved("old")
     other_end.open_since_ms = desk.write(APPROVAL_EVENTS, "desk", request_opened("old")).timestamp_ms
     desk.write(APPROVAL_EVENTS, "desk", other_end)
-    sent: dict[str, Any] = {"notice_id": "n", "channel": "ops", "subject": "opened", "word": "sent", "attempt": 1}
+    sent: dict[str, Any] = {"notice_id": "n", "channel": "ops", "subject": "opened", "status": "sent", "attempt": 1}
     notice = Notice(**sent, cause=make_cause(APPROVAL_EVENTS, 0), request_id="old", ref="C/1")
     later_ms = RawClient(settings, "notify").write(NOTICES, "ops", notice).timestamp_ms + 1
     until(lambda: now_ms() >= later_ms)

@@ -20,7 +20,7 @@ from sluicegate.processors.desk.state import RequestEntry, ReviewerDuty
 from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.schemas.events import Cause, Event, Resolved
 from sluicegate.streams.contract.topics import APPLICATIONS, DAY_MS
-from sluicegate.streams.views.requests import CLOSED_KEPT_MS, RequestState, RequestsView
+from sluicegate.streams.views.requests import CLOSED_RETENTION_MS, RequestState, RequestsView
 from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
 
@@ -102,7 +102,7 @@ class ComparedDesk(DeskMachine):
 
 def test_the_view_agrees_with_the_desk_whatever_people_do() -> None:
     """Queues, deadlines, claims, verdicts, second reviews, breaks and delegations."""
-    assert CLOSED_KEPT_MS == RESOLVED_RETENTION_MS
+    assert CLOSED_RETENTION_MS == RESOLVED_RETENTION_MS
     run_state_machine_as_test(ComparedDesk, settings=machine_settings(15, 30))
 
 
@@ -115,7 +115,7 @@ def test_the_same_for_long() -> None:
 def test_a_request_in_the_last_escalation_queue_escalates_no_more() -> None:
     """The desk says so only in an alarm."""
     desk = Desk()
-    desk.ask("r1", queue="leads", due_sec=86_400)
+    desk.open_request("r1", queue="leads", due_sec=86_400)
     desk.advance(7_200)
     assert fold(events_since(desk, 0), RequestsView()).open_requests["r1"].escalates_at_ms is None
 
@@ -123,7 +123,7 @@ def test_a_request_in_the_last_escalation_queue_escalates_no_more() -> None:
 def open_since_after_a_request(desk: Desk) -> int:
     """Advance two days, resolve a request, and return how many days back its `open_since_ms` is."""
     desk.log.advance(2 * DAY_MS)
-    request_id = desk.ask(desk.number("request")).request_id
+    request_id = desk.open_request(desk.new_id("request")).request_id
     assert desk.send_verdict(request_id, "deny", "ann") is None
     return desk.log.clock_ms // DAY_MS - desk.last("approval.events", Resolved).open_since_ms // DAY_MS
 
@@ -131,7 +131,7 @@ def open_since_after_a_request(desk: Desk) -> int:
 def test_the_desk_journals_where_its_oldest_open_request_is() -> None:
     """A second review needs the first request, and a delegation counts as long as it lasts."""
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
-    desk.ask("old", due_sec=30 * 86_400)
+    desk.open_request("old", due_sec=30 * 86_400)
     assert open_since_after_a_request(desk) == 2
     assert desk.send_verdict("old", "approve", "bob") is None
     assert open_since_after_a_request(desk) == 4
@@ -146,7 +146,7 @@ def test_what_is_open_stays_and_what_is_closed_expires() -> None:
     """The request of an open second review counts as open, and stays hidden from the second reviewer."""
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     for request_id in ("open", "reviewed", "denied"):
-        desk.ask(request_id)
+        desk.open_request(request_id)
     desk.send_verdict("reviewed", "approve", "ann")
     desk.send_verdict("denied", "deny", "ann")
     view = fold(events_since(desk, 0), RequestsView())
@@ -178,10 +178,10 @@ def test_the_key_service_keeps_no_texts() -> None:
 def test_an_id_that_the_desk_has_forgotten_names_a_new_request(topics: tuple[str, ...]) -> None:
     """Also for a view that has not expired the old one yet."""
     desk = Desk()
-    desk.ask("r1")
+    desk.open_request("r1")
     desk.send_verdict("r1", "deny", "ann")
     view = fold(events_since(desk, 0), RequestsView())
     desk.log.advance(RESOLVED_RETENTION_MS + 1_000)
-    since_ms, request = desk.log.clock_ms, desk.ask("r1")
+    since_ms, request = desk.log.clock_ms, desk.open_request("r1")
     state = fold(events_since(desk, since_ms, topics), view).open_requests["r1"]
     assert (state.request, state.votes, view.closed_requests) == (request, [], {})

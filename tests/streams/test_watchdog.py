@@ -48,10 +48,10 @@ def test_a_process_that_waits_in_a_call_ends_after_a_signal() -> None:
     """It does not answer SIGTERM; the watchdog says what it waited for, and ends it."""
     with program(HANDLED + READY + WAITS_IN_A_CALL) as process:
         process.send_signal(signal.SIGTERM)
-        _, expected = process.communicate(timeout=30)
+        _, stderr = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
-    assert "did not stop within 0.2 s after a signal" in expected
-    assert 'File "<string>"' in expected
+    assert "did not stop within 0.2 s after a signal" in stderr
+    assert 'File "<string>"' in stderr
 
 
 def test_a_process_stuck_in_one_iteration_is_ended() -> None:
@@ -59,9 +59,9 @@ def test_a_process_stuck_in_one_iteration_is_ended() -> None:
     with program(
         READY + "began = time.monotonic()\ndog.iteration_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
     ) as process:
-        _, expected = process.communicate(timeout=30)
+        _, stderr = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
-    assert "its work has not moved on for 0.2 s" in expected
+    assert "its work has not moved on for 0.2 s" in stderr
 
 
 IN_A_LOOP = """

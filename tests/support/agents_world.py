@@ -13,7 +13,7 @@ from sluicegate.schemas.events import Command, IncidentRecorded, LevelChanged
 def record_command(web_ui: WebUi, kind: Any, scope: str, reason: str, ago_ms: int = 0, **overrides: Any) -> None:
     """Record an accepted command from Rosa."""
     command = Command(command_id="c", kind=kind, scope=scope, reason=reason, by="person/rosa", **overrides)
-    web_ui.world.commands.accept(command, next(NUMBERS), web_ui.world.clock() - ago_ms)
+    web_ui.app_state.commands.accept(command, next(NUMBERS), web_ui.app_state.clock() - ago_ms)
 
 
 def level_changed(at_ms: int, change: Any, level: int, reason: str, **overrides: Any) -> LevelChanged:
@@ -27,7 +27,7 @@ def level_changed(at_ms: int, change: Any, level: int, reason: str, **overrides:
 
 def simulate_month(web_ui: WebUi, jobs: int = 200) -> None:
     """Apply the month's events and commands to the web UI."""
-    now_ms, history = web_ui.world.clock(), History()
+    now_ms, history = web_ui.app_state.clock(), History()
     web_ui.desk.apply(*generate_history(jobs, now_ms=now_ms, history=history))
     output = "privacy: an article named a customer"
     web_ui.desk.apply(
@@ -38,7 +38,7 @@ def simulate_month(web_ui: WebUi, jobs: int = 200) -> None:
     record_command(web_ui, "stop", "agent:apprentice", "Until its prompt leaves out names", DAY_MS - 300_000)
     record_command(web_ui, "resume", "agent:apprentice", "The prompt is mended", DAY_MS // 2)
     record_command(web_ui, "pause", "topic:job.crm.*", "The CRM is being moved", 600_000)
-    for fate in ("allowed", "approved", "failed", "quarantined", "denied"):
+    for scenario in ("allowed", "approved", "failed", "quarantined", "denied"):
         web_ui.desk.apply(
-            *history.job(fate, agent="apprentice", topic="job.kb.publish", fate=fate, at_ms=now_ms - 60_000)
+            *history.job(scenario, agent="apprentice", topic="job.kb.publish", scenario=scenario, at_ms=now_ms - 60_000)
         )

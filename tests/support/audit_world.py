@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import yaml
 from test_audits import ACTIONS, AUDIT, RULES, begin_epoch, find, run
-from test_control_world import GLASS, send_command
+from test_control_world import BREAK_GLASS_SETTINGS, send_command
 from world import CODEC, OPERATORS, PEOPLE, TENANT, World, policy_files
 
 from sluicegate.processors.reports.audit import AuditReport, build_audit_report
@@ -33,7 +33,7 @@ def audit_world(**extra: str) -> World:
         "rules.yaml": RULES,
         "actions.yaml": ACTIONS,
         "reviewers.yaml": yaml.safe_dump({"people": people}),
-        "bundle.yaml": yaml.safe_dump(GLASS),
+        "bundle.yaml": yaml.safe_dump(BREAK_GLASS_SETTINGS),
         **extra,
     }
     found = policy_files(**given)
@@ -84,7 +84,7 @@ def use_break_glass(world: World) -> None:
         world.finish(grant)
 
 
-def with_time_out(records: list[Record], approvers: tuple[str, ...] = ()) -> list[Record]:
+def append_approved_resolution(records: list[Record], approvers: tuple[str, ...] = ()) -> list[Record]:
     """Append an approved resolution with verdicts from `approvers`, which may be empty."""
     place = next(record for record in reversed(records) if isinstance(CODEC.decode_or_none(record.value), Resolution))
     event = CODEC.decode(place.value)
@@ -118,7 +118,9 @@ def find_event_index(records: list[Record], cls: type[Event]) -> int:
     return next(at for at, record in enumerate(records) if isinstance(CODEC.decode_or_none(record.value), cls))
 
 
-def of_log(records: list[Record], begins: int = 0, ends: int | None = None, agent: str | None = None) -> AuditReport:
+def build_report_from_log(
+    records: list[Record], begins: int = 0, ends: int | None = None, agent: str | None = None
+) -> AuditReport:
     """The report on records of the whole tenant."""
     newest = max(record.timestamp_ms for record in records)
     period = (begins, newest + 1 if ends is None else ends)

@@ -93,7 +93,8 @@ def new_tab(chromium: Browser) -> Iterator[LogIn]:
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on(
-            "console", lambda worker: errors.append(worker.text) if "Content Security Policy" in worker.text else None
+            "console",
+            lambda message: errors.append(message.text) if "Content Security Policy" in message.text else None,
         )
         return page
 
@@ -130,7 +131,7 @@ def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
         serve_in_thread(web_ui.app, port),
         closing(web_ui),
     ):
-        web_ui.world.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
+        web_ui.app_state.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
         yield web_ui
 
 
@@ -140,7 +141,7 @@ def log_in_offline(world: web_world.WebUi, new_tab: LogIn) -> LogIn:
 
     def let_in(person: str, **how: Any) -> Page:
         page = new_tab(**how)
-        page.goto(f"{world.world.web_url}/login")
+        page.goto(f"{world.app_state.web_url}/login")
         if "timezone_id" in how:
             until(page.context.cookies)  # the server has learnt the zone
         page.locator("[name=secret]").fill(f"token-{person}")
@@ -165,11 +166,11 @@ def address(page: Page) -> str:
     return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
 
 
-def find_accessibility_faults(log_in_offline: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
+def find_accessibility_faults(pages: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
     """What axe-core finds on these screens, light and dark, and whether one is wider than a phone."""
     folder = Path(os.environ.get(PICTURES) or tmp_path)
     faults: list[tuple[str, ...]] = []
-    for who, path in log_in_offline:
+    for who, path in pages:
         who.goto(address(who) + path)
         name = "-".join([who.evaluate("document.documentElement.lang"), *re.findall(r"\w+", path)])[:60]
         who.evaluate(AXE)

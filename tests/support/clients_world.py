@@ -78,7 +78,7 @@ class RawClient:
         return events
 
 
-def of_grant(events: list[Event], grant_id: str) -> list[str]:
+def list_grant_event_names(events: list[Event], grant_id: str) -> list[str]:
     """The names of a grant's events, in order of each topic."""
     return [type(event).__name__ for event in events if getattr(event, "grant_id", "") == grant_id]
 

@@ -57,8 +57,8 @@ class ControlLog:
     def __init__(self, **terms: SnapshotTerms | None) -> None:
         self.terms = terms
         self.fold = ControlFold(CODEC, TENANT, OPERATORS, lambda snapshot: self.terms[snapshot.name.partition(":")[0]])
-        self.blind_fold = ControlFold(CODEC, TENANT, OPERATORS)
-        self.state = self.blind = ControlState()
+        self.fold_without_bundles = ControlFold(CODEC, TENANT, OPERATORS)
+        self.state = self.state_without_bundles = ControlState()
         self.now_ms = BEGAN_MS
         self._offsets = {COMMANDS: 0, SNAPSHOTS: 0}
         for name in terms:
@@ -87,7 +87,7 @@ class ControlLog:
     def append(self, record: Record) -> Record:
         """Fold a record as it is."""
         self.state = self.fold(self.state, record)
-        self.blind = self.blind_fold(self.blind, record)
+        self.state_without_bundles = self.fold_without_bundles(self.state_without_bundles, record)
         return record
 
     def append_copy(self, record: Record) -> None:

@@ -35,7 +35,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 
 FINISHED: Final = ("succeeded", "failed")
-TOLD_AFTER_MS: Final = 90_000
+REVEAL_DEADLINE_MS: Final = 90_000
 """An epoch that ended this long before the end of the log must have revealed its key, even if oversight was down."""
 
 
@@ -109,7 +109,7 @@ def _length_prefixed(text: bytes) -> bytes:
     return len(text).to_bytes(4, "big") + text
 
 
-def audit_findings(
+def check_audit_invariants(
     records: Iterable[Record], numbers: Mapping[str, int], master: bytes
 ) -> tuple[dict[str, int], dict[str, list[str]]]:
     """Return the counts and all violated invariants. ``numbers`` maps each job id to its index in the load."""
@@ -203,7 +203,7 @@ def _expect_epochs(log_index: _LogIndex, expect: ViolationCollector, master: byt
     over = {
         command.epoch
         for (_, _, command), (_, ended_ms, _) in zip(log_index.epochs, log_index.epochs[1:], strict=False)
-        if log_index.last_ms - ended_ms > TOLD_AFTER_MS
+        if log_index.last_ms - ended_ms > REVEAL_DEADLINE_MS
     }
     expect("a key was not told", over - set(messages))
     expect("a key was told while its epoch went on", [number for number in messages if number == begun[-1]])

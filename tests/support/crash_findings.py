@@ -33,7 +33,7 @@ SHOWN: Final = 5
 Key = tuple[str, int]
 
 
-class Findings(msgspec.Struct):
+class InvariantReport(msgspec.Struct):
     """The counts, and each violated invariant with some examples."""
 
     counts: dict[str, int]
@@ -119,9 +119,9 @@ def effects_of(folder: Path) -> Counter[Key]:
     return effects
 
 
-def findings(
+def check_invariants(
     records: Iterable[Record], submitted: Mapping[str, bool], effects: Counter[Key], *, to_the_end: bool = True
-) -> Findings:
+) -> InvariantReport:
     """Check a log against the invariants.
 
     ``submitted`` says of each job whether policy permits it; without ``to_the_end`` nobody worked on the grants.
@@ -153,4 +153,4 @@ def findings(
         ends = {job: [closed.outcome for closed in closed_events] for job, closed_events in log_index.closed.items()}
         expect("a job was not closed once, succeeded", [job for job in permitted if ends.get(job) != ["succeeded"]])
     counts = {**log_index.counts, "lost attempts": len(log_index.lost), "effects": sum(effects.values())}
-    return Findings(dict(sorted(counts.items())), expect.broken)
+    return InvariantReport(dict(sorted(counts.items())), expect.broken)

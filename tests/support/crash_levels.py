@@ -142,7 +142,9 @@ class _Replay:
             yield "succeeded", result.job_id
 
 
-def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[dict[str, int], dict[str, list[str]]]:
+def check_level_invariants(
+    records: Iterable[Record], gates: Sequence[Entry]
+) -> tuple[dict[str, int], dict[str, list[str]]]:
     """Return the counts and all violated invariants. ``gates`` are the entries of the gate's final state."""
     log_index, expect = _LogIndex(records), ViolationCollector()
     terms = AutonomyTerms(AutonomyDocument.model_validate(AUTONOMY))
@@ -185,7 +187,7 @@ def level_findings(records: Iterable[Record], gates: Sequence[Entry]) -> tuple[d
 
 def _computed_change(change: LevelTransition) -> tuple[Any, ...]:
     before = change.before
-    return change.change, before.level, change.level, before.successes, before.errors, before.right, before.wrong
+    return change.change, before.level, change.level, before.successes, before.errors, before.correct, before.wrong
 
 
 def _recorded_change(event: LevelChanged) -> tuple[Any, ...]:

@@ -47,7 +47,7 @@ FAST: Final[Mapping[str, Any]] = {
 }
 TOPICS: Final = ("read", "read", "call", "read", "forbidden", "read", "call", "read", "read", "read")
 FORBIDDEN: Final = "forbidden"
-FATES: Final = ("release", "destroy", "release_redacted", "expire")
+REVIEW_CHOICES: Final = ("release", "destroy", "release_redacted", "expire")
 """The outcomes of held outputs, in rotation: a reviewer's choice, or expiry."""
 ROWS_MAX: Final = 3
 """The `max_affected_rows` budget of a call."""
@@ -117,7 +117,7 @@ DOCUMENTS: Final[Mapping[str, Any]] = {
 
 
 TRIGGER: Final = "crash.run.wanted"
-_GIVEN: Final = {name: f"trigger.{name}" for name in ("number", "amount", "returns", "fate")}
+_GIVEN: Final = {name: f"trigger.{name}" for name in ("number", "amount", "returns", "review_choice")}
 WORKFLOW: Final = {
     "name": "crash-run",
     "trigger": TRIGGER,
@@ -169,7 +169,7 @@ def get_review_choice(number: int, intents: int) -> str | None:
     """Return the reviewers' choice for a held output. Nothing expires in the second half of the load."""
     if get_output_kind(number) not in ("hold", "breach"):
         return None
-    turns = FATES if number * 2 < intents else FATES[:-1]
+    turns = REVIEW_CHOICES if number * 2 < intents else REVIEW_CHOICES[:-1]
     return turns[number // 40 % len(turns)]
 
 
@@ -224,7 +224,7 @@ def payload_of(number: int, intents: int) -> dict[str, Any]:
         "number": number,
         "amount": amount_of(number),
         "returns": get_output_kind(number),
-        "fate": get_review_choice(number, intents),
+        "review_choice": get_review_choice(number, intents),
     }
 
 
@@ -252,7 +252,7 @@ class Load:
         self._agents: deque[str] = deque(agent_names())
         self._keys: Keyring = NoKeyring()
         if settings.sealing != NONE:
-            self._keys = StoreKeyring(KeyStore(get_key_store_path(settings), make=True), creates=True)
+            self._keys = StoreKeyring(KeyStore(get_key_store_path(settings), make=True), may_create=True)
         self._signers = {name: load_agent_signer(settings, name) for name in self._agents}
         self._producers = {name: self._producer(name) for name in self._agents}
 

@@ -5,8 +5,8 @@
 
 - ``worker``: notes each run of a handler in a file, as a side effect that no transaction rolls back, returns
   what its payload says, and writes every seventh output twice, like a producer that retries;
-- ``reviewer``: decides held outputs by their `fate` field, and samples and promotions by a hash of their ids, as the
-  person named by its instance;
+- ``reviewer``: decides held outputs by their `review_choice` field, and samples and promotions by a hash of their ids,
+  as the person named by its instance;
 - ``patient``: the gate on the real engine, which sleeps inside each commit so that a kill hits it there;
 - ``deadly``: the real gate, which suspends the process named in `victim_file` just before it asks for a commit;
 - ``at_least_once``: the gate with outputs committed by themselves, before offsets and state;
@@ -80,7 +80,7 @@ def mark_of(number: int) -> str:
     return f"mark-{number}-"
 
 
-def resting_file(settings: Settings, instance: str) -> Path:
+def get_sleep_marker_path(settings: Settings, instance: str) -> Path:
     """Return the marker file that exists while the gate sleeps in its crash window."""
     return settings.run_dir / f"resting.{instance}"
 
@@ -183,7 +183,12 @@ def run_worker(settings: Settings, instance: str) -> int:
 def build_handler_output(call: Call) -> dict[str, Any]:
     """What the handler returns, as the payload says."""
     number, kind = call.payload["number"], call.payload["returns"]
-    output = {"number": number, "attempt": call.attempt, "mark": mark_of(number), "fate": call.payload["fate"]}
+    output = {
+        "number": number,
+        "attempt": call.attempt,
+        "mark": mark_of(number),
+        "review_choice": call.payload["review_choice"],
+    }
     if kind == "redact":
         return {**output, "ssn": SSN, "internal_notes": mark_of(number)}
     if kind == "hold":
@@ -218,7 +223,7 @@ def run_reviewer(settings: Settings, person: str) -> int:
                 held = [request for request in requests if request.kind == "output"]
                 # The two reviewers start from opposite ends, so they share the work and sometimes collide.
                 for request in held[:: 1 if person == PEOPLE[0] else -1]:
-                    decide(reviewer, request.request_id, json.loads(request.payload)["fate"])
+                    decide(reviewer, request.request_id, json.loads(request.payload)["review_choice"])
                 due = [request for request in requests if request.kind != "output" and verdicts.is_due(request)]
                 for request in due[:AT_ONCE_MAX]:
                     verdicts.write(request)
@@ -266,12 +271,12 @@ class Verdicts:
         self._written[request.request_id] = time.monotonic()
 
 
-def decide(reviewer: Reviewer, request_id: str, fate: str) -> None:
-    """Decide a held output as `fate` says. Do nothing if it is meant to expire."""
-    if fate == "destroy":
+def decide(reviewer: Reviewer, request_id: str, review_choice: str) -> None:
+    """Decide a held output as `review_choice` says. Do nothing if it is meant to expire."""
+    if review_choice == "destroy":
         reviewer.destroy(request_id, "it must not leave", ANSWER_SEC_MAX)
-    elif fate != "expire":
-        reviewer.release(request_id, redacted=fate == "release_redacted", timeout_sec=ANSWER_SEC_MAX)
+    elif review_choice != "expire":
+        reviewer.release(request_id, redacted=review_choice == "release_redacted", timeout_sec=ANSWER_SEC_MAX)
 
 
 def main() -> None:
@@ -288,7 +293,7 @@ def main() -> None:
     if options.kind == "deadly":
         make_patient(lambda: suspend(victim_file(settings.run_dir)))
     else:
-        VARIANTS[options.kind](CrashWindow(resting_file(settings, options.instance)))
+        VARIANTS[options.kind](CrashWindow(get_sleep_marker_path(settings, options.instance)))
     sys.exit(run_processor("gate", settings, options.instance))
 
 

@@ -1,6 +1,7 @@
 """Checks outputs after a crash: each is reviewed once, each hold ends once, and nothing leaks.
 
-`review_findings` reads the log without the steps' code; `state_findings` reads the applications' final state.
+`check_review_invariants` reads the log without the steps' code; `check_state_invariants` reads the applications'
+final state.
 """
 
 from __future__ import annotations
@@ -134,7 +135,7 @@ class _LogIndex:
             yield from ((event, event.choice) for _, event in found)
 
 
-def review_findings(
+def check_review_invariants(
     records: Iterable[Record], numbers: Mapping[str, int], intents: int, keys: Keyring | None = None
 ) -> tuple[dict[str, int], dict[str, list[str]]]:
     """Return the counts and all violated invariants.
@@ -290,20 +291,20 @@ def entries(settings: Settings, application: str) -> Iterator[Entry]:
             yield name[4 : 4 + size].decode(), name[4 + size :].decode(), value[1:]
 
 
-def state_findings(settings: Settings, gates: Sequence[Entry]) -> dict[str, list[str]]:
+def check_state_invariants(settings: Settings, gates: Sequence[Entry]) -> dict[str, list[str]]:
     """What the applications still count as open, though every job is closed. ``gates`` are the gate's entries."""
     expect = ViolationCollector()
     gate = [msgspec.msgpack.decode(value, type=GateState) for _, name, value in gates if name == STATE_ENTRY]
     samples = [(key, name) for key, name, _ in gates if name.startswith("audit/")]
     expect("a sample is still open", samples)
-    expect("no gate left a card", [] if gate else ["none"])
+    expect("no gate left a state", [] if gate else ["none"])
     expect("jobs are in flight", [state for state in gate if state.in_flight or state.open_requests])
     desk = [
         msgspec.msgpack.decode(value, type=DeskState)
         for _, name, value in entries(settings, "desk")
         if name == STATE_ENTRY
     ]
-    expect("no desk left a card", [] if desk else ["none"])
+    expect("no desk left a state", [] if desk else ["none"])
     expect("requests are open", [state for state in desk if state.open])
     outputs = list(entries(settings, "outputs"))
     cards = [msgspec.msgpack.decode(value, type=OutputsState) for _, name, value in outputs if name == STATE_ENTRY]

@@ -90,7 +90,7 @@ class RunsWorld:
     def _begin(self) -> None:
         for _ in range(min(OPEN_MAX - (self.begun - self.ended), self.runs - self.begun, 20)):
             asked = self.begun % ASKED_EVERY == 0
-            payload = {"number": self.begun, "amount": 1, "returns": "clean", "fate": None, "asked": asked}
+            payload = {"number": self.begun, "amount": 1, "returns": "clean", "review_choice": None, "asked": asked}
             self._client.begin(TRIGGER, payload, run_id=f"run-{self.begun}")
             self.begun += 1
 
@@ -125,7 +125,7 @@ class RunsWorld:
         return Counter(line for file in files for line in file.read_text().splitlines())
 
 
-class RunFindings(msgspec.Struct):
+class RunInvariantReport(msgspec.Struct):
     """What the log says of the runs. ``broken`` maps each violated invariant to an example."""
 
     outcomes: dict[str, int]
@@ -133,7 +133,7 @@ class RunFindings(msgspec.Struct):
     took_ms: list[int]
 
 
-def run_findings(records: Iterable[Record], runs: int, effects: Counter[str]) -> RunFindings:
+def check_run_invariants(records: Iterable[Record], runs: int, effects: Counter[str]) -> RunInvariantReport:
     """Check the log against the invariants of workflow runs, without the steps' code."""
     codec, started = Codec(get_registry("")), Counter[str]()
     broken: dict[str, str] = {}
@@ -171,4 +171,4 @@ def run_findings(records: Iterable[Record], runs: int, effects: Counter[str]) ->
         if denied and any(step in ("second", "third") for step, _ in words[run]):
             broken["a denied step's successor began"] = run
     outcomes = Counter[str](str(end.outcome) for ends in ended.values() for end in ends)
-    return RunFindings(dict(outcomes), broken, sorted(end.took_ms for ends in ended.values() for end in ends))
+    return RunInvariantReport(dict(outcomes), broken, sorted(end.took_ms for ends in ended.values() for end in ends))

@@ -24,7 +24,7 @@ import msgspec
 from crash_epochs import Epochs
 from crash_load import PEOPLE, Load
 from crash_mixed import WorkflowLoad
-from crash_process import effects_dir, resting_file
+from crash_process import effects_dir, get_sleep_marker_path
 
 from sluicegate.admin.prepare import PreparedTenant
 from sluicegate.infra.forks import ForkedProcess
@@ -82,7 +82,7 @@ class Process:
         self._environment = {**os.environ, **settings_to_env(settings)}
         self._ready_file = get_ready_path(settings.run_dir, name, instance)
         self.log = settings.run_dir / "logs" / f"{self.label}.log"
-        self.resting = resting_file(settings, instance)
+        self.resting = get_sleep_marker_path(settings, instance)
         self.process: ForkedProcess | None = None
         self.start_at = 0.0
         self.wanted = True

@@ -102,7 +102,7 @@ class DeskJournal:
     def handle(self, name: str, word: str, by: str, for_sec: int = 300, **overrides: Any) -> None:
         """Somebody does something with a request short of deciding it."""
         fields = {"until_ms": self.now_ms + for_sec * 1000, "queue": self.levels.open[name].queue, **overrides}
-        self.write(Handled, request_id=name, job_id="", handling_id="", word=word, by=by, **fields)
+        self.write(Handled, request_id=name, job_id="", handling_id="", action=word, by=by, **fields)
 
     def escalate(self, name: str, queue: str) -> None:
         """Escalate a request."""
@@ -122,7 +122,7 @@ class DeskJournal:
     def duty(self, word: str, who: str, for_sec: int = 900, by: str | None = "person/x", **overrides: Any) -> None:
         """Record a break, a return from a break, or a delegation."""
         until_ms = self.now_ms + for_sec * 1000
-        self.write(DutyChanged, duty_id="", word=word, person=who, until_ms=until_ms, by=by, **overrides)
+        self.write(DutyChanged, duty_id="", action=word, person=who, until_ms=until_ms, by=by, **overrides)
 
     def answer(self, event: Alarm | Handling, index: int, refused: str | None = None) -> None:
         """Write the desk's answer to an alarm or a move from oversight."""
@@ -134,7 +134,12 @@ class DeskJournal:
             names = ("code", "message", "queue", "measured_sec", "target_sec")
             self.write(Alarmed, index, **{name: getattr(event, name) for name in names})
         else:
-            fields = {"request_id": event.request_id, "handling_id": event.handling_id, "word": "move", "to": event.to}
+            fields = {
+                "request_id": event.request_id,
+                "handling_id": event.handling_id,
+                "action": "move",
+                "to": event.to,
+            }
             self.write(Handled, index, job_id="", by="oversight/oversight", queue=event.to, **fields)
 
     @property

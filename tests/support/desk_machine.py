@@ -65,7 +65,7 @@ class ReferenceModel:
             self.deadline[event.request_id] = event.expires_at_ms
         elif isinstance(event, Handled):
             self._handled(event)
-        elif isinstance(event, DutyChanged) and event.word == "rest" and event.by is None:
+        elif isinstance(event, DutyChanged) and event.action == "rest" and event.by is None:
             self.rests[event.person] = event.until_ms or 0
         elif isinstance(event, SecondReviewDrawn) and event.before_grant and event.drawn:
             self.second.add(event.request_id)
@@ -80,9 +80,9 @@ class ReferenceModel:
 
     def _handled(self, event: Handled) -> None:
         who = event.by.removeprefix("person/")
-        if event.word in ("claim", "hand_over"):
-            taker = who if event.word == "claim" else event.to or ""
-            if event.word == "hand_over":
+        if event.action in ("claim", "hand_over"):
+            taker = who if event.action == "claim" else event.to or ""
+            if event.action == "hand_over":
                 for name, held in self.holds.items():
                     if name != taker:
                         held.pop(event.request_id, None)
@@ -91,11 +91,11 @@ class ReferenceModel:
             live = [until for until in self.holds[taker].values() if until > event.at_ms]
             assert len(live) <= LIMIT, f"{taker} holds {len(live)}"
             assert renewed or self.rests.get(taker, 0) <= event.at_ms, f"{taker} rests and took something new"
-        elif event.word in ("release", "snooze"):
+        elif event.action in ("release", "snooze"):
             self.holds[event.to or who].pop(event.request_id, None)
-        elif event.word == "escalate":
+        elif event.action == "escalate":
             self.holds[who].pop(event.request_id, None)  # it is another queue's now
-        elif event.word == "extend":
+        elif event.action == "extend":
             self.deadline[event.request_id] = event.until_ms or 0
 
     def _accepted(self, event: VerdictAccepted) -> None:
@@ -183,7 +183,7 @@ class DeskMachine(RuleBasedStateMachine):
     def ask(self, queue: str, tier: Any, silence: Any, ways: Any, owner: Any, due_sec: int) -> None:
         """Open a request."""
         number = f"r{len(self.ids)}"
-        self.desk.ask(
+        self.desk.open_request(
             number,
             queue=queue,
             tier=tier,

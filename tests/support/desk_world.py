@@ -88,7 +88,7 @@ class Desk(World):
         super().__init__(files)
         self.asked: dict[str, ApprovalRequest] = {}
 
-    def ask(self, request_id: str = "r1", **fields: Any) -> ApprovalRequest:
+    def open_request(self, request_id: str = "r1", **fields: Any) -> ApprovalRequest:
         """A request that the gate would write now; due in an hour."""
         known: dict[str, Any] = {
             "kind": "intent",
@@ -142,13 +142,13 @@ class Desk(World):
             "reason": "because",
             **changes,
         }
-        verdict = Verdict(verdict_id=self.number("verdict"), request_id=request_id, desk="desk", verdict=word, **fields)
+        verdict = Verdict(verdict_id=self.new_id("verdict"), request_id=request_id, desk="desk", verdict=word, **fields)
         return self._answer(self.signer(person), verdict)
 
     def send_handling(self, word: HandlingAction, request_id: str, person: str, **fields: Any) -> str | None:
         """Send a person's handling action. Return its refusal code, or None if it is accepted."""
         handling = Handling(
-            handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
+            handling_id=self.new_id("handling"), request_id=request_id, desk="desk", action=word, **fields
         )
         return self._answer(self.signer(person), handling)
 
@@ -157,23 +157,23 @@ class Desk(World):
     ) -> str | None:
         """Handling by oversight or a monitor."""
         handling = Handling(
-            handling_id=self.number("handling"), request_id=request_id, desk="desk", word=word, **fields
+            handling_id=self.new_id("handling"), request_id=request_id, desk="desk", action=word, **fields
         )
         return self._answer(signer, handling)
 
     def duty(self, word: DutyAction, person: str, by: str | None = None, **fields: Any) -> str | None:
         """Send a change of a person's duty."""
-        event = Duty(duty_id=self.number("duty"), desk="desk", word=word, person=person, **fields)
+        event = Duty(duty_id=self.new_id("duty"), desk="desk", action=word, person=person, **fields)
         return self._answer(self.signer(by or person), event)
 
     def view(self, request_id: str, person: str) -> str | None:
         """Send a person's request to see masked content."""
-        event = Viewed(view_id=self.number("view"), request_id=request_id, desk="desk", approver_id=person)
+        event = Viewed(view_id=self.new_id("view"), request_id=request_id, desk="desk", approver_id=person)
         return self._answer(self.signer(person), event)
 
     def alarm(self, signer: Ed25519Signer = OVERSIGHT, **fields: Any) -> str | None:
         """Send an alarm from oversight."""
-        event = Alarm(alarm_id=self.number("alarm"), desk="desk", code="median_wait", message="waits grow", **fields)
+        event = Alarm(alarm_id=self.new_id("alarm"), desk="desk", code="median_wait", message="waits grow", **fields)
         return self._answer(signer, event)
 
     def _answer(self, signer: Ed25519Signer, event: Event) -> str | None:
@@ -183,7 +183,7 @@ class Desk(World):
         refused = self.events("approval.events", Refused)[before:]
         return refused[0].code if refused else None
 
-    def ended(self, request_id: str = "r1") -> Resolution | None:
+    def resolution(self, request_id: str = "r1") -> Resolution | None:
         """How a request ended; None while it is open."""
         resolutions = [
             event for event in self.events("approval.resolutions", Resolution) if event.request_id == request_id
@@ -193,5 +193,5 @@ class Desk(World):
 
     def outcome(self, request_id: str = "r1") -> str | None:
         """Return the request's outcome, or None while it is open."""
-        resolution = self.ended(request_id)
+        resolution = self.resolution(request_id)
         return None if resolution is None else resolution.outcome

@@ -80,7 +80,7 @@ def make_erasure_world(folder: Path, **action: Any) -> ErasureWorld:
 
     class Sealing(ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)
-        keys = StoreKeyring(store, creates=True)
+        keys = StoreKeyring(store, may_create=True)
 
     actions = yaml.safe_dump({"actions": [{**ACTIONS["actions"][0], **action}]})
     return Sealing(policy_files(**{**FILES, "actions.yaml": actions}), sealing=AES_256_GCM)
@@ -90,31 +90,31 @@ def pay(world: ErasureWorld, job_id: str = "j1", **payload: Any) -> None:
     world.submit(job_id, "job.pay.out", json.dumps({"amount": 100, "to": "c-1", "final": False, **payload}).encode())
 
 
-def held(world: ErasureWorld) -> None:
+def make_held_job(world: ErasureWorld) -> None:
     world.command("pause", "agent:deployer")
     pay(world)
     assert world.last("job.decisions", Held).job_id == "j1"
 
 
-def asked(world: ErasureWorld) -> None:
+def make_waiting_job(world: ErasureWorld) -> None:
     pay(world)
     assert world.request("j1").kind == "intent"
 
 
-def granted(world: ErasureWorld) -> None:
+def make_granted_job(world: ErasureWorld) -> None:
     pay(world)
     world.decide("j1", "approve")
     assert world.grants("j1")
 
 
-def quarantined(world: ErasureWorld) -> None:
-    granted(world)
+def make_quarantined_job(world: ErasureWorld) -> None:
+    make_granted_job(world)
     finish(world, {"token": TOKEN, "ssn": SSN})
     assert world.last("job.results", Quarantined).job_id == "j1"
 
 
-def done(world: ErasureWorld) -> None:
-    granted(world)
+def make_finished_job(world: ErasureWorld) -> None:
+    make_granted_job(world)
     finish(world, {"ssn": SSN, "ok": True})
     assert world.last("job.results", Result).output_safety_decision == "REDACT"
 
@@ -126,14 +126,14 @@ def finish(world: ErasureWorld, value: Any, job_id: str = "j1") -> None:
 
 
 def breached(world: ErasureWorld) -> None:
-    granted(world)
+    make_granted_job(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
     world.finish(grant, b'{"ok":true}', breached=["network_allowlist"])
     assert world.last("job.results", Quarantined).rule == "breach"
 
 
-PHASES = (held, asked, granted, quarantined, done)
+PHASES = (make_held_job, make_waiting_job, make_granted_job, make_quarantined_job, make_finished_job)
 
 
 def incidents(world: ErasureWorld) -> list[Any]:
@@ -145,7 +145,7 @@ def incidents(world: ErasureWorld) -> list[Any]:
     ]
 
 
-def changed(world: ErasureWorld, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
+def verify_with_changed_event(world: ErasureWorld, cls: type[Any], change: Callable[[Any], Any]) -> VerifyReport:
     """Run `verify` on the log with the last event of a class altered by `change`."""
     records: list[Record] = []
     for record in world.records():
@@ -155,4 +155,4 @@ def changed(world: ErasureWorld, cls: type[Any], change: Callable[[Any], Any]) -
     last = records[-1]
     altered = msgspec.structs.replace(last, value=CODEC.encode(change(CODEC.decode(last.value))))
     assert altered.value != last.value
-    return world.verified([altered if record is last else record for record in world.records()])
+    return world.verify([altered if record is last else record for record in world.records()])

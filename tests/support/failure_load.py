@@ -117,7 +117,7 @@ class Load:
 
 def _follow(agent: Agent, job: Job) -> None:
     try:
-        payload = {"report": job.job_id, "number": 0, "returns": "clean", "fate": ""}
+        payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
         pending = agent.submit("job.report.read", payload, job_id=job.job_id, confidence=0.9)
         pending.decision(JOB_SEC_MAX)
         job.decision_sec = time.monotonic() - job.began

@@ -168,7 +168,7 @@ class Flood:
         """Each intent's answer."""
         return [event for event in self.events if isinstance(event, Answer)]
 
-    def verified(self) -> list[Any]:
+    def verify(self) -> list[Any]:
         """The faults that our own verification finds."""
         log = read_log(self.settings)
         copy = self.settings.run_dir / f"{self.settings.tenant}.jsonl"

@@ -131,7 +131,7 @@ def revoke_a_connected_agent(own: Settings) -> None:
     """Neither Kafka nor the key service serves it any longer, on connections that were open. Prints how soon."""
     publisher, ring = (
         Publisher(own, "agent.deployer"),
-        create_keyring(own, load_agent_signer(own, "deployer"), creates=True),
+        create_keyring(own, load_agent_signer(own, "deployer"), may_create=True),
     )
 
     def ask() -> object:

@@ -56,7 +56,7 @@ def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) ->
     word: Any = "deny" if changes.get("outcome") == "denied" else "approve"
     verdicts = [
         VerdictRef(
-            verdict_id=world.number("verdict"),
+            verdict_id=world.new_id("verdict"),
             approver_id=item,
             verdict=word,
             decision_ts_ms=world.log.clock_ms,
@@ -89,4 +89,4 @@ def resolve(world: World, request: ApprovalRequest, *by: str, **changes: Any) ->
 
 def faults(world: World) -> list[str]:
     """Return the faults that `verify` finds, except those of resolutions that a test wrote in place of the desk."""
-    return [str(fault) for fault in world.verified().faults if fault.topic != "approval.resolutions"]
+    return [str(fault) for fault in world.verify().faults if fault.topic != "approval.resolutions"]

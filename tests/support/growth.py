@@ -12,7 +12,7 @@ RATIO_MAX: Final = 10.0
 TRIES: Final = 5
 
 
-def grows_with_its_input(work: Callable[[int], object], size: int) -> bool:
+def scales_linearly(work: Callable[[int], object], size: int) -> bool:
     """Return whether ``work(size)`` scales linearly. Noise only adds time, so one good try is enough."""
     return any(_cost(work, TIMES * size) < RATIO_MAX * _cost(work, size) for _ in range(TRIES))
 

@@ -15,7 +15,7 @@ import handler_network
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.grants.attempts import Breach, Finished, finished
+from sluicegate.clients.grants.attempts import Breach, Finished, build_finished
 from sluicegate.clients.handler.call import Call, CallMessage
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.process import HandlerProcess
@@ -55,7 +55,7 @@ class HandlerRun:
 
         self.done, self.breaches, self.took_sec, self.notes = done, breaches, took_sec, notes
         self.value = json.loads(done.content)
-        self.word = done.outcome
+        self.outcome = done.outcome
 
     @property
     def cut_short(self) -> bool:
@@ -78,13 +78,13 @@ class World:
         self.zygote = Zygote(handlers, build_environment(os.environ, given_environment), namespaces=namespaces)
 
     def process(
-        self, name: str, payload: Any = None, *, terms: EnforcedLimits | None = None, **overrides: Any
+        self, name: str, payload: Any = None, *, limits: EnforcedLimits | None = None, **overrides: Any
     ) -> HandlerProcess:
         return HandlerProcess(
             self.zygote,
             NAMES.index(name),
             make_call_message(payload),
-            terms or EnforcedLimits(),
+            limits or EnforcedLimits(),
             hidden=[record_hidden_path(self.run_dir)],
             **overrides,
         )
@@ -94,7 +94,7 @@ class World:
         name: str,
         payload: Any = None,
         *,
-        terms: EnforcedLimits | None = None,
+        limits: EnforcedLimits | None = None,
         during: Callable[[HandlerProcess], None] | None = None,
         **overrides: Any,
     ) -> HandlerRun:
@@ -107,20 +107,20 @@ class World:
             if during is not None:
                 during(handler_process[0])
 
-        process = self.process(name, payload, terms=terms, on_note=note, **overrides)
+        process = self.process(name, payload, limits=limits, on_note=note, **overrides)
         handler_process.append(process)
         began = time.monotonic()
         process.start()
         ending = process.wait()
         took_sec = time.monotonic() - began
-        done = finished(grant(), ending, terms or EnforcedLimits(), asked=during is not None)
+        done = build_finished(grant(), ending, limits or EnforcedLimits(), asked=during is not None)
         breaches = list(done.breaches)
         while not process.breaches.empty():
             breaches.append(process.breaches.get())
         return HandlerRun(done, breaches, took_sec, notes)
 
 
-def grows_no_more(file: Path) -> bool:
+def has_stopped_growing(file: Path) -> bool:
     """Return whether a file that was appended to every 5 ms has stopped growing."""
     before = file.stat().st_size
     until = time.monotonic() + 0.2

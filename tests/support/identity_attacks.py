@@ -457,7 +457,7 @@ def attack_remaining_topics(world: World) -> None:
         world.attack("admin", topic, "forged", "no event may stand here", world.plain("nobody", letter), VERIFY)
 
 
-def copies_of_the_last_word(world: World) -> None:
+def replay_last_journal_records(world: World) -> None:
     """Replay the last journal records of idle keys. Only for those is it certain that no record follows."""
     record = [record for record, event in world.log if record.topic == "job.decisions" and record.key == b"cleaner"][-1]
     world.attack("admin", "job.decisions", "replayed", "the same bytes", copied(record), VERIFY)

@@ -31,7 +31,7 @@ def attack_workflow_topics(world: World) -> None:
     record = world.signed(deployer, topic, key, event)
     matrix.attack("forged", "of what no workflow begins with", record, "unknown_trigger")
     matrix.attack("replayed", "the same bytes", record, "unknown_trigger")
-    stop = RunCommand(run_id="run-21", command_id="stop", word="cancel")
+    stop = RunCommand(run_id="run-21", command_id="stop", action="cancel")
     matrix.attack("forged", "an agent's command", world.signed(deployer, topic, "run-21", stop), "wrong_signer")
     world.attack(login, topic, "garbage", "no event", ("run-22", GARBAGE, ()), *dead_lettered("workflows"))
     _on_replies(world)

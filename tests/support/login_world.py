@@ -85,7 +85,7 @@ class LoginWorld(Desk):
     def log_in(self, subject: str, *groups: str, by: Ed25519Signer | None = None, **overrides: Any) -> str | None:
         """Report an OIDC login as the web UI does. Return the refusal code, or None."""
         self.log.advance(1)
-        login_id, names = self.number("login"), Names(overrides.pop("name", ""), tuple(overrides.pop("aliases", ())))
+        login_id, names = self.new_id("login"), Names(overrides.pop("name", ""), tuple(overrides.pop("aliases", ())))
         sealed = seal_names(derive_names_key(self.master), names, login_id)
         fields: dict[str, Any] = {"issuer": ISSUER, "checked_at_ms": self.log.clock_ms, "names": sealed, **overrides}
         return self.report(LoginChecked(login_id=login_id, subject=subject, groups=list(groups), **fields), by)

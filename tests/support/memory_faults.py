@@ -60,7 +60,7 @@ class Faults:
         self._random = random.Random(seed)
         self._shuffled = shuffled
         self.effects = 0
-        self.struck: list[tuple[int, Fault]] = []
+        self.injected: list[tuple[int, Fault]] = []
 
     def strike(self, *possible: Fault) -> Fault | None:
         """Count one effect; returns its fault, if any."""
@@ -69,7 +69,7 @@ class Faults:
         if found not in possible:
             found = next((f for f in possible if f in self._rates and self._random.random() < self._rates[f]), None)
         if found is not None:
-            self.struck.append((effect, found))
+            self.injected.append((effect, found))
         return found
 
     def amount(self, most: int) -> int:

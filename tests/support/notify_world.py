@@ -26,7 +26,7 @@ HIDDEN: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u200b-\u200f\u202a-\u20
 _MARKS: Final = re.compile(r"<!date\^\d+\^[^|<>]+\|[^<>]+>")
 """The only thing in angle brackets that notify has reason to write."""
 
-Fate = str
+Behaviour = str
 """`ok`, `hang` (not accepted, no answer until the test ends), `late` (accepted, no answer either), `close`
 (accepted, then disconnected), or a Slack error code."""
 
@@ -82,24 +82,24 @@ class FakeSlack:
         self.posted: list[dict[str, Any]] = []
         self.updated: list[dict[str, Any]] = []
         self.faults: list[str] = []
-        self.fates: list[Fate] = []
+        self.behaviours: list[Behaviour] = []
         self.asked = 0
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
-        self.outside = FakeHttpServer(self._answer)
+        self.server = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any] | None:
         with self._lock:
             self.asked += 1
-            fate = self.fates.pop(0) if self.fates else "ok"
+            behaviour = self.behaviours.pop(0) if self.behaviours else "ok"
             self._changed.notify_all()
-        if fate == "hang":
-            self.outside.released.wait()
+        if behaviour == "hang":
+            self.server.released.wait()
             return None
-        if fate == "ratelimited":
-            return 429, {"Retry-After": "0"}, {"ok": False, "error": fate}
-        if fate not in ("ok", "late", "close"):
-            return 200, {}, {"ok": False, "error": fate}
+        if behaviour == "ratelimited":
+            return 429, {"Retry-After": "0"}, {"ok": False, "error": behaviour}
+        if behaviour not in ("ok", "late", "close"):
+            return 200, {}, {"ok": False, "error": behaviour}
         if headers.get("authorization") != f"Bearer {TOKEN}":
             return 200, {}, {"ok": False, "error": "invalid_auth"}
         message = json.loads(body)
@@ -110,9 +110,9 @@ class FakeSlack:
                 return 200, {}, {"ok": False, "error": "invalid_blocks"}
             reply = self._take(path, message)
             self._changed.notify_all()
-        if fate == "late":
-            self.outside.released.wait()
-        return (200, {}, reply) if fate == "ok" else None
+        if behaviour == "late":
+            self.server.released.wait()
+        return (200, {}, reply) if behaviour == "ok" else None
 
     def _take(self, path: str, message: dict[str, Any]) -> dict[str, Any]:
         if path == "/chat.postMessage":
@@ -195,7 +195,7 @@ class FakeReceiver:
         self.taken: list[tuple[str, dict[str, Any]]] = []
         self.statuses: list[int] = []
         self._changed = threading.Condition()
-        self.outside = FakeHttpServer(self._answer)
+        self.server = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any]:
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
@@ -285,7 +285,7 @@ class World:
     def document(self, **channels: Any) -> dict[str, Any]:
         """A document with these channels."""
         token, signing = self.secret("token", TOKEN), self.secret("signing", SIGNING_SECRET)
-        urls = {"url": self.slack.outside.url, "answers_url": self.slack.outside.url}
+        urls = {"url": self.slack.server.url, "answers_url": self.slack.server.url}
         server = {"host": "127.0.0.1", "port": self.mail.port, "security": "none", "sender": "gate@example.com"}
         return {
             "slack": {"token": token, "signing_secret": signing, **urls},
@@ -302,8 +302,8 @@ class World:
 
     def close(self) -> None:
         """End all."""
-        self.slack.outside.close()
-        self.receiver.outside.close()
+        self.slack.server.close()
+        self.receiver.server.close()
         self.mail.close()
 
 

@@ -71,7 +71,7 @@ class PublishingTenant(World):
         super().__init__(self.files)
         self.log.advance(max(0, now_ms() - self.log.clock_ms))
         self.before_sending: Callable[[], None] = lambda: None
-        page.world.policy, page.world.publishing = self.active, InMemoryPublisher(self, self.settings)
+        page.app_state.policy, page.app_state.publishing = self.active, InMemoryPublisher(self, self.settings)
 
     def active(self) -> ActivePolicy:
         snapshot = self.state().active

@@ -23,7 +23,7 @@ class Server:
         self._socket.bind((host, 0))
         self._socket.listen()
         self.host, self.port = host, self._socket.getsockname()[1]
-        self.heard: list[bytearray] = []
+        self.received: list[bytearray] = []
         self._answer, self._echo = answer, echo
         threading.Thread(target=self._serve, daemon=True).start()
 
@@ -35,7 +35,7 @@ class Server:
                 return
             found.settimeout(SOCKET_SEC_MAX)
             reply = bytearray()
-            self.heard.append(reply)
+            self.received.append(reply)
             threading.Thread(target=self._converse, args=(found, reply), daemon=True).start()
 
     def _converse(self, found: socket.socket, heard: bytearray) -> None:
@@ -60,10 +60,10 @@ class World:
 
     def __init__(self, allow: Sequence[str], names: dict[str, Any], *, private: bool = True, **overrides: Any) -> None:
         """``private``: it serves a socket that only the attempt can reach, as with a network namespace."""
-        self.told: list[str] = []
+        self.refusals: list[str] = []
         self.looked_up: list[str] = []
         self._names = names
-        self.proxy = ForwardProxy(allow, self.told.append, resolve=self._addresses, **overrides)
+        self.proxy = ForwardProxy(allow, self.refusals.append, resolve=self._addresses, **overrides)
         listener = socket.create_server(("127.0.0.1", 0)) if private else None
         self._port = None if listener is None else listener.getsockname()[1]
         self.proxy.start(listener)

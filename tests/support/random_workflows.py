@@ -137,7 +137,7 @@ class Journal:
     definition: Definition
     payload: dict[str, Any]
     effects: list[Effect] = field(default_factory=list)
-    met: list[Stimulus] = field(default_factory=list)
+    applied: list[Stimulus] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.results: set[str] = set()
@@ -149,14 +149,14 @@ class Journal:
             raise ValueAbsentError(name)
         return {"x": 1}
 
-    def meet(self, stimulus: Stimulus) -> tuple[bool, list[Effect]]:
+    def apply(self, stimulus: Stimulus) -> tuple[bool, list[Effect]]:
         """Apply a stimulus.
 
         Return whether the run accepted it, and the effects. The run is serialized after each stimulus, as in the
         engine.
         """
         word, given = stimulus
-        self.met.append(stimulus)
+        self.applied.append(stimulus)
         if word == "completed":
             self.results.add(given[0])
         course = RunStateMachine(self.definition, self.run, self.values.build_names)
@@ -183,7 +183,7 @@ class World:
         self.refused: set[tuple[str, int]] = set()
         self.troubled = False
         """Whether the run has received any stimulus other than a success."""
-        self.meet("begin")
+        self.apply("begin")
 
     @property
     def run(self) -> Run:
@@ -200,9 +200,9 @@ class World:
         return found + [self._move("fired", *timer) for timer in self.timers]
 
     def _move(self, word: str, *given: Any) -> Callable[[], None]:
-        return lambda: self.meet(word, *given)
+        return lambda: self.apply(word, *given)
 
-    def meet(self, word: str, *given: Any) -> None:
+    def apply(self, word: str, *given: Any) -> None:
         """Apply a stimulus and check the invariants."""
         self.troubled = self.troubled or self._troubles(word, *given)
         if word in ("completed", "failed", "postponed"):
@@ -216,7 +216,7 @@ class World:
         if word == "failed" and given[2] in ("denied", "expired"):
             self.refused.add((given[0], given[1]))
         ended, before = self.run.pending_outcome or self.run.outcome, self._awaited()
-        taken, effects = self.journal.meet((word, given))
+        taken, effects = self.journal.apply((word, given))
         if not taken:
             assert effects == [], f"{word} {given} was not awaited and does something"
             assert self._awaited() == before, f"{word} {given} was not awaited and changes something"
@@ -231,7 +231,7 @@ class World:
 
     def _troubles(self, word: str, *given: Any) -> bool:
         if word == "failed":
-            return self.intents[given[0], given[1]] not in ("withdrawn", "leaving")
+            return self.intents[given[0], given[1]] not in ("withdrawn", "withdrawing")
         return word == "cancel" or (word == "resolved" and given[2] != "done") or "timeout" in given
 
     def _account(self, effect: Effect, ended: str | None) -> None:
@@ -251,7 +251,7 @@ class World:
         elif isinstance(effect, Withdraw):
             if (effect.step, effect.attempt) in self.intents:
                 phase = self.intents[effect.step, effect.attempt]
-                self.intents[effect.step, effect.attempt] = "leaving" if phase == "granted" else "withdrawn"
+                self.intents[effect.step, effect.attempt] = "withdrawing" if phase == "granted" else "withdrawn"
         elif isinstance(effect, StartTimer):
             self.timers[effect.step, effect.attempt, effect.kind] = effect.delay_sec
         elif isinstance(effect, EndRun):
@@ -325,6 +325,6 @@ _ENDS: Final[dict[str, tuple[tuple[Any, ...], ...]]] = {
     "asked": (("granted",), ("failed", "denied", "no"), ("failed", "expired", "late"), ("postponed", "full"), *_FAILS),
     "granted": (("completed",), *_FAILS),
     "withdrawn": (("failed", "withdrawn", "back"),),
-    "leaving": (("failed", "withdrawn", "back"), ("completed",)),
+    "withdrawing": (("failed", "withdrawn", "back"), ("completed",)),
 }
 """The possible next stimuli of an intent, by phase. One that was granted may be done before its withdrawal arrives."""

@@ -16,8 +16,8 @@ from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 def advance(web_ui: WebUi, by_ms: int = 0) -> None:
     """Move the web UI's clock, and stop it there."""
-    at_ms = web_ui.world.clock() + by_ms
-    web_ui.world.clock = lambda: at_ms
+    at_ms = web_ui.app_state.clock() + by_ms
+    web_ui.app_state.clock = lambda: at_ms
 
 
 def verdicts(web_ui: WebUi) -> list[tuple[Any, ...]]:

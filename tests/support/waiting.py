@@ -12,10 +12,10 @@ POLL_INTERVAL_SEC: Final = 0.05
 WAIT_SEC: Final = 60.0
 
 
-def until(found: Callable[[], T], reply: Callable[[], object] = str, wait_sec: float = WAIT_SEC) -> T:
-    """Return the first truthy result of ``found``. After ``wait_sec``, fail with the message from ``reply``."""
+def until(condition: Callable[[], T], describe_failure: Callable[[], object] = str, wait_sec: float = WAIT_SEC) -> T:
+    """Return the first truthy result of ``condition``. After ``wait_sec``, fail with ``describe_failure()``."""
     deadline = time.monotonic() + wait_sec
-    while not (answer := found()):
-        assert time.monotonic() < deadline, reply()
+    while not (answer := condition()):
+        assert time.monotonic() < deadline, describe_failure()
         threading.Event().wait(POLL_INTERVAL_SEC)
     return answer

@@ -148,7 +148,7 @@ class FoldedDesk:
                 request_id=request_id,
                 job_id="",
                 handling_id=f"h{next(NUMBERS)}",
-                word="claim",
+                action="claim",
                 by=f"person/{person}",
                 until_ms=now_ms + 300_000,
                 queue="ops-approvers",
@@ -169,7 +169,7 @@ class FoldedDesk:
             verdict_accepted, Resolved(**journal(now_ms), **ids, agent_id=request.agent_id, outcome=outcome, by=person)
         )
 
-    def look_again(self, request_id: str, second_id: str, person: str, reason: str) -> None:
+    def open_second_review(self, request_id: str, second_id: str, person: str, reason: str) -> None:
         """Record an approval, and open a second review of it."""
         self.decide(request_id, person, reason=reason)
         request = self.find(request_id)
@@ -249,7 +249,9 @@ class FakeReviewer:
     def keys(self, request_id: str) -> NoKeyring:
         return NoKeyring()
 
-    def look(self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False) -> None:
+    def record_access(
+        self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False
+    ) -> None:
         if not once:
             self._page.looks.put((self._person, request_id, shown_ms))
 
@@ -319,19 +321,19 @@ class WebUi:
         """The index's clock. It stands still, so the index is up to date until a test moves it."""
         self.index = Index(run_dir / "index", PROJECTIONS, lambda: self.index_ms)
         self.index.mark_alive(self.index_ms)
-        self.desk, self.auditor, self.switches = FoldedDesk(self.index), FakeAuditor(), FakeControlClient()
+        self.desk, self.auditor, self.control_client = FoldedDesk(self.index), FakeAuditor(), FakeControlClient()
         self.done: list[tuple[Any, ...]] = []
         self.looks: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
         self.policy = POLICY
         self.run_dir = run_dir
         sessions = Sessions(b"k" * KEY_BYTES, run_dir / "logouts")
-        self.world = AppState(
+        self.app_state = AppState(
             desk=self.desk,
             reviewer_for=lambda person: cast(Any, FakeReviewer(person, self)),
             policy=lambda: self.policy,
             publishing=keyless_publishing(run_dir, lambda: self.policy),
-            control=self.switches,
+            control=self.control_client,
             auditor=cast(Any, self.auditor),
             index=self.index,
             titles=TitleIndex(self.index, KeyringTitleReader(NoKeyring()), lambda: self.index_ms),
@@ -340,9 +342,9 @@ class WebUi:
             devices=Devices(run_dir / "devices", sessions),
             outbox=Outbox(run_dir / "outbox"),
         )
-        self.changes = ChangeFeed(self.world)
-        self.sender = OutboxSender(self.world)
-        self.app = make_app(self.world, self.changes)
+        self.changes = ChangeFeed(self.app_state)
+        self.sender = OutboxSender(self.app_state)
+        self.app = make_app(self.app_state, self.changes)
 
     def browser(self, person: str = "") -> TestClient:
         """Return a new test client, logged in as `person` if one is given."""

@@ -16,7 +16,7 @@ def journal(steps: str, **overrides: Any) -> Journal:
     definition = definition_of({"name": "outer", "trigger": "begun", **overrides, "steps": yaml.safe_load(steps)})
     assert definition is not None
     journal = Journal(definition, {"x": 1})
-    journal.meet(("begin", ()))
+    journal.apply(("begin", ()))
     return journal
 
 
@@ -28,5 +28,5 @@ def summarize_simulation(steps: str, script: str) -> tuple[str, list[str]]:
 
 def list_submitted_actions(run: Journal, *stimuli: tuple[str, tuple[Any, ...]]) -> list[str]:
     """The actions that are submitted upon these, in their order."""
-    effects = [effect for stimulus in stimuli for effect in run.meet(stimulus)[1]]
+    effects = [effect for stimulus in stimuli for effect in run.apply(stimulus)[1]]
     return [effect.step for effect in effects if isinstance(effect, SubmitAction)]

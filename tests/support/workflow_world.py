@@ -40,7 +40,7 @@ class WorkflowWorld(World):
         self.run()
 
     def send_run_command(self, run_id: str, word: Any, **overrides: Any) -> None:
-        event = RunCommand(run_id=run_id, command_id=self.number("steer"), word=word, **overrides)
+        event = RunCommand(run_id=run_id, command_id=self.new_id("steer"), action=word, **overrides)
         self.signed(OPERATOR, "workflow.triggers", run_id, event)
         self.run()
 
@@ -66,6 +66,6 @@ def erasing_flow(folder: Path) -> Any:
 
     class Sealing(WorkflowWorld, ErasureWorld):
         store = KeyStore(folder / "keystore.db", make=True)
-        keys = StoreKeyring(store, creates=True)
+        keys = StoreKeyring(store, may_create=True)
 
     return Sealing(sealing=AES_256_GCM)

@@ -151,7 +151,7 @@ class World(Tenant):
     def verdict(self, job_id: str, word: Any, person: str = "ken", **changes: Any) -> Verdict:
         request = self.request(job_id)
         verdict = Verdict(
-            verdict_id=self.number("verdict"),
+            verdict_id=self.new_id("verdict"),
             request_id=request.request_id,
             desk=request.desk,
             verdict=word,
@@ -238,7 +238,7 @@ class World(Tenant):
         topics += [f"timer.fired.{owner}" for owner in TIMER_OWNERS]
         return [record for topic in dict.fromkeys(topics) for record in self.log.records(topic)]
 
-    def verified(self, records: list[Record] | None = None) -> VerifyReport:
+    def verify(self, records: list[Record] | None = None) -> VerifyReport:
         services = {**SERVICES, GATE.key_id: Ed25519Verifier(GATE.public())}
         verifier = Verifier(
             CODEC,

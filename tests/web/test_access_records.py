@@ -41,7 +41,7 @@ class DeskChannels(FoldedDesk):
         self.world, self.page = Desk(contract_with(CONTRACT, sampled_second_review_rate=0)), WebUi(folder)
         self.world.log.advance(max(0, time.time_ns() // 1_000_000 - self.world.log.clock_ms))
         self.is_away, self._events_read = False, 0
-        self.page.world.desk, self.page.world.reviewer_for = self, cache(lambda _: self.reviewer())
+        self.page.app_state.desk, self.page.app_state.reviewer_for = self, cache(lambda _: self.reviewer())
         self.browser = self.page.browser("ken")
 
     def reviewer(self, person: str = "ann") -> Reviewer:
@@ -49,7 +49,7 @@ class DeskChannels(FoldedDesk):
 
     def open(self, request_id: str, **payload: Any) -> None:
         sealed = seal(json.dumps({"text": f"payload-of-{request_id}", **payload}).encode(), bytes(16))
-        self.apply(msgspec.structs.replace(self.world.ask(request_id), payload=sealed))
+        self.apply(msgspec.structs.replace(self.world.open_request(request_id), payload=sealed))
         self.refresh()
 
     def refresh(self) -> None:
@@ -81,7 +81,7 @@ class DeskChannels(FoldedDesk):
     def looks(self, request_id: str = "r1") -> list[bool]:
         """Return the `whole` flag of each look at a request."""
         events = self.world.events("approval.events", Handled)
-        return [event.whole for event in events if (event.word, event.request_id) == ("look", request_id)]
+        return [event.whole for event in events if (event.action, event.request_id) == ("look", request_id)]
 
     def shown_whole(self) -> bool | None:
         """Return `shown_whole` of the last verdict, and check that the journal agrees."""
@@ -200,8 +200,8 @@ def test_a_program_that_showed_a_summary_says_so(desk_channels: DeskChannels) ->
 def test_the_desk_ignores_shown_whole_without_a_whole_look() -> None:
     """A contract that requires `shown_whole` refuses such an approval, and never a denial."""
     desk = Desk(contract_with(CONTRACT, required_fields=["shown_whole"]))
-    desk.ask("r1")
-    desk.ask("r2")
+    desk.open_request("r1")
+    desk.open_request("r2")
     desk.send_handling("look", "r1", "ann")
     desk.send_handling("look", "r2", "ann", whole=True)
     assert desk.send_verdict("r1", "approve", "ann", shown_whole=True) == "incomplete"

@@ -42,10 +42,10 @@ def test_the_index_keeps_jobs_as_long_as_the_setting_says(tenant: TenantFactory)
 def test_each_job_is_there_once_after_a_restart_and_after_the_file_is_lost(tenant: TenantFactory) -> None:
     """The index says that it has caught up only when it has everything."""
     settings, reader = tenant(services=("web",)), KeyringTitleReader(NoKeyring())
-    write_events(settings, CODEC, History().job("a", fate="approved"))
+    write_events(settings, CODEC, History().job("a", scenario="approved"))
     with open_live_index(settings, reader) as (index, _):
         assert until(lambda: jobs(index)) == ["a person"]
-    write_events(settings, CODEC, History().job("b", fate="timeout"))
+    write_events(settings, CODEC, History().job("b", scenario="timeout"))
     with open_live_index(settings, reader) as (index, _):
         assert until(lambda: jobs(index)) == ["a person", "b timeout"]
         index.path.unlink()

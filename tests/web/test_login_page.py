@@ -40,10 +40,12 @@ class OidcWorld(WebUi):
         active = company.state().active
         assert active is not None
         policy = ActivePolicy(active.documents)
-        self.world.policy = lambda: policy.with_logins(company.terms(), policy.compiled.get_web_entry(MEMBER, "page"))
-        self.world.clock = lambda: company.log.clock_ms
+        self.app_state.policy = lambda: policy.with_logins(
+            company.terms(), policy.compiled.get_web_entry(MEMBER, "page")
+        )
+        self.app_state.clock = lambda: company.log.clock_ms
         provider = OidcClient(httpx2.Client(transport=httpx2.MockTransport(self._answer)), "https://page.example/back")
-        self.world.accounts = OidcSessions(provider, company.terms, self._write, derive_names_key(company.master))
+        self.app_state.accounts = OidcSessions(provider, company.terms, self._write, derive_names_key(company.master))
         self.written: list[list[str]] = []
         self.claims: dict[str, Any] = {"sub": "u-1", "groups": ["ops", "choir"]}
         self.signing: tuple[Any, str] = (KEY, "ES256")
@@ -78,7 +80,7 @@ class OidcWorld(WebUi):
     def leave(self, browser: TestClient, onward: str = "/api/me") -> dict[str, str]:
         """Go to the provider; returns what the browser brings back."""
         sent = browser.get("/login/oidc", params={"next": onward}, follow_redirects=False)
-        code = self.company.number("code")
+        code = self.company.new_id("code")
         self._codes[code] = httpx2.URL(sent.headers["location"]).params
         return {"code": code, "state": self._codes[code]["state"]}
 
@@ -198,7 +200,7 @@ def test_a_link_is_no_way_around_the_provider(oidc_world: OidcWorld) -> None:
     """In an enrolled web UI, links work only for the people that `pages` gives it."""
     oidc_world.log_in()
     for person, status in (("ann", 403), ("u-1", 403), ("cleo", 403), ("bob", 200)):
-        code = create_link_code(oidc_world.run_dir, person, oidc_world.world.clock())
+        code = create_link_code(oidc_world.run_dir, person, oidc_world.app_state.clock())
         assert oidc_world.browser().post("/login", data={"code": code}).status_code == status
 
 

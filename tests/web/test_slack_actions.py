@@ -25,7 +25,7 @@ class SlackResponses:
     def __init__(self) -> None:
         self.texts: list[str] = []
         self._changed = threading.Condition()
-        self.outside = FakeHttpServer(self._answer)
+        self.server = FakeHttpServer(self._answer)
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any]:
         document = json.loads(body)
@@ -85,7 +85,7 @@ class FakeReviewer:
 def responses() -> Iterator[SlackResponses]:
     slack_responses = SlackResponses()
     yield slack_responses
-    slack_responses.outside.close()
+    slack_responses.server.close()
 
 
 @pytest.fixture
@@ -102,7 +102,7 @@ def actions(responses: SlackResponses, rosa: FakeReviewer) -> Iterator[SlackActi
 
     people = {"U1": "rosa", "U2": "ben"}
     slack_actions = SlackActions(
-        SIGNING_SECRET, people.get, cast(Any, hand), answers_url=responses.outside.url, clock=lambda: NOW
+        SIGNING_SECRET, people.get, cast(Any, hand), answers_url=responses.server.url, clock=lambda: NOW
     )
     yield slack_actions
     slack_actions.close()
@@ -117,7 +117,7 @@ def click(
         "user": {"id": user},
         "actions": [{"action_id": action, "value": "r1"}],
         "state": {"values": {f"{REASON}.r1": {REASON: {"type": "plain_text_input", "value": reason}}}},
-        "response_url": f"{responses.outside.url}/actions/1",
+        "response_url": f"{responses.server.url}/actions/1",
         **overrides,
     }
     return urllib.parse.urlencode({"payload": json.dumps(payload)}).encode()
@@ -230,7 +230,7 @@ def test_a_press_of_a_link_needs_no_answer(
 
 def test_an_answer_goes_to_slack_only(actions: SlackActions, responses: SlackResponses) -> None:
     """A `response_url` on another host is not called, even with a valid signature."""
-    elsewhere = click(responses, response_url=responses.outside.url + ".example.com/")
+    elsewhere = click(responses, response_url=responses.server.url + ".example.com/")
     actions.handle(signed(elsewhere), elsewhere)
     body = click(responses)
     actions.handle(signed(body), body)

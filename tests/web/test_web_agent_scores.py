@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from audit_world import audit_world, build_audited_world, of_log, use_break_glass
+from audit_world import audit_world, build_audited_world, build_report_from_log, use_break_glass
 from test_audits import WRONG
 from test_trust import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident, run, set_level
 from test_trust_review import ALL
@@ -173,7 +173,7 @@ def test_the_error_estimate_is_the_audit_reports(follower: Follower, monkeypatch
     for samples_max, begins in ((500, 0), (0, world.log.clock_ms // HOUR_MS * HOUR_MS)):
         monkeypatch.setattr(standing, "SAMPLES_MAX", samples_max)
         estimate, since_ms = standing.estimate_agent_error_rate(follower.follow(world), "deployer", 0)
-        real = of_log(world.records(), begins, agent="deployer").whole
+        real = build_report_from_log(world.records(), begins, agent="deployer").whole
         assert estimate is not None
         assert (since_ms, estimate.population, estimate.judged, estimate.waiting) == (
             begins,

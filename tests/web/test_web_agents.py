@@ -74,7 +74,9 @@ def test_only_commands_that_took_effect_are_shown(web_ui: WebUi) -> None:
     world.command("set_level", "agent:deployer", level=100, reason="why-refused")
     world.command("pause", "agent:cleaner", reason="why-other")
     world.command("pause", reason="why-all")
-    reduce(with_listener(world.fold, CODEC, web_ui.world.commands.accept), world.log.records(COMMANDS), ControlState())
+    reduce(
+        with_listener(world.fold, CODEC, web_ui.app_state.commands.accept), world.log.records(COMMANDS), ControlState()
+    )
     text = web_ui.browser("ken").get("/agents/deployer").text
     assert re.findall(r"operator/olga: <q[^>]*>why-(\w+)", text) == ["all", "real"]
 
@@ -90,7 +92,7 @@ def test_a_wider_pause_is_shown_to_the_agents_that_it_covers(web_ui: WebUi) -> N
 
 def test_refusals_are_counted_and_quoted_and_push_no_command_out(web_ui: WebUi) -> None:
     """Of an unsigned intent only the code is shown: anybody may have written it."""
-    now_ms = web_ui.world.clock()
+    now_ms = web_ui.app_state.clock()
     record_command(web_ui, "stop", "agent:deployer", "It loops", DAY_MS)
     same: dict[str, Any] = {"job_id": "", "agent_id": "deployer", "subject": "intent", "incident": False}
     for hour in range(20):
@@ -133,7 +135,7 @@ def test_the_page_puts_the_gates_figures_into_words(web_ui: WebUi) -> None:
             '"1.4"', '"1"'
         )
     )
-    web_ui.world.clock = lambda: world.log.clock_ms
+    web_ui.app_state.clock = lambda: world.log.clock_ms
     text = web_ui.browser("ken").get("/agents/deployer").text.replace("&nbsp;", " ")
     assert re.search(
         "(?s)About 50 %.*between 25 % and 75 %.*Level 1 waits for a sign-off.*Level 1 in pay.*"
@@ -157,7 +159,7 @@ def test_only_an_operator_with_a_reason_can_send_a_command(web_ui: WebUi) -> Non
     assert "Ask Rosa Lindqvist." in web_ui.browser("ken").get("/agents/supporter").text
     tries = [("ken", "pause", "x"), ("rosa", "pause", " "), ("rosa", "erase", "x"), ("rosa", "revoke", "leak")]
     codes = [send(web_ui, who, "/agents/supporter", word=word, reason=why).status_code for who, word, why in tries]
-    assert (codes, web_ui.switches.sent_commands) == (
+    assert (codes, web_ui.control_client.sent_commands) == (
         [403, 400, 400, 200],
         [("rosa", "revoke", "agent:supporter", "leak")],
     )
@@ -165,7 +167,7 @@ def test_only_an_operator_with_a_reason_can_send_a_command(web_ui: WebUi) -> Non
 
 def test_a_command_that_fails_keeps_its_reason(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing typed is lost."""
-    monkeypatch.setattr(web_ui.switches, "send_command", raise_unavailable)
+    monkeypatch.setattr(web_ui.control_client, "send_command", raise_unavailable)
     answer = send(web_ui, "rosa", "/agents/supporter", word="pause", reason="It loops")
     assert (answer.status_code, 'value="It loops"' in answer.text) == (503, True)
 
@@ -183,8 +185,13 @@ def test_a_bad_address_is_explained(web_ui: WebUi) -> None:
 def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
     """A span includes its start and excludes its end."""
     history = History()
-    for fate, at_ms, waited_ms in (("approved", 5, 15), ("rejected", 10, 9), ("expired", 19, 30), ("waiting", 30, 0)):
-        web_ui.desk.apply(*history.job(fate, fate=fate, at_ms=at_ms, waited_ms=waited_ms))
+    for scenario, at_ms, waited_ms in (
+        ("approved", 5, 15),
+        ("rejected", 10, 9),
+        ("expired", 19, 30),
+        ("waiting", 30, 0),
+    ):
+        web_ui.desk.apply(*history.job(scenario, scenario=scenario, at_ms=at_ms, waited_ms=waited_ms))
     board_queries = BoardQueries(web_ui.index, [(10, 20), (20, 30)], ())
     assert (
         board_queries.count_requests("open"),
@@ -204,7 +211,7 @@ def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
 
 def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:
     """Checks the first and last point of each chart line, in a time zone with a 45-minute offset."""
-    web_ui.world.clock = lambda: 1_798_180_000_000
+    web_ui.app_state.clock = lambda: 1_798_180_000_000
     simulate_month(web_ui)
     mei = web_ui.browser("mei")
     mei.cookies.set("sluicegate_zone", "Asia/Kathmandu")
@@ -226,10 +233,10 @@ def test_days_and_hours_follow_the_users_time_zone() -> None:
 
 def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) -> None:
     """Not from a chart, its list or the agent's page. An auditor, who decides nothing, sees it."""
-    web_ui.desk.apply(*History().job("secret-job", fate="waiting"))
-    web_ui.desk.look_again("r-supporter-secret-job", "second", "ken", "fine")
+    web_ui.desk.apply(*History().job("secret-job", scenario="waiting"))
+    web_ui.desk.open_second_review("r-supporter-secret-job", "second", "ken", "fine")
     web_ui.desk.apply(
-        IncidentRecorded(**journal(web_ui.world.clock()), detail="", agent_id="supporter", job_id="secret-job")
+        IncidentRecorded(**journal(web_ui.app_state.clock()), detail="", agent_id="supporter", job_id="secret-job")
     )
     lists = ("new", "decided", "reviewed&of=ken", "ended&of=approved")
     paths = ["/board", "/agents/supporter", *(f"/board/jobs?to={10**13 - 1}&which={item}" for item in lists)]

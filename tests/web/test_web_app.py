@@ -90,10 +90,10 @@ def test_a_session_ends_on_expiry_token_change_or_logout(web_ui: WebUi) -> None:
     """A copied cookie is then invalid too."""
     browser = web_ui.browser("ken")
     cookies = dict(browser.cookies)
-    web_ui.world.clock = lambda: time.time_ns() // 1_000_000 + SESSION_SEC_MAX * 1000
+    web_ui.app_state.clock = lambda: time.time_ns() // 1_000_000 + SESSION_SEC_MAX * 1000
     assert browser.get("/").url.path == "/login"
-    del web_ui.world.clock
-    web_ui.world.clock = lambda: time.time_ns() // 1_000_000
+    del web_ui.app_state.clock
+    web_ui.app_state.clock = lambda: time.time_ns() // 1_000_000
     assert browser.get("/").url.path == "/"
     web_ui.policy, before = policy(ken="another token"), web_ui.policy
     assert browser.get("/").url.path == "/login"
@@ -207,10 +207,10 @@ def test_every_response_has_a_strict_csp(web_ui: WebUi) -> None:
     """It forbids inline scripts and styles, other origins and framing, also on error pages."""
     browser = web_ui.browser("ken")
     for path in ("/", "/login", "/no/such/page", "/static/page.js", "/api/openapi.json"):
-        expected = browser.get(path).headers["content-security-policy"]
-        assert "default-src 'none'" in expected
-        assert "unsafe" not in expected
-        assert "frame-ancestors 'none'" in expected
+        policy = browser.get(path).headers["content-security-policy"]
+        assert "default-src 'none'" in policy
+        assert "unsafe" not in policy
+        assert "frame-ancestors 'none'" in policy
 
 
 def test_no_template_needs_what_the_csp_forbids() -> None:
@@ -234,8 +234,8 @@ def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -
     web_ui = WebUi(tmp_path)
     try:
         assert web_ui.browser().post("/slack/actions", content=b"payload=1").status_code == 405
-        web_ui.world.slack_clicks = Clicks()
-        app = TestClient(make_app(web_ui.world, web_ui.changes), base_url="http://127.0.0.1:8000")
+        web_ui.app_state.slack_clicks = Clicks()
+        app = TestClient(make_app(web_ui.app_state, web_ui.changes), base_url="http://127.0.0.1:8000")
         answer = app.post("/slack/actions", content=b"payload=1", headers={"x-slack-signature": "v0=ab"})
         assert (answer.status_code, answer.text, asked) == (401, "not signed by Slack", [("v0=ab", b"payload=1")])
     finally:
@@ -326,8 +326,8 @@ def test_hosts_can_be_taken_from_a_list_and_none_added(web_ui: WebUi) -> None:
     ticked = {"listed": "network_allowlist", "limit.network_allowlist": ["b.example", "evil.example"]}
     send(web_ui, "ken", "/requests/r1/approve", **ticked)
     send(web_ui, "ken", "/requests/r1/approve", listed="network_allowlist")
-    expected = [item[4] for item in web_ui.done if item[1] == "approve"]
-    assert expected == [{"network_allowlist": ["b.example"]}, {"network_allowlist": []}]
+    constraints = [item[4] for item in web_ui.done if item[1] == "approve"]
+    assert constraints == [{"network_allowlist": ["b.example"]}, {"network_allowlist": []}]
 
 
 def test_edits_and_permits_go_with_an_approval(web_ui: WebUi) -> None:
@@ -372,7 +372,11 @@ def test_people_take_breaks_and_delegate_on_the_page(web_ui: WebUi) -> None:
     lead = web_ui.browser("mei")
     form = {"token": token_of(lead.get("/board").text), "person": "ken", "minutes": "60"}
     assert lead.post("/me/rest", data=form).url.path == "/board"
-    assert [(done[0], done[1]) for done in web_ui.done] == [("ken", "delegate"), ("ken", "rest"), ("mei", "rest")]
+    assert [(done[0], done[1]) for done in web_ui.done] == [
+        ("ken", "delegate"),
+        ("ken", "start_break"),
+        ("mei", "start_break"),
+    ]
     assert (web_ui.done[0][2], web_ui.done[0][4], web_ui.done[2][4]) == ("rosa", ("ops-approvers",), "ken")
 
 
@@ -389,7 +393,7 @@ def test_every_kind_has_answers_of_its_own(web_ui: WebUi) -> None:
     bare = send(web_ui, "ken", "/requests/job/wrong", reason="old price")
     assert bare.status_code == 400
     send(web_ui, "ken", "/requests/job/wrong", reason="old price", error_class="outdated", severity="low")
-    assert [done[1] for done in web_ui.done] == ["release", "find"]
+    assert [done[1] for done in web_ui.done] == ["release", "submit_finding"]
 
 
 def test_masked_content_is_shown_on_request_and_the_view_is_recorded(web_ui: WebUi) -> None:
@@ -421,9 +425,9 @@ def test_a_command_is_sent_only_after_its_reach_was_shown(web_ui: WebUi) -> None
     shown = send(web_ui, "rosa", "/control", **fields)
     assert "<b>1</b> waiting for approval" in shown.text
     assert "job-9" in shown.text
-    assert web_ui.switches.sent_commands == []
+    assert web_ui.control_client.sent_commands == []
     send(web_ui, "rosa", "/control", sure="yes", **fields)
-    assert web_ui.switches.sent_commands == [("rosa", "pause", "agent:deployer", "it repeats itself")]
+    assert web_ui.control_client.sent_commands == [("rosa", "pause", "agent:deployer", "it repeats itself")]
 
 
 def test_the_playground_says_what_a_rule_would_do(web_ui: WebUi) -> None:
@@ -445,8 +449,8 @@ def test_the_json_api_has_the_same_rights_and_describes_itself(web_ui: WebUi) ->
     browser = web_ui.browser()
     ken = {"authorization": "Bearer token-ken"}
     assert [item["request_id"] for item in browser.get("/api/requests", headers=ken).json()] == ["r1"]
-    expected = browser.post("/api/requests/r1/approve", headers=ken, json={"constraints": {"max_runtime_sec": 901}})
-    assert (expected.status_code, "tightened" in expected.json()["error"]) == (400, True)
+    response = browser.post("/api/requests/r1/approve", headers=ken, json={"constraints": {"max_runtime_sec": 901}})
+    assert (response.status_code, "tightened" in response.json()["error"]) == (400, True)
     assert browser.post("/api/requests/r1/approve", headers=ken, json={"reason": "x"}).json()["status"] == "accepted"
     assert browser.get("/api/board", headers=ken).status_code == 403
     assert browser.get("/api/board", headers={"authorization": "Bearer token-mei"}).json()["waiting"] == 1

@@ -34,8 +34,8 @@ def test_an_oversized_slack_request_is_refused(web_ui: WebUi) -> None:
             taken.append(len(body))
             return Reply(200)
 
-    web_ui.world.slack_clicks = Clicks()
-    app = TestClient(make_app(web_ui.world, web_ui.changes), base_url="http://127.0.0.1:8000")
+    web_ui.app_state.slack_clicks = Clicks()
+    app = TestClient(make_app(web_ui.app_state, web_ui.changes), base_url="http://127.0.0.1:8000")
     answer = app.post("/slack/actions", content=iter([b"x" * BODY_BYTES_MAX] * 3))
     assert (answer.status_code, taken) == (413, [])
 
@@ -43,7 +43,7 @@ def test_an_oversized_slack_request_is_refused(web_ui: WebUi) -> None:
 def test_a_second_person_is_not_told_the_first_verdict(web_ui: WebUi) -> None:
     """During a second review, neither the job's timeline nor the JSON API says who approved it, or why."""
     web_ui.desk.ask("r1", tier="medium")
-    web_ui.desk.look_again("r1", "s1", "ken", "because it looks right")
+    web_ui.desk.open_second_review("r1", "s1", "ken", "because it looks right")
     web_ui.auditor.rows = [
         ["", "approval.events", 0, 1, "VerdictAccepted", "r1", "approve", "ken", "it looks right", "{}"]
     ]

@@ -131,9 +131,9 @@ def test_jobs_that_ended_long_ago_expire_with_all_their_rows(tmp_path: Path, mon
     """What is open or ended later stays, however old. It works on a full disk, and the sums of rules stay."""
     history = History()
     with closing(Index(tmp_path, PROJECTIONS, int)) as index:
-        for fate in ("allowed", "refused", "approved", "quarantined", "waiting"):
-            index.apply(history.job(fate, fate=fate, at_ms=DAY_MS, title="A title"))
-        index.apply(history.job("slow", fate="approved", at_ms=DAY_MS, waited_ms=9 * DAY_MS, title="A title"))
+        for scenario in ("allowed", "refused", "approved", "quarantined", "waiting"):
+            index.apply(history.job(scenario, scenario=scenario, at_ms=DAY_MS, title="A title"))
+        index.apply(history.job("slow", scenario="approved", at_ms=DAY_MS, waited_ms=9 * DAY_MS, title="A title"))
         index.apply(history.job("recent", at_ms=9 * DAY_MS, title="A title"))
         monkeypatch.setattr(store, "FREE_BYTES_MIN", 2**70)
         assert not delete_expired(index, 5 * DAY_MS)
@@ -189,13 +189,13 @@ def having(index: Index, titles: TitleIndex, words: str) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize(("fate", "later_ms"), [("erased", 0), ("away", 61_000)])
-def test_an_erased_title_is_neither_shown_nor_found(index: Index, fate: str, later_ms: int) -> None:
+@pytest.mark.parametrize(("scenario", "later_ms"), [("erased", 0), ("away", 61_000)])
+def test_an_erased_title_is_neither_shown_nor_found(index: Index, scenario: str, later_ms: int) -> None:
     """Nor is one that may have been erased. Both come back with their key."""
     keys, now = Keys(), [0]
     titles, jobs = TitleIndex(index, keys, lambda: now[0]), search_jobs(index, JobQuery(), 9, now_ms=0).jobs
     seen = []
-    for keys.are in ("there", fate, "there"):
+    for keys.are in ("there", scenario, "there"):
         now[0] += later_ms
         actual = having(index, titles, "müller pay")
         titles.attach_titles(jobs)

@@ -203,10 +203,10 @@ def test_without_clickhouse_the_timeline_is_shorter(web_ui: WebUi, auditor: Test
 def test_each_filter_finds_its_jobs(web_ui: WebUi) -> None:
     """Wildcards of SQL are plain characters, and a day is one of the reader's zone."""
     job, ken = History().job, web_ui.browser("ken")
-    web_ui.index.apply(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, fate="quarantined"))
-    web_ui.index.apply(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", fate="rejected"))
-    web_ui.index.apply(job("c", at_ms=NOON_MS + 2 * DAY_MS, fate="refused"))
-    web_ui.world.titles.catch_up()
+    web_ui.index.apply(job("a_1", at_ms=NOON_MS, title="Refund |Große Straße|", amount_usd=5, scenario="quarantined"))
+    web_ui.index.apply(job("b", at_ms=NOON_MS + DAY_MS, agent="deployer", topic="job.deploy.web", scenario="rejected"))
+    web_ui.index.apply(job("c", at_ms=NOON_MS + 2 * DAY_MS, scenario="refused"))
+    web_ui.app_state.titles.catch_up()
     expected = {
         **dict.fromkeys(("words=STRASSE+a_", "words=_", "quarantined=yes", "day=2026-12-24"), "a_1"),
         **dict.fromkeys(("agent=deployer", "topic=job.deploy.*", "outcome=denied", "decision=REQUIRE_APPROVAL"), "b"),
@@ -268,8 +268,8 @@ def test_an_agent_cannot_write_into_a_timeline(
 def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) -> None:
     """Not from a list, a filter, another job's page or a download. The first reviewer and auditors see it."""
     history = History()
-    web_ui.desk.apply(*history.job("blind", fate="waiting"), *history.job("near"))
-    web_ui.desk.look_again("r-supporter-blind", "s1", "ken", "looks right")
+    web_ui.desk.apply(*history.job("blind", scenario="waiting"), *history.job("near"))
+    web_ui.desk.open_second_review("r-supporter-blind", "s1", "ken", "looks right")
     marks = {
         **dict.fromkeys(("/jobs", "/jobs?reviewer=ken", "/api/jobs", "/jobs/near"), r'jobs/blind|"blind"'),
         **dict.fromkeys((f"/jobs/blind?{item}" for item in ("", "as=json", "as=print&agent=supporter")), "looks right"),
@@ -281,7 +281,7 @@ def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) ->
 
 def test_a_job_is_hidden_while_its_second_review_comes_before_the_grant(web_ui: WebUi) -> None:
     """It is back when the request has ended."""
-    *first, ended, _, _ = History().job("j", fate="approved")
+    *first, ended, _, _ = History().job("j", scenario="approved")
     ids: dict[str, Any] = {**journal(NOON_MS), "request_id": "r-supporter-j", "job_id": "j", "agent_id": "supporter"}
     web_ui.desk.apply(*first, SecondReviewDrawn(**ids, probability="1", drawn=True, epoch=1, before_grant=True))
     mei = web_ui.browser("mei")
@@ -304,7 +304,7 @@ def test_what_an_agent_wrote_stays_text(web_ui: WebUi) -> None:
     """In a title, and in the id of a refused job, which nothing has checked."""
     hostile, ken = '<img src=x>\u202e"\r\n/..', web_ui.browser("ken")
     web_ui.index.apply(
-        [*History().job(hostile, fate="refused"), *History().job("..", title=f"Pay |{hostile}|", amount_usd=1e308)]
+        [*History().job(hostile, scenario="refused"), *History().job("..", title=f"Pay |{hostile}|", amount_usd=1e308)]
     )
     first, second = re.findall(r'class="name" href="(.*?)"', ken.get("/jobs").text.replace("&amp;", "&"))
     for path in ("/jobs", first, second, f"{second}&as=print"):

@@ -29,8 +29,8 @@ def test_every_text_has_its_german() -> None:
 
 def test_a_value_in_a_translated_text_is_escaped() -> None:
     """Markup and direction marks are escaped, and placeholders in the value are not expanded."""
-    expected = get_environment().from_string('{{ _("Hello, {name}", name=name) }}').render(name="<b>\u202e{name}")
-    assert expected == "Hello, &lt;b&gt;\\u202e{name}"
+    actual = get_environment().from_string('{{ _("Hello, {name}", name=name) }}').render(name="<b>\u202e{name}")
+    assert actual == "Hello, &lt;b&gt;\\u202e{name}"
 
 
 def test_numbers_and_times_follow_the_users_locale() -> None:

@@ -24,16 +24,16 @@ class Phones:
     """A push service and three phones: those of Ken, of Rosa (the agent's owner) and of Ada (an auditor)."""
 
     def __init__(self, web_ui: WebUi) -> None:
-        self.page, self.status, self._pusher = web_ui, 201, Pusher(web_ui.world)
+        self.page, self.status, self._pusher = web_ui, 201, Pusher(web_ui.app_state)
         self._rang: list[str] = []
-        point = base64.urlsafe_b64decode(web_ui.world.devices.public_key + "=")
+        point = base64.urlsafe_b64decode(web_ui.app_state.devices.public_key + "=")
         key, phones = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point), self
 
         class Service(Handler):
             def do_POST(self) -> None:  # noqa: N802  # the base class names it so
                 proof, named = self.headers["Authorization"].removeprefix("vapid t=").split(", k=")
                 jwt.decode(proof, key, ["ES256"], {"require": ["exp", "sub"]}, audience=origin)
-                assert (named, self.headers["Content-Length"]) == (web_ui.world.devices.public_key, "0")
+                assert (named, self.headers["Content-Length"]) == (web_ui.app_state.devices.public_key, "0")
                 assert int(self.headers["TTL"]) > 0
                 phones._rang.append(self.path[1:])
                 self.answer(phones.status, b"", {})
@@ -41,13 +41,13 @@ class Phones:
         self.service = LoopbackServer(Service, 0, "")
         origin = f"http://127.0.0.1:{self.service.server_port}"
         for person in ("ken", "rosa", "ada"):
-            login, _ = web_ui.world.sessions.begin(person, web_ui.policy.tokens[person], web_ui.world.clock())
-            web_ui.world.devices.add(Device(f"{origin}/{person}", login))
+            login, _ = web_ui.app_state.sessions.begin(person, web_ui.policy.tokens[person], web_ui.app_state.clock())
+            web_ui.app_state.devices.add(Device(f"{origin}/{person}", login))
 
     def notified_after(self, ms: int) -> list[str]:
         """Advance the clock by `ms`, run one round of pushes, and return who was notified."""
-        now_ms, self._rang = self.page.world.clock() + ms, []
-        self.page.world.clock = lambda: now_ms
+        now_ms, self._rang = self.page.app_state.clock() + ms, []
+        self.page.app_state.clock = lambda: now_ms
         self._pusher.notify_devices()
         return self._rang
 
@@ -85,7 +85,7 @@ def test_a_phone_is_forgotten(web_ui: WebUi, phones: Phones, why: str) -> None:
     phones.status = 410 if why == "gone" else 201
     web_ui.policy = policy(ken="another") if why == "new token" else web_ui.policy
     phones.notified_after(2 * SUBSCRIPTION_TTL_MS if why == "old" else 0)
-    assert "ken" not in [device.session.person for device in web_ui.world.devices.list_all()]
+    assert "ken" not in [device.session.person for device in web_ui.app_state.devices.list_all()]
 
 
 def test_the_page_pushes_to_push_services_only(web_ui: WebUi) -> None:
@@ -93,7 +93,7 @@ def test_the_page_pushes_to_push_services_only(web_ui: WebUi) -> None:
     hosts = ("10.0.0.1", "fcm.googleapis.com.example.org", "fcm.googleapis.com@example.org", "x/.push.apple.com")
     for endpoint in (CHROME.replace("https", "http"), f"{CHROME}\nx", *(f"https://{host}/x" for host in hosts)):
         assert send(web_ui, "ken", "/settings/push", endpoint=endpoint).status_code == 400
-    assert web_ui.world.devices.list_all() == []
+    assert web_ui.app_state.devices.list_all() == []
 
 
 def test_devices_are_limited_and_end_with_their_logout(web_ui: WebUi) -> None:
@@ -103,9 +103,9 @@ def test_devices_are_limited_and_end_with_their_logout(web_ui: WebUi) -> None:
     form = {"token": token_of(browser.get("/").text)}
     for number in range(PER_PERSON_MAX + 2):
         browser.post("/settings/push", data={**form, "endpoint": f"{CHROME}{number}"})
-    assert len(web_ui.world.devices.list_all()) == 1 + PER_PERSON_MAX
+    assert len(web_ui.app_state.devices.list_all()) == 1 + PER_PERSON_MAX
     browser.post("/logout", data=form)
-    assert [device.endpoint for device in web_ui.world.devices.list_all()] == [CHROME]
+    assert [device.endpoint for device in web_ui.app_state.devices.list_all()] == [CHROME]
 
 
 def test_only_static_files_are_compressed(web_ui: WebUi) -> None:

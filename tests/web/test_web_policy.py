@@ -59,9 +59,11 @@ def test_a_rule_is_described_in_the_readers_language(web_ui: WebUi) -> None:
 @pytest.mark.parametrize("order", [1, -1])
 def test_only_what_people_said_in_30_days_counts_as_agreement(web_ui: WebUi, order: int) -> None:
     """Not a time-out, nor an older job; whichever of decision and verdict is read first."""
-    past, fates = History(), ["approved", "approved", "rejected", "timeout", "expired", "waiting"]
-    events = [event for at, fate in enumerate(fates) for event in past.job(f"j{at}", fate=fate, rule=LARGE)]
-    events += past.job("old", fate="rejected", rule=LARGE, at_ms=now_ms() - 31 * DAY_MS)
+    past, scenarios = History(), ["approved", "approved", "rejected", "timeout", "expired", "waiting"]
+    events = [
+        event for at, scenario in enumerate(scenarios) for event in past.job(f"j{at}", scenario=scenario, rule=LARGE)
+    ]
+    events += past.job("old", scenario="rejected", rule=LARGE, at_ms=now_ms() - 31 * DAY_MS)
     web_ui.index.apply(events[::order])
     assert re.search("6 held.*Last fired.*People agreed: 66 % 2 of 3", get_rule_text(web_ui, LARGE))
 
@@ -84,7 +86,7 @@ def test_audits_denials_and_observed_rules_are_counted_apart(web_ui: WebUi) -> N
         }
     )
     again = msgspec.structs.replace(allowed, again_after="r1")
-    web_ui.index.apply([allowed, again, wrong, *past.job("j2", fate="denied", rule="a/stop")])
+    web_ui.index.apply([allowed, again, wrong, *past.job("j2", scenario="denied", rule="a/stop")])
     wanted = {
         "a/pass": RuleStats(allowed=1, judged=1),
         "a/timers": RuleStats(observed=1),
@@ -95,8 +97,8 @@ def test_audits_denials_and_observed_rules_are_counted_apart(web_ui: WebUi) -> N
 
 def test_the_figures_do_not_tell_a_second_reviewer_the_first_verdict(web_ui: WebUi) -> None:
     """An auditor decides nothing, and sees it."""
-    web_ui.desk.apply(*History().job("j1", fate="waiting", rule=LARGE))
-    web_ui.desk.look_again(web_ui.desk.requests()[0].request_id, "second", "ken", "fine")
+    web_ui.desk.apply(*History().job("j1", scenario="waiting", rule=LARGE))
+    web_ui.desk.open_second_review(web_ui.desk.requests()[0].request_id, "second", "ken", "fine")
     assert "No verdict yet" in get_rule_text(web_ui, LARGE, "mei")
     assert "1 of 1" in get_rule_text(web_ui, LARGE, "ada")
 
@@ -128,7 +130,7 @@ def test_a_rule_is_called_useless_only_if_that_is_certain(own: Any, other: Any, 
 def test_a_rule_that_cannot_match_is_not_among_the_idle_ones(web_ui: WebUi) -> None:
     """Nor is one that has decided something."""
     add(web_ui, rule("dead", "deny", "job.x", amount_usd_above=1), rule("idle", "deny", "job.y"))
-    web_ui.index.apply(History().job("j1", fate="approved", rule=LARGE))
+    web_ui.index.apply(History().job("j1", scenario="approved", rule=LARGE))
     never, idle = (web_ui.browser("ken").get(f"/policy?only={only}").text for only in ("never", "idle"))
     names = [f'id="{name}"' for name in ("more/dead", "more/idle", LARGE)]
     assert [(name in never, name in idle) for name in names] == [(True, False), (False, True), (False, False)]

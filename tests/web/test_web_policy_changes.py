@@ -84,7 +84,7 @@ def test_an_operator_publishes_what_was_shown_under_their_own_name(web_ui: WebUi
     assert (last.by, last.reason, tenant.state().settings.open_requests_max) == ("operator/rosa", "a leak", 7)
     files = tab.download("/policy/files.zip")
     assert parse_bundle(files).snapshot_digest == tenant.policy.snapshot_digest == digest
-    assert (files["exports.yaml"], tenant.verified().faults) == (STOP, [])
+    assert (files["exports.yaml"], tenant.verify().faults) == (STOP, [])
 
 
 def test_a_rollback_does_not_write_a_snapshot_twice(web_ui: WebUi, tenant: PublishingTenant) -> None:
@@ -92,7 +92,7 @@ def test_a_rollback_does_not_write_a_snapshot_twice(web_ui: WebUi, tenant: Publi
     first = tenant.policy.snapshot_digest
     tenant.activate({**tenant.files, "exports.yaml": STOP})
     Tab(web_ui, "rosa").send("files", remove="exports.yaml").send("publish", reason="back")
-    assert (tenant.policy.snapshot_digest, tenant.verified().faults) == (first, [])
+    assert (tenant.policy.snapshot_digest, tenant.verify().faults) == (first, [])
 
 
 @pytest.mark.parametrize("what", ["active", "draft", "proposal", "last moment"])
@@ -178,7 +178,7 @@ def test_an_enrolled_page_signs_nothing_and_gives_the_commands(web_ui: WebUi, te
     """Even if people's keys lie in its run folder."""
     tenant.activate(tenant.files | BY_LEAD)
     own = Enrolment(role="web", name="p", member_id="p-1", password="", files={}, path=Path("p.yaml"))
-    web_ui.world.publishing = InMemoryPublisher(tenant, tenant.settings.model_copy(update={"enrolment": own}))
+    web_ui.app_state.publishing = InMemoryPublisher(tenant, tenant.settings.model_copy(update={"enrolment": own}))
     before = tenant.state()
     rosa, mei = drafted(web_ui).send("publish", reason="x"), Tab(web_ui, "mei", "/policy/proposal").send("sign-off")
     assert tenant.state() is before
@@ -197,7 +197,7 @@ def test_each_required_person_signs_off_once_and_never_the_proposer(web_ui: WebU
     assert [tab.send("sign-off").status for tab in (rosa, ada, ken, ken)] == [409, 403, 200, 409]
     assert tenant.state().proposed is not None
     mei.send("sign-off")
-    assert (tenant.policy.sign_off is not None, tenant.verified().faults) == (True, [])
+    assert (tenant.policy.sign_off is not None, tenant.verify().faults) == (True, [])
 
 
 def test_a_sign_off_is_for_the_proposal_that_was_read(web_ui: WebUi, tenant: PublishingTenant) -> None:
@@ -217,7 +217,7 @@ def test_the_report_names_jobs_that_would_pass_but_no_secret_verdict(web_ui: Web
         tenant.submit(job_id, "job.partner.invite")
         tenant.decide(job_id, word)
     web_ui.index.apply(History().job("job-bad", agent="deployer", amount_usd=4321))
-    web_ui.desk.look_again(web_ui.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
+    web_ui.desk.open_second_review(web_ui.desk.ask("r1", agent_owner="nobody"), "second", "ken", "fine")
     Tab(web_ui, "rosa").upload({"bundle.yaml": "mode: observe"})
     wait_for_reports()
     text = Tab(web_ui, "rosa").text

@@ -40,7 +40,7 @@ def press(web_ui: WebUi, path: str, person: str = "ken", **fields: Any) -> Any:
 
 
 def button(web_ui: WebUi, word: str) -> str:
-    return f"/outbox/{web_ui.world.outbox.list_entries()[0].id}/{word}"
+    return f"/outbox/{web_ui.app_state.outbox.list_entries()[0].id}/{word}"
 
 
 # --- undo
@@ -85,11 +85,11 @@ def test_a_killed_web_ui_reports_what_it_did_not_send(web_ui: WebUi) -> None:
     refund(web_ui, 2, on_timeout="approve")
     web_ui.desk.ask("r3", editable=["version"])
     press(web_ui, "/requests/r1/approve")
-    web_ui.world.outbox.end_wait(web_ui.world.outbox.list_entries()[0].id, "sending")
+    web_ui.app_state.outbox.end_wait(web_ui.app_state.outbox.list_entries()[0].id, "sending")
     press(web_ui, "/requests/r2/deny", reason="no")
     press(web_ui, "/requests/r3/approve", reason="fine", **{"edit.version": "secret"})
     assert ["secret" in path.read_text() for path in (web_ui.run_dir / "outbox").iterdir()] == [False] * 3
-    web_ui.world.outbox = Outbox(web_ui.run_dir / "outbox")
+    web_ui.app_state.outbox = Outbox(web_ui.run_dir / "outbox")
     web_ui.sender.close()
     assert verdicts(web_ui) == [("deny_many", ("r2",), "no")]
     text = web_ui.browser("ken").get("/requests/r3").text
@@ -104,14 +104,17 @@ def test_a_decision_that_cannot_be_saved_is_not_taken(web_ui: WebUi) -> None:
     full = press(web_ui, "/requests/r1/approve", reason="my words")
     out = web_ui.browser().post("/requests/r1/approve", data={"reason": "my words"})
     assert [(item.status_code, "my words" in item.text) for item in (full, out)] == [(503, True), (401, True)]
-    assert web_ui.world.outbox.list_entries() == []
+    assert web_ui.app_state.outbox.list_entries() == []
 
 
 @pytest.mark.parametrize("form", [{"listed": "max_runtime_sec"}, {"edit.[": "1"}, {"edit.total_usd": "[" * 20_000}])
 def test_a_form_that_the_page_never_offered_is_refused(web_ui: WebUi, form: dict[str, str]) -> None:
     """With an error for people, and before it reaches the outbox."""
     refund(web_ui, 2, editable=["total_usd"])
-    assert (press(web_ui, "/requests/r2/approve", **form).status_code, web_ui.world.outbox.list_entries()) == (400, [])
+    assert (press(web_ui, "/requests/r2/approve", **form).status_code, web_ui.app_state.outbox.list_entries()) == (
+        400,
+        [],
+    )
 
 
 def test_a_login_with_an_unreadable_address_leads_to_the_queue(web_ui: WebUi) -> None:
@@ -121,13 +124,13 @@ def test_a_login_with_an_unreadable_address_leads_to_the_queue(web_ui: WebUi) ->
 
 def test_the_wait_for_an_undo_is_no_reading_time(web_ui: WebUi) -> None:
     """Otherwise no verdict would ever count as hurried."""
-    press(web_ui, "/requests/r1/approve", opened_ms=web_ui.world.clock() - 1_500)
+    press(web_ui, "/requests/r1/approve", opened_ms=web_ui.app_state.clock() - 1_500)
     assert web_ui.looks.get(timeout=5) == ("ken", "r1", 1_500)
 
 
 def test_a_late_answer_does_not_tell_a_second_reviewer_who_was_first(web_ui: WebUi) -> None:
     """The desk names the winner; the page shows only what this reader may know."""
-    web_ui.desk.look_again("r1", "s1", "mei", "looks right")
+    web_ui.desk.open_second_review("r1", "s1", "mei", "looks right")
     web_ui.answer = VerdictAnswer(
         request_id="r1", verdict_id="", status="refused", code="already_resolved", winner="mei"
     )
@@ -164,7 +167,7 @@ def test_nobody_approves_past_their_break(web_ui: WebUi) -> None:
     form = {"id": ["r1", refund(web_ui, 2)], "word": "approve", "reason": "x", "seen": seen(web_ui, "like=r1")}
     assert "break: 1; select" in send(web_ui, "ken", "/several", **form).text
     web_ui.desk.apply(
-        DutyChanged(**journal(1), duty_id="", word="rest", person="ken", until_ms=web_ui.world.clock() + 9_000)
+        DutyChanged(**journal(1), duty_id="", action="rest", person="ken", until_ms=web_ui.app_state.clock() + 9_000)
     )
     assert send(web_ui, "ken", "/requests/r1/approve").status_code == 400
     assert web_ui.done == []

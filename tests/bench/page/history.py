@@ -77,7 +77,7 @@ class History:
         topic: str = "job.support.refund",
         at_ms: int = 0,
         amount_usd: float | None = None,
-        fate: str = "allowed",
+        scenario: str = "allowed",
         person: str = "ken",
         rule: str = "",
         waited_ms: int = 40_000,
@@ -88,7 +88,9 @@ class History:
         In ``title``, text that the agent wrote is enclosed in `|`.
         """
         at_ms = at_ms or time.time_ns() // 1_000_000 - 60_000
-        decision: Any = "REQUIRE_APPROVAL" if fate in REQUEST_OUTCOMES else "DENY" if fate == "denied" else "ALLOW"
+        decision: Any = (
+            "REQUIRE_APPROVAL" if scenario in REQUEST_OUTCOMES else "DENY" if scenario == "denied" else "ALLOW"
+        )
         layer, _, name = (rule or RULES_BY_TOPIC.get(topic, ("", ""))[decision != "ALLOW"] or "other/rule").partition(
             "/"
         )
@@ -104,11 +106,11 @@ class History:
             "retry_safe": False,
             "attempt": 1,
             "reason": _REASONS[decision],
-            "request_id": f"r-{agent}-{job_id}" if fate in REQUEST_OUTCOMES else None,
+            "request_id": f"r-{agent}-{job_id}" if scenario in REQUEST_OUTCOMES else None,
             "rules": [e.RuleRef(layer=layer, id=name, content_hash="c", decision=decision, reason=_REASONS[decision])],
             "facts": [] if amount_usd is None else [e.Fact(name="amount_usd", value=amount_usd, source="payload")],
         }
-        if fate == "refused":
+        if scenario == "refused":
             refusal = {"subject": "intent", "code": "rate_limited", "message": "too many intents a minute; slow down"}
             return [self._event(e.Refused, at_ms, job, **refusal, incident=False, authenticated=True)]
         if title:
@@ -117,41 +119,45 @@ class History:
             )
             job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
         events = [self._event(e.Decision, at_ms, job, decision=decision, mode="enforce")]
-        if fate in REQUEST_OUTCOMES:
-            events += self._request({**job, "kind": "intent"}, at_ms, waited_ms, fate, person)
+        if scenario in REQUEST_OUTCOMES:
+            events += self._request({**job, "kind": "intent"}, at_ms, waited_ms, scenario, person)
             at_ms += waited_ms
-        if fate in ("denied", "waiting"):
+        if scenario in ("denied", "waiting"):
             return events
-        if fate in ("rejected", "expired"):
-            outcome, by = ("denied", f"person/{person}") if fate == "rejected" else ("expired", "desk")
+        if scenario in ("rejected", "expired"):
+            outcome, by = ("denied", f"person/{person}") if scenario == "rejected" else ("expired", "desk")
             return [*events, self._event(e.Closed, at_ms, job, outcome=outcome, by=by, reason=None)]
         events.append(self._event(e.Granted, at_ms, job, grant_id=f"g-{job_id}", start_by_ms=at_ms + 60_000))
         at_ms += 2_000
-        if fate == "quarantined":
+        if scenario == "quarantined":
             held = {**job, "kind": "output", "request_id": f"o-{agent}-{job_id}", "choice": "release", "rules": []}
             events += self._request(held, at_ms, waited_ms, "approved", person)
             at_ms += waited_ms
-        outcome = "failed" if fate == "failed" else "succeeded"
+        outcome = "failed" if scenario == "failed" else "succeeded"
         return [
             *events,
             self._event(e.Closed, at_ms, job, outcome=outcome, by="outputs", reason=None),
         ]
 
-    def _request(self, job: dict[str, Any], at_ms: int, waited_ms: int, fate: str, person: str) -> Iterator[e.Event]:
+    def _request(
+        self, job: dict[str, Any], at_ms: int, waited_ms: int, scenario: str, person: str
+    ) -> Iterator[e.Event]:
         job = {**job, "queue": "ops-approvers", "tier": "high", "expires_at_ms": at_ms + DAY_MS // 6}
         payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
         sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
         yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
         yield self._event(e.RequestOpened, at_ms, job)
         at_ms += waited_ms
-        if fate in ("approved", "rejected"):
-            verdict, reason = ("approve", "Checked with the team") if fate == "approved" else ("deny", "Not this week")
+        if scenario in ("approved", "rejected"):
+            verdict, reason = (
+                ("approve", "Checked with the team") if scenario == "approved" else ("deny", "Not this week")
+            )
             yield self._event(
                 e.VerdictAccepted, at_ms, job, verdict_id="v", approver_id=person, verdict=verdict, reason=reason
             )
-        if fate != "waiting":
-            outcome = {"rejected": "denied", "expired": "expired"}.get(fate, "approved")
-            by = {"expired": None, "timeout": "policy:default"}.get(fate, person)
+        if scenario != "waiting":
+            outcome = {"rejected": "denied", "expired": "expired"}.get(scenario, "approved")
+            by = {"expired": None, "timeout": "policy:default"}.get(scenario, person)
             yield self._event(e.Resolved, at_ms, job, outcome=outcome, by=by, waited_ms=waited_ms)
 
 
@@ -167,12 +173,12 @@ def generate_history(
     now_ms, history = now_ms or time.time_ns() // 1_000_000, history or History()
     rng = random.Random(27)  # seeded, so that every run measures the same
     names, ended = list_agent_names(agents), jobs - waiting
-    fates = [*rng.choices(list(OUTCOME_WEIGHTS), list(OUTCOME_WEIGHTS.values()), k=ended), *["waiting"] * waiting]
-    for number, fate in enumerate(fates):
-        held = fate in REQUEST_OUTCOMES or fate == "denied"
+    scenarios = [*rng.choices(list(OUTCOME_WEIGHTS), list(OUTCOME_WEIGHTS.values()), k=ended), *["waiting"] * waiting]
+    for number, scenario in enumerate(scenarios):
+        held = scenario in REQUEST_OUTCOMES or scenario == "denied"
         topic = rng.choice([topic for topic, rules in RULES_BY_TOPIC.items() if rules[held]])
         usual = {"job.support.refund": 100, "job.ledger.transfer": 1_000}.get(topic)
-        if fate == "waiting":
+        if scenario == "waiting":
             age_ms = 1_800_000 * (jobs - number) // waiting
         else:
             age_ms = 1_800_000 + int(30 * DAY_MS * (ended - number - rng.random()) / ended)
@@ -182,7 +188,7 @@ def generate_history(
             topic=topic,
             at_ms=now_ms - age_ms,
             amount_usd=usual and float(round(usual * (rng.uniform(1, 12) if held else rng.uniform(0.05, 0.99)))),
-            fate=fate,
+            scenario=scenario,
             title=TITLES[topic].format(number),
             person=rng.choice(PEOPLE),
             waited_ms=min(1_700_000, int(rng.lognormvariate(11.5, 1))),

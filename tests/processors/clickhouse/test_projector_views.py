@@ -177,7 +177,7 @@ def test_a_start_without_its_grant_is_found(audit_store: AuditStore) -> None:
 
 def test_a_start_that_was_refused_is_found(audit_store: AuditStore) -> None:
     """The gate issued the grant, but it was no longer valid. Only that worker's start is listed, with the reason."""
-    expected = {
+    fields = {
         "subject": "start",
         "incident": True,
         "ref": GRANT["grant_id"],
@@ -191,7 +191,7 @@ def test_a_start_that_was_refused_is_found(audit_store: AuditStore) -> None:
             record("job.decisions", 0, sample("Granted", **GRANT)),
             record("job.starts", 0, sample("Started", **GRANT | {"worker_id": "late"})),
             record("job.starts", 1, sample("Started", **GRANT | {"worker_id": "other"})),
-            record("job.results", 0, sample("Refused", **expected | others)),
+            record("job.results", 0, sample("Refused", **fields | others)),
         ],
     )
     assert rows(audit_store, "SELECT worker_id, why FROM executions_without_grant") == [["late", "revoked"]]

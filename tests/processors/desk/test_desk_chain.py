@@ -68,8 +68,8 @@ def get_page_text(web_ui: WebUi) -> str:
 
 def test_the_chain_is_shown_in_order(web_ui: WebUi, capsys: pytest.CaptureFixture[str]) -> None:
     """The terminal and the web UI show who started the run with what, each step's result, and the next step."""
-    expected = printed(asked(web_ui, CHAIN), capsys)
-    for text in (expected, get_page_text(web_ui)):
+    output = printed(asked(web_ui, CHAIN), capsys)
+    for text in (output, get_page_text(web_ui)):
         places = [text.index(word) for word in ("supporter", "A-17", "analyze", "1400", "human-review")]
         assert places == sorted(places)
         assert '["late", "lost"]' in text.replace("&#34;", '"')
@@ -84,8 +84,8 @@ def test_the_workflows_reason_is_shown_beside_the_gates(web_ui: WebUi, capsys: p
         RuleRef(layer=layer, id="ask", content_hash="c", decision="REQUIRE_APPROVAL", reason=reason)
         for layer, reason in (("safety", "A refund is large"), ("ask", "More than a routine refund"))
     ]
-    expected = printed(asked(web_ui, CHAIN, rules=rules, reason="A refund is large"), capsys)
-    for text in (expected, get_page_text(web_ui)):
+    output = printed(asked(web_ui, CHAIN, rules=rules, reason="A refund is large"), capsys)
+    for text in (output, get_page_text(web_ui)):
         assert (text.count("A refund is large"), text.count("More than a routine refund")) == (1, 1)
 
 

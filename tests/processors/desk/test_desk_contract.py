@@ -17,12 +17,12 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
 
-NEVER_SECOND = contract_with(CONTRACT, sampled_second_review_rate=0.0)
+NO_SECOND_REVIEW_CONTRACT = contract_with(CONTRACT, sampled_second_review_rate=0.0)
 """The contract without second reviews: in these tests one approval is enough."""
 
 
 def without(**changes: Any) -> dict[str, Any]:
-    return contract_with(NEVER_SECOND, **changes)
+    return contract_with(NO_SECOND_REVIEW_CONTRACT, **changes)
 
 
 @pytest.mark.parametrize(("limit", "refused"), [(40, "at_limit"), (None, None)])
@@ -30,7 +30,7 @@ def test_nobody_holds_more_than_the_limit(limit: int | None, refused: str | None
     """`max_open_requests_per_reviewer`: the forty-first claim is refused; a decision or a release makes room."""
     desk = Desk(without(max_open_requests_per_reviewer=limit))
     for number in range(41):
-        desk.ask(f"r{number}", queue="ops-approvers" if number % 2 else "finance-approvers")
+        desk.open_request(f"r{number}", queue="ops-approvers" if number % 2 else "finance-approvers")
     assert {desk.send_handling("claim", f"r{number}", "bob") for number in range(40)} == {None}
     assert desk.send_handling("claim", "r40", "bob") == refused
     assert desk.send_verdict("r40", "approve", "bob") == refused
@@ -43,7 +43,7 @@ def test_nobody_holds_more_than_the_limit(limit: int | None, refused: str | None
 def test_an_undecided_request_is_escalated(after_sec: int | None) -> None:
     """`escalate_after_sec` counts from entering a queue: 20 minutes later the leads have it, with its history."""
     desk = Desk(without(escalate_after_sec=after_sec))
-    desk.ask(due_sec=7200)
+    desk.open_request(due_sec=7200)
     desk.advance(1199)
     assert desk.events("approval.events", RequestEscalated) == []
     desk.advance(1)
@@ -57,8 +57,8 @@ def test_an_undecided_request_is_escalated(after_sec: int | None) -> None:
 
 def test_at_the_top_of_the_ladder_a_lead_is_alarmed_once() -> None:
     """No queue is above the leads, so the request stays with them and an alarm is raised."""
-    desk = Desk(NEVER_SECOND)
-    desk.ask(due_sec=14_400)
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT)
+    desk.open_request(due_sec=14_400)
     for _ in range(4):
         desk.advance(1200)
     assert len(desk.events("approval.events", RequestEscalated)) == 1
@@ -73,7 +73,7 @@ def test_many_approvals_in_a_row_force_a_cooldown(approvals: int | None) -> None
     """
     desk = Desk(without(cooldown_after_approvals=approvals, max_open_requests_per_reviewer=None))
     for number in range(84):
-        desk.ask(f"r{number}")
+        desk.open_request(f"r{number}")
     assert desk.send_handling("claim", "r83", "bob") is None
     assert {desk.send_verdict(f"r{number}", "approve", "bob") for number in range(80)} == {None}
     refused = "resting" if approvals else None
@@ -81,7 +81,7 @@ def test_many_approvals_in_a_row_force_a_cooldown(approvals: int | None) -> None
     assert desk.send_verdict("r81", "approve", "bob") == refused
     assert desk.send_verdict("r82", "deny", "bob") is None
     assert desk.send_verdict("r83", "approve", "bob") is None
-    rests = [event for event in desk.events("approval.events", DutyChanged) if event.word == "rest"]
+    rests = [event for event in desk.events("approval.events", DutyChanged) if event.action == "rest"]
     assert len(rests) == (1 if approvals else 0)
     desk.log.advance(900_001)
     assert desk.send_handling("claim", "r80", "ann") is None
@@ -92,7 +92,7 @@ def test_a_break_of_half_an_hour_resets_the_approval_count() -> None:
     """So eighty approvals spread over a day cause no cooldown."""
     desk = Desk(without(cooldown_after_approvals=3))
     for number in range(4):
-        desk.ask(f"r{number}", due_sec=20_000)
+        desk.open_request(f"r{number}", due_sec=20_000)
         assert desk.send_verdict(f"r{number}", "approve", "ann") is None
         desk.log.advance(30 * 60_000)
     assert desk.events("approval.events", DutyChanged) == []
@@ -102,7 +102,7 @@ def test_nobody_can_end_a_forced_cooldown() -> None:
     """Neither the reviewer nor a lead can end it. A reviewer can end a voluntary rest at any time."""
     desk = Desk(without(cooldown_after_approvals=2))
     for number in range(5):
-        desk.ask(f"r{number}")
+        desk.open_request(f"r{number}")
     assert [desk.send_verdict(f"r{number}", "approve", "ann") for number in range(3)] == [None, None, "resting"]
     assert (desk.duty("back", "ann"), desk.duty("back", "ann", "eva")) == (None, None)
     assert desk.send_handling("claim", "r3", "ann") == "resting"
@@ -116,7 +116,7 @@ def test_nobody_can_end_a_forced_cooldown() -> None:
 def test_oversight_moves_unclaimed_requests(balanced: bool) -> None:
     """`auto_rebalance`: an unclaimed request goes to another queue whose people may decide it."""
     desk = Desk(without(auto_rebalance=balanced))
-    desk.ask()
+    desk.open_request()
     refused = None if balanced else "not_balanced"
     assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="security-approvers") == refused
     assert desk.send_verdict("r1", "approve", "dan") == (None if balanced else "not_in_queue")
@@ -124,12 +124,12 @@ def test_oversight_moves_unclaimed_requests(balanced: bool) -> None:
 
 def test_a_move_needs_people_with_the_skills() -> None:
     """A moved request still needs its skill. Only oversight can move one, and not if it is claimed or of tier high."""
-    desk = Desk(NEVER_SECOND)
-    desk.ask(queue="finance-approvers")
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT)
+    desk.open_request(queue="finance-approvers")
     assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="security-approvers") is None  # dan knows money
     assert desk.send_verdict("r1", "approve", "cleo") == "not_in_queue"
     assert desk.send_handling("move", "r1", "eva", to="leads") == "wrong_signer"
-    desk.ask("r2", tier="high")
+    desk.open_request("r2", tier="high")
     assert desk.send_program_handling(OVERSIGHT, "move", "r2", to="security-approvers") == "tier_high"
     assert desk.send_handling("claim", "r1", "dan") is None
     assert desk.send_program_handling(OVERSIGHT, "move", "r1", to="ops-approvers") == "claimed"
@@ -146,7 +146,7 @@ def test_a_tenth_of_approvals_gets_a_second_review() -> None:
     desk = Desk(contract_with(CONTRACT, cooldown_after_approvals=None))
     epoch(desk)
     for number in range(60):
-        desk.ask(f"r{number}")
+        desk.open_request(f"r{number}")
         assert desk.send_verdict(f"r{number}", "approve", "ann") is None
     draws = desk.events("approval.events", SecondReviewDrawn)
     taken = [draw for draw in draws if draw.drawn]
@@ -157,7 +157,7 @@ def test_a_tenth_of_approvals_gets_a_second_review() -> None:
     assert not first.before_grant
     assert desk.send_verdict(first.second_request_id, "approve", "ann") == "own_agent"
     assert desk.send_verdict(first.second_request_id, "deny", "bob") is None
-    second = desk.ended(first.second_request_id)
+    second = desk.resolution(first.second_request_id)
     assert second is not None
     assert (second.kind, second.outcome, second.of_request_id) == ("second_review", "denied", first.request_id)
 
@@ -167,14 +167,14 @@ def test_at_tier_high_the_second_person_decides_before_anything_runs() -> None:
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0))
     epoch(desk)
     for number in (1, 2):
-        desk.ask(f"r{number}", tier="high")
+        desk.open_request(f"r{number}", tier="high")
         assert desk.send_verdict(f"r{number}", "approve", "ann") is None
         assert desk.outcome(f"r{number}") is None
     assert desk.send_verdict("r1", "approve", "ann") == "already_voted"
     assert desk.send_verdict("r1", "approve", "bob") is None
     assert desk.send_verdict("r2", "deny", "bob") is None
     assert (desk.outcome("r1"), desk.outcome("r2")) == ("approved", "denied")
-    ended = desk.ended("r1")
+    ended = desk.resolution("r1")
     assert ended is not None
     assert [verdict.approver_id for verdict in ended.verdicts] == ["ann", "bob"]
 
@@ -182,7 +182,7 @@ def test_at_tier_high_the_second_person_decides_before_anything_runs() -> None:
 def test_without_an_epoch_key_every_approval_gets_a_second_review() -> None:
     """A sample without a key would be predictable, so all are drawn. The journal records the probability."""
     desk = Desk()
-    desk.ask()
+    desk.open_request()
     desk.send_verdict("r1", "approve", "ann")
     (draw,) = desk.events("approval.events", SecondReviewDrawn)
     assert (draw.drawn, draw.probability, draw.epoch) == (True, "1", 0)
@@ -193,7 +193,7 @@ def test_without_an_epoch_key_every_approval_gets_a_second_review() -> None:
 def test_incomplete_evidence(field: str, strict: bool) -> None:
     """`required_fields` and `reject_if_incomplete`: refused by name, or counted with a note of what it lacks."""
     desk = Desk(without(reject_if_incomplete=strict))
-    desk.ask()
+    desk.open_request()
     changes: dict[str, Any] = {"decision_ts_ms" if field == "decision_ts" else field: None}
     assert desk.send_verdict("r1", "approve", "ann", **changes) == ("incomplete" if strict else None)
     rest = without(
@@ -204,14 +204,14 @@ def test_incomplete_evidence(field: str, strict: bool) -> None:
         ]
     )
     lenient = Desk(rest)
-    lenient.ask()
+    lenient.open_request()
     assert lenient.send_verdict("r1", "approve", "ann", **changes) is None
 
 
 def test_a_resolution_records_the_waiting_time() -> None:
     """What `target_median_wait_sec` and `target_p95_wait_sec` are measured by; oversight's alarm is journaled."""
-    desk = Desk(NEVER_SECOND)
-    desk.ask()
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT)
+    desk.open_request()
     desk.log.advance(90_000)
     desk.send_verdict("r1", "approve", "ann")
     (resolved,) = desk.events("approval.events", Resolved)
@@ -225,8 +225,8 @@ def test_a_queue_without_people_is_an_alarm() -> None:
     """If the queue's only member owns the agent, nobody may decide, and the alarm is raised at once."""
     actual = people()
     actual["queues"]["lonely"] = {"members": ["ann"]}
-    desk = Desk(NEVER_SECOND, actual)
-    desk.ask(queue="lonely", agent_owner="ann")
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT, actual)
+    desk.open_request(queue="lonely", agent_owner="ann")
     assert [event.code for event in desk.events("approval.events", Alarmed)] == ["nobody_may_take"]
 
 
@@ -236,8 +236,8 @@ def test_a_request_does_not_wait_for_people_who_are_away(deputy: str | None) -> 
     away = {"from": "2020-01-01T00:00Z", "until": "2099-01-01T00:00Z", **({"deputy": deputy} if deputy else {})}
     actual = people(ann={"away": [away]})
     actual["queues"]["lonely"] = {"members": ["ann"], "escalates_to": "leads"}
-    desk = Desk(NEVER_SECOND, actual)
-    desk.ask(queue="lonely")
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT, actual)
+    desk.open_request(queue="lonely")
     codes = [event.code for event in desk.events("approval.events", Alarmed)]
     queues = [event.queue for event in desk.events("approval.events", RequestEscalated)]
     assert (codes, queues) == (([], []) if deputy else (["nobody_there"], ["leads"]))
@@ -247,8 +247,8 @@ def test_a_request_does_not_wait_for_people_who_are_away(deputy: str | None) -> 
 
 def test_a_claim_is_journaled_with_its_end() -> None:
     """A claim lasts five minutes, and claiming again renews it."""
-    desk = Desk(NEVER_SECOND)
-    desk.ask()
+    desk = Desk(NO_SECOND_REVIEW_CONTRACT)
+    desk.open_request()
     desk.send_handling("claim", "r1", "ann")
     desk.log.advance(200_000)
     desk.send_handling("claim", "r1", "ann")
@@ -261,7 +261,7 @@ def test_a_second_review_that_nobody_can_take_is_an_alarm_and_lets_nothing_run()
     actual = people()
     actual["queues"]["pair"] = {"members": ["ann", "bob"], "escalates_to": "leads"}
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1.0), actual)
-    desk.ask(queue="pair", agent_owner="bob", tier=None)
+    desk.open_request(queue="pair", agent_owner="bob", tier=None)
     assert desk.send_verdict("r1", "approve", "ann") is None
     assert (desk.outcome(), [event.code for event in desk.events("approval.events", Alarmed)]) == (
         None,

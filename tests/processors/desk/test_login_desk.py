@@ -19,7 +19,7 @@ from sluicegate.schemas.events import Command, LoginAccepted, LoginChecked, Memb
 from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.contract.topics import COMMANDS, LOGINS, MESSAGE_BYTES_MAX, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.logins import LOGIN_KEPT_MS, Names, seal_names
+from sluicegate.streams.control.logins import LOGIN_RETENTION_MS, Names, seal_names
 from sluicegate.streams.control.state import IGNORE_UNKNOWN, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
 
@@ -33,7 +33,7 @@ Edit = Callable[[dict[str, Any]], object]
 def test_a_group_gives_its_queues_and_no_others() -> None:
     """The desk decides by the groups in the log, whatever the web UI signs."""
     company = LoginWorld()
-    company.ask(queue="finance-approvers")
+    company.open_request(queue="finance-approvers")
     assert company.send_verdict("r1", "approve", "u-new") == "unknown_key"
     for groups, code in (
         (["finance-approvers", "lead"], "unknown_key"),
@@ -49,7 +49,7 @@ def test_a_group_gives_its_queues_and_no_others() -> None:
 def test_a_replayed_login_does_not_restore_a_lost_group() -> None:
     """After leaving the group, the person's approval of an open request no longer counts either."""
     company = LoginWorld()
-    company.ask(thresholds=TWO_TREASURERS)
+    company.open_request(thresholds=TWO_TREASURERS)
     company.log_in("u-1", "treasury")
     then_ms = company.log.clock_ms
     assert company.send_verdict("r1", "approve", "u-1") is None
@@ -63,7 +63,7 @@ def test_a_login_expires_at_the_desk_but_an_approval_stays() -> None:
     """After `valid_sec` neither the web UI, nor the person's own key, nor a deputy can use their groups."""
     company = LoginWorld()
     for request in ("r1", "r2"):
-        company.ask(request, thresholds=TWO_TREASURERS, due_sec=WEEK_SEC)
+        company.open_request(request, thresholds=TWO_TREASURERS, due_sec=WEEK_SEC)
     company.log_in("u-ann", "treasury")
     assert company.send_verdict("r1", "approve", "ann") is None
     assert company.duty("delegate", "ann", to="bob", until_ms=company.log.clock_ms + 2 * VALID_MS) is None
@@ -86,7 +86,7 @@ def test_a_timeout_approves_only_if_somebody_could_have_answered(due_sec: int, o
     document["queues"]["ops-approvers"] = {}
     company = LoginWorld(document)
     company.log_in("u-1", "ops")
-    company.ask(on_timeout="approve", tier="low", due_sec=due_sec)
+    company.open_request(on_timeout="approve", tier="low", due_sec=due_sec)
     company.advance(due_sec)
     assert company.outcome() == outcome
 
@@ -94,8 +94,8 @@ def test_a_timeout_approves_only_if_somebody_could_have_answered(due_sec: int, o
 def test_one_person_counts_as_one_approver() -> None:
     """They do not count twice by web UI and own key, by id and subject, or by being listed between two approvals."""
     company = LoginWorld()
-    company.ask(thresholds=TWO)
-    company.ask("r2", thresholds=TWO)
+    company.open_request(thresholds=TWO)
+    company.open_request("r2", thresholds=TWO)
     company.log_in("u-ann", "ops")
     company.log_in("u-1", "ops")
     assert company.send_verdict("r1", "approve", "ann") is company.send_verdict("r2", "approve", "u-1") is None
@@ -115,14 +115,14 @@ def test_nobody_approves_their_own_job_under_any_of_their_names() -> None:
     for number, own in enumerate(
         ({"agent_owner": "ann"}, {"on_behalf_of": "u-ann"}, {"on_behalf_of": "ann@example.com"})
     ):
-        company.ask(f"r{number}", **own)
+        company.open_request(f"r{number}", **own)
         assert company.send_verdict(f"r{number}", "approve", "ann") == "own_agent"
 
 
 def test_a_web_ui_signs_only_for_the_people_that_the_policy_allows() -> None:
     """`all` leaves out people with an account, and a subject that is spelled like an id is not that person."""
     company = LoginWorld()
-    company.ask()
+    company.open_request()
     company.log_in("cleo", "ops")
     company.log_in("none", "ops")
     assert [company.send_handling("look", "r1", item) for item in ("ann", "bob", "cleo")] == [
@@ -165,10 +165,10 @@ def test_verify_replays_the_groups_from_the_log() -> None:
     company.run()
     company.log_in("u-1")
     assert company.grants("j1")
-    assert company.verified().faults == []
+    assert company.verify().faults == []
     member, nobody = company.log.records("approval.verdicts")[::2]
     other = msgspec.structs.replace(member, value=nobody.value, headers=nobody.headers)
-    assert company.verified([other if record == member else record for record in company.records()]).faults
+    assert company.verify([other if record == member else record for record in company.records()]).faults
 
 
 def test_no_topic_shows_a_name_or_an_address() -> None:
@@ -217,9 +217,9 @@ def test_the_desk_forgets_a_login_after_30_days() -> None:
     """Its state does not grow with the people who have ever logged in."""
     company = LoginWorld()
     company.log_in("u-1", "ops")
-    company.log.advance(LOGIN_KEPT_MS)
+    company.log.advance(LOGIN_RETENTION_MS)
     company.log_in("u-2", "ops")
-    company.ask()
+    company.open_request()
     assert [company.send_handling("look", "r1", person) for person in ("u-1", "u-2")] == ["unknown_key", None]
     assert list(company.terms().accounts) == ["u-2"]
 
@@ -227,7 +227,7 @@ def test_the_desk_forgets_a_login_after_30_days() -> None:
 def command(
     company: LoginWorld, kind: Any, by: str = "person/bob", *, own: bool = False, **overrides: Any
 ) -> str | None:
-    event = Command(command_id=company.number("c"), kind=kind, scope="everything", reason="because", by=by, **overrides)
+    event = Command(command_id=company.new_id("c"), kind=kind, scope="everything", reason="because", by=by, **overrides)
     return company.control(SIGNERS["bob"] if own else make_web_signer(by), event)
 
 

@@ -132,8 +132,8 @@ def test_every_finished_job_is_on_record_with_its_probability(world: World) -> N
         assert draw.drawn == is_drawn(key, "deployer", draw.job_id, Decimal(draw.probability))
         assert (draw.epoch, draw.mandatory, draw.outcome) == (1, False, "succeeded")
     assert {draw.drawn for draw in audit_draws if draw.stratum == "read"} == {True, False}
-    assert world.verified().clean
-    assert world.verified().recomputed["AuditDrawn"] == 30
+    assert world.verify().clean
+    assert world.verify().recomputed["AuditDrawn"] == 30
 
 
 def test_a_drawn_job_is_a_request_with_the_whole_record(world: World) -> None:
@@ -171,7 +171,7 @@ def test_the_approver_of_a_job_cannot_audit_it(world: World) -> None:
     assert refusal(world) == "own_agent"
     find(world, "a", "correct", "mia")
     assert world.last("agent.audits", Finding).by == "person/mia"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_the_reviewer_who_released_the_output_cannot_audit_the_job() -> None:
@@ -211,7 +211,7 @@ def test_a_wrong_finding_needs_a_class_a_severity_and_a_note(world: World) -> No
     assert world.last("approval.events", VerdictAccepted).severity == "high"
     find(world, job, "correct", "mia")
     assert refusal(world) == "already_resolved"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_finding_counts_in_the_agents_trust() -> None:
@@ -232,7 +232,7 @@ def test_a_finding_counts_in_the_agents_trust() -> None:
     assert case["findings"] == {"correct": 1, "wrong": 1, "harmful": 0}
     (error,) = case["errors_found"]
     assert (error["job_id"], error["error_class"], error["severity"]) == (second, "wrong-customer", "high")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def case_of(world: World) -> dict[str, Any]:
@@ -263,7 +263,7 @@ def test_what_was_right_at_another_level_is_no_evidence_at_this_one() -> None:
     case = case_of(world)
     assert (case["level"], case["labelled_correct"], case["labelled_wrong"]) == (1, 0, 1)
     assert case["findings"] == {"correct": 1, "wrong": 1, "harmful": 0}
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_findings_about_an_old_version_do_not_count_for_the_new_one() -> None:
@@ -277,7 +277,7 @@ def test_findings_about_an_old_version_do_not_count_for_the_new_one() -> None:
     find(world, wrong, "wrong")
     assert world.last("agent.audits", Finding).finding == "wrong"
     assert case_of(world)["findings"] == {"correct": 0, "wrong": 0, "harmful": 0}
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_sample_outlives_the_memory_of_its_job(world: World) -> None:
@@ -289,7 +289,7 @@ def test_a_sample_outlives_the_memory_of_its_job(world: World) -> None:
     assert world.last("agent.audits", Finding).finding == "harmful"
     incident = world.last("job.decisions", IncidentRecorded)
     assert (incident.job_id, incident.detail) == (job, "found harmful: wrong-customer, high")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_overdue_sample_goes_to_another_queue_and_never_expires() -> None:
@@ -311,7 +311,7 @@ def test_an_overdue_sample_goes_to_another_queue_and_never_expires() -> None:
     assert world.last("approval.events", Resolved).outcome == "approved"
     world.advance(120)
     assert len(world.events("approval.events", RequestEscalated)) == 2
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_what_never_ran_is_not_in_the_population(world: World) -> None:
@@ -331,7 +331,7 @@ def test_without_a_usable_key_every_job_is_drawn() -> None:
     begin_epoch(world, master=b"x" * 32)
     second = run(world, "b")
     assert (second.epoch, second.probability, second.drawn) == (0, "1", True)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_policies_without_audit_draw_nothing() -> None:
@@ -401,11 +401,11 @@ def test_an_auditor_without_the_master_key_verifies_revealed_epochs(world: World
     reveal(world, 1)
     run(world, "late")
     world.audit_master, master = None, world.audit_master  # type: ignore[assignment]  # an auditor has none
-    report = world.verified()
+    report = world.verify()
     assert report.clean
     assert (report.recomputed["AuditDrawn"], report.as_recorded["AuditDrawn"]) == (6, 1)
     world.audit_master = master
-    assert world.verified().recomputed["AuditDrawn"] == 7
+    assert world.verify().recomputed["AuditDrawn"] == 7
 
 
 @pytest.mark.parametrize("field", ["drawn", "probability", "epoch", "stratum"])
@@ -423,7 +423,7 @@ def test_a_changed_draw_is_found(world: World, field: str) -> None:
     other = {"drawn": not event.drawn, "probability": "0.01", "epoch": 0, "stratum": "spare"}[field]
     changed = msgspec.structs.replace(event, **{field: other})
     records[index] = msgspec.structs.replace(records[index], value=CODEC.encode(changed))
-    report = world.verified(records)
+    report = world.verify(records)
     assert not report.clean
 
 
@@ -444,5 +444,5 @@ def test_the_same_log_gives_the_same_draws(world: World) -> None:
         run(world, f"j{number}", agent="deployer" if number % 2 else "reader")
     by_agent = Counter(event.agent_id for event in world.events("agent.audits", AuditDrawn))
     assert by_agent == {"deployer": 10, "reader": 10}
-    assert world.verified().clean
+    assert world.verify().clean
     assert TENANT == "default"

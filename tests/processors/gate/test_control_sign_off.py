@@ -14,7 +14,7 @@ PERSONS = persons(olga=("boss",), ken=("boss",), rosa=("boss", "incident-command
 ONE = SnapshotTerms(sign_off_people=1, sign_off_roles=("boss",), persons=PERSONS)
 TWO = SnapshotTerms(sign_off_people=2, sign_off_roles=("boss",), persons=PERSONS)
 FREE = SnapshotTerms(persons=PERSONS)
-GLASS = SnapshotTerms(break_glass_role="incident-commander", break_glass_sec_max=60, persons=PERSONS)
+BREAK_GLASS_TERMS = SnapshotTerms(break_glass_role="incident-commander", break_glass_sec_max=60, persons=PERSONS)
 
 
 def log_of(**terms: SnapshotTerms | None) -> ControlLog:
@@ -226,7 +226,7 @@ def break_glass(
 
 def test_break_glass_applies_to_its_scope_until_its_end() -> None:
     """It needs a person with the named role, and a reason."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     command_id = break_glass(log)
     actual = log.state.find_break_glass(log.now_ms, *JOB)
     assert actual is not None
@@ -250,7 +250,7 @@ def test_break_glass_applies_to_its_scope_until_its_end() -> None:
 )
 def test_a_break_glass_is_accepted_or_refused_with_a_code(person: str, sec: int, reason: str, code: str | None) -> None:
     """Role, reason and duration are each tested at their limit."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, person, sec, reason=reason)
     assert log.refused() == code
     assert (len(log.state.break_glass_accesses) == 1) == (code is None)
@@ -258,14 +258,14 @@ def test_a_break_glass_is_accepted_or_refused_with_a_code(person: str, sec: int,
 
 def test_a_break_glass_without_an_end_is_refused() -> None:
     """It is always time-boxed."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     log.send_command("break_glass", signer=PEOPLE["rosa"], reason="fire")
     assert log.refused() == "bad_until"
 
 
 def test_a_break_glass_scope_matches_only_the_actions_own_tags() -> None:
     """An agent can add any tag, so its tags must not decide what runs without approval."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, scope="tag:hotfix")
     job = ("deployer", "job.deploy.prod", ("hotfix",), "j1")
     assert log.state.find_break_glass(log.now_ms, *job) is None
@@ -275,7 +275,7 @@ def test_a_break_glass_scope_matches_only_the_actions_own_tags() -> None:
 
 def test_a_pause_of_an_added_tag_overrides_break_glass() -> None:
     """A pause also matches the tags that the agent added."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, scope="tag:hotfix")
     log.send_command("pause", "tag:risky")
     assert log.state.find_break_glass(log.now_ms, "d", "job.x", ("hotfix", "risky"), "j1", ("hotfix",)) is None
@@ -284,7 +284,7 @@ def test_a_pause_of_an_added_tag_overrides_break_glass() -> None:
 
 def test_a_break_glass_for_a_job_id_is_refused() -> None:
     """The agent chooses its job ids, so it could give the announced id to any job."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, scope="job:a/j1")
     assert (log.refused(), log.state.break_glass_accesses) == ("bad_scope", ())
 
@@ -302,7 +302,7 @@ def test_break_glass_is_refused_if_the_bundle_names_no_role() -> None:
 @pytest.mark.parametrize("kind", ["pause", "stop"])
 def test_a_pause_overrides_break_glass(kind: str) -> None:
     """Their order does not matter. After the resume, break-glass applies again until its end."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, sec=60)
     log.send_command(kind, "tag:prod")
     assert log.state.find_break_glass(log.now_ms, *JOB) is None
@@ -312,7 +312,7 @@ def test_a_pause_overrides_break_glass(kind: str) -> None:
 
 def test_a_revocation_ends_break_glass_within_the_revoked_scope() -> None:
     """An earlier revocation does not, so a new `break_glass` works."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log, scope="everything")
     log.send_command("revoke", "agent:deployer")
     assert log.state.find_break_glass(log.now_ms, *JOB) is None
@@ -324,7 +324,7 @@ def test_a_revocation_ends_break_glass_within_the_revoked_scope() -> None:
 @pytest.mark.parametrize(("scope", "left"), [("agent:deployer", 0), ("everything", 0), ("tag:prod", 1)])
 def test_a_break_glass_whose_whole_scope_is_revoked_is_removed(scope: str, left: int) -> None:
     """The state does not list an access that no longer allows anything."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     break_glass(log)
     log.send_command("revoke", scope)
     assert len(log.state.break_glass_accesses) == left
@@ -332,7 +332,7 @@ def test_a_break_glass_whose_whole_scope_is_revoked_is_removed(scope: str, left:
 
 def test_a_break_glass_ends_when_its_sender_loses_the_right() -> None:
     """A bundle that names another role, or takes the person out, ends it."""
-    log = log_of(a=GLASS, b=GLASS, c=FREE)
+    log = log_of(a=BREAK_GLASS_TERMS, b=BREAK_GLASS_TERMS, c=FREE)
     break_glass(log)
     log.activate("b")
     assert len(log.state.break_glass_accesses) == 1
@@ -342,7 +342,7 @@ def test_a_break_glass_ends_when_its_sender_loses_the_right() -> None:
 
 def test_expired_break_glass_accesses_are_dropped_and_open_ones_limited() -> None:
     """More than `BREAK_GLASS_MAX` are refused, because nobody could keep track of them."""
-    log = log_of(a=GLASS)
+    log = log_of(a=BREAK_GLASS_TERMS)
     for _ in range(BREAK_GLASS_MAX):
         break_glass(log)
     assert log.refused() is None

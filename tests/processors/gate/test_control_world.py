@@ -36,13 +36,13 @@ def files(**bundle: Any) -> dict[str, str]:
     return policy_files(**{"reviewers.yaml": yaml.safe_dump({"people": people}), **more})
 
 
-GLASS = {"break_glass": {"role": "incident-commander", "max_sec": 3600}}
+BREAK_GLASS_SETTINGS = {"break_glass": {"role": "incident-commander", "max_sec": 3600}}
 
 
 def send_command(world: World, person: str, kind: Any, scope: str = "everything", **overrides: Any) -> None:
     """A person's signed command."""
     by = PEOPLE[person]
-    command = Command(command_id=world.number("command"), kind=kind, scope=scope, by=by.key_id, **overrides)
+    command = Command(command_id=world.new_id("command"), kind=kind, scope=scope, by=by.key_id, **overrides)
     world.signed(by, COMMANDS, scope, command)
 
 
@@ -52,7 +52,9 @@ def grants(world: World) -> list[Grant]:
 
 def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:
     """The terms have the bundle's sign-off and break-glass settings, and everybody who has a key."""
-    bundle = parse_bundle(files(sign_off={"people": 2, "roles": ["boss", "incident-commander"]}, **GLASS))
+    bundle = parse_bundle(
+        files(sign_off={"people": 2, "roles": ["boss", "incident-commander"]}, **BREAK_GLASS_SETTINGS)
+    )
     documents = rfc8785.dumps(dict(bundle.documents)).decode()
     terms = load_snapshot_terms(Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0))
     assert terms is not None
@@ -84,12 +86,12 @@ def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
     send_command(world, "ken", "sign_off", ref=proposed.command_id, policy_digest=proposed.snapshot.digest)
     world.submit("j2", "job.unheard.of")
     assert world.last("job.decisions", Decision).decision == "DENY"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_break_glass_grants_a_job_that_needs_approval() -> None:
     """It applies within its scope. A pause of the scope overrides it."""
-    world = World(files(**GLASS))
+    world = World(files(**BREAK_GLASS_SETTINGS))
     send_command(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 60_000)
     world.submit("j1", "job.deploy.prod")
     assert len(grants(world)) == 1
@@ -97,7 +99,7 @@ def test_break_glass_grants_a_job_that_needs_approval() -> None:
     world.submit("j2", "job.deploy.prod")
     assert world.last("job.decisions", Held).job_id == "j2"
     assert len(grants(world)) == 1
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_stopped_scope_starts_nothing_new() -> None:
@@ -130,7 +132,7 @@ def test_a_job_that_waits_for_people_is_over_once_it_is_revoked() -> None:
     assert grants(world) == []
     closed = world.last("job.decisions", Closed)
     assert (closed.job_id, closed.by) == ("j1", OPERATOR.key_id)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 SPARE = {"Q": "R", "g": "h", "w": "x", "A": "B", "E": "F", "I": "J", "M": "N", "U": "V", "Y": "Z", "c": "d"}
@@ -173,7 +175,7 @@ def test_a_false_difference_in_an_activation_is_a_fault() -> None:
     """People sign off on that text, so `verify` recomputes it from the previous snapshot that the command names."""
     world = World(files())
     world.activate(files(default="deny"))
-    assert world.verified().clean
+    assert world.verify().clean
     bundle, active = parse_bundle(files(default="allow")), world.state().active
     assert active is not None
     published = SnapshotPublished(
@@ -191,14 +193,14 @@ def test_a_false_difference_in_an_activation_is_a_fault() -> None:
     }
     world.command("activate", difference=["nothing changes"], **given)
     assert world.state().active != active
-    assert [fault.kind for fault in world.verified().faults] == ["difference"]
+    assert [fault.kind for fault in world.verify().faults] == ["difference"]
 
 
 def test_a_refused_activation_may_say_anything() -> None:
     """No job was judged by it, and the log has its refusal."""
     world = World(files())
     world.command("activate", policy_snapshot="v9:000000", policy_digest="0" * 64, difference=["all is well"])
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_activations_difference_lists_changed_settings() -> None:
@@ -210,7 +212,7 @@ def test_an_activations_difference_lists_changed_settings() -> None:
         "wider: setting `in_flight_max` from `1000` to `5000`",
         "setting `hold_first_sec` from `5` to `9`",
     ]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -225,7 +227,7 @@ def test_a_difference_without_settings_from_an_earlier_build_verifies(told: list
     given = {"policy_snapshot": active.name, "policy_digest": active.digest, "previous": active.name}
     world.command("activate", difference=told, settings=settings, **given)
     assert world.state().settings.in_flight_max == 5_000
-    assert world.verified().clean == clean
+    assert world.verify().clean == clean
 
 
 EARLIER = {

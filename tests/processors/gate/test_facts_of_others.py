@@ -65,7 +65,7 @@ def test_what_was_done_waits_for_a_person_the_second_time(agent: str) -> None:
     assert (fact.value, fact.source[:28]) == (1, "job j1 of deployer, done 202")
     assert pay(world, "j3", agent, order="o-2").decision == "ALLOW"
     assert pay(world, "j4", agent, amount=46).decision == "ALLOW"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_the_second_of_two_in_flight_waits() -> None:
@@ -114,7 +114,7 @@ def test_an_edited_job_counts_with_its_edited_payload() -> None:
     assert len(world.grants("j1")) == 1
     assert pay(world, "j2", "other", amount=45).reason == "twice"
     assert pay(world, "j3", "other", amount=500).reason == "large"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_sum_over_the_tenant_counts_every_agent() -> None:
@@ -127,7 +127,7 @@ def test_a_sum_over_the_tenant_counts_every_agent() -> None:
     assert {fact.name: fact.value for fact in third.facts}["amount_usd_24h_over_tenant"] == 135
     world.advance(25 * 3600)
     assert pay(world, "j4", "reader").decision == "ALLOW"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_count_over_an_owner_counts_the_owners_agents() -> None:
@@ -208,12 +208,12 @@ def test_the_log_is_verified_after_an_erasure(tmp_path: Path, whose: str) -> Non
 
     class Sealing(ErasureWorld):
         store = KeyStore(tmp_path / "keystore.db", make=True)
-        keys = StoreKeyring(store, creates=True)
+        keys = StoreKeyring(store, may_create=True)
 
     world = Sealing(files(TWICE, DAY), sealing=AES_256_GCM)
     pay(world, "j1")
     finish(world, "j1")
     pay(world, "j2", "other")
-    assert world.verified().clean
+    assert world.verify().clean
     world.erase("j1") if whose == "job" else world.erase(agent="deployer")
-    assert world.verified().faults == []
+    assert world.verify().faults == []

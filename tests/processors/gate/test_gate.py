@@ -201,7 +201,7 @@ def test_the_wrong_key_and_the_wrong_partition_are_misrouted(world: World) -> No
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent, partition=wrong)
     world.run()
     assert [event.code for event in world.events("job.decisions", Refused)] == ["misrouted", "misrouted"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 # --- content
@@ -293,7 +293,7 @@ def test_an_approval_in_a_pause_waits_for_its_end(world: World) -> None:
     world.command("resume", "everything")
     world.advance(5)
     assert len(world.grants("j1")) == 1
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_denial_under_a_new_policy_wins_over_an_approval(world: World) -> None:
@@ -409,7 +409,7 @@ def test_a_result_closes_the_job(world: World) -> None:
     assert world.last("job.results", Result).output_safety_decision == "ALLOW"
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert world.events("job.results", AttemptEnded) == []
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_incidents_need_a_monitor_or_an_operator(world: World) -> None:

@@ -88,7 +88,7 @@ def test_a_full_desk_lets_no_job_past_a_tighter_policy() -> None:
     for _ in range(6):
         world.advance(61)
     assert world.grants("v") == []
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_revocation_by_tag_holds_though_another_policy_drops_the_tag() -> None:
@@ -137,7 +137,7 @@ def test_a_revocation_withdraws_a_job_that_waits_for_approval() -> None:
     assert world.grants("j1") == []
     world.submit("j2", "job.crm.read")
     assert len(world.grants("j2")) == 1
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_job_is_withdrawn_once() -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from test_control_world import GLASS, files, grants, send_command
+from test_control_world import BREAK_GLASS_SETTINGS, files, grants, send_command
 from world import World
 
 from sluicegate.schemas.events import ApprovalRequest, Decision, Noted, VerdictAccepted
@@ -10,7 +10,7 @@ from sluicegate.schemas.events import ApprovalRequest, Decision, Noted, VerdictA
 
 def world_with_break_glass(scope: str = "agent:deployer", sec: int = 60, **settings: int) -> World:
     """A world in which rosa has sent `break_glass` for a scope."""
-    world = World(files(**GLASS), **settings)
+    world = World(files(**BREAK_GLASS_SETTINGS), **settings)
     send_command(world, "rosa", "break_glass", scope, reason="fire", until_ms=world.log.clock_ms + sec * 1000)
     return world
 
@@ -34,14 +34,14 @@ def test_a_grant_expires_with_break_glass_and_its_next_attempt_is_judged_again()
     """The time limit applies to starts and to further attempts."""
     world = world_with_break_glass(sec=60)
     world.submit("j1", "job.deploy.prod")
-    glass_until_ms = world.state().break_glass_accesses[0].until_ms
-    assert grants(world)[0].start_by_ms == glass_until_ms
+    break_glass_until_ms = world.state().break_glass_accesses[0].until_ms
+    assert grants(world)[0].start_by_ms == break_glass_until_ms
     world.log.advance(2 * 3_600_000)
     world.lapse(grants(world)[-1])
     assert len(grants(world)) == 1
     assert world.request("j1").kind == "intent"
     assert world.last("job.decisions", Decision).break_glass is None
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
@@ -55,7 +55,7 @@ def test_a_review_that_finds_it_wrong_stops_what_has_not_started() -> None:
     assert world.request("j1").kind == "intent"
     noted = [event for event in world.events("job.decisions", Noted) if event.kind == "break_glass_review"]
     assert [noted.detail for noted in noted] == ["it was wrong to run this"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_involved_people_cannot_review_a_break_glass_job() -> None:

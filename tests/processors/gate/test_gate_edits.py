@@ -137,5 +137,5 @@ def test_a_log_with_edits_verifies(world: World) -> None:
     """Verify recomputes the edited job from the verdict."""
     approve(world, {"amount": 40})
     world.start(world.grants("j1")[-1])
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []

@@ -18,12 +18,12 @@ from sluicegate.schemas.events import ApprovalRequest, Decision
 def test_one_large_refund_split_into_small_ones_is_held() -> None:
     """The window holds the sum, this intent included; the threshold is strict, and what is held counts, too."""
     world = World(files(refunds=REFUNDS))
-    expected = [refund(world, f"j{number}", 25).decision for number in range(6)]
-    assert expected == ["ALLOW"] * 4 + ["REQUIRE_APPROVAL"] * 2
+    decisions = [refund(world, f"j{number}", 25).decision for number in range(6)]
+    assert decisions == ["ALLOW"] * 4 + ["REQUIRE_APPROVAL"] * 2
     last = world.last("job.decisions", Decision)
     assert [rule.id for rule in last.rules] == ["split"]
     assert facts(last)["amount_usd_24h"] == 150.0
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_variants_of_a_topic_share_one_window() -> None:
@@ -122,10 +122,10 @@ rules:
 def test_a_retry_storm_is_held() -> None:
     """The same order again and again, whatever else the payload says: the fourth try waits."""
     world = World(files(retries=RETRIES))
-    expected = [refund(world, f"j{number}", number, order="o-1").decision for number in range(4)]
-    assert expected == ["ALLOW", "ALLOW", "ALLOW", "REQUIRE_APPROVAL"]
+    decisions = [refund(world, f"j{number}", number, order="o-1").decision for number in range(4)]
+    assert decisions == ["ALLOW", "ALLOW", "ALLOW", "REQUIRE_APPROVAL"]
     assert facts(world.last("job.decisions", Decision))["retry_count"] == 3.0
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_success_ends_the_count_of_retries() -> None:
@@ -195,7 +195,7 @@ def test_an_action_is_a_first_time_until_it_had_a_result() -> None:
     done(world, "j1")
     assert refund(world, "j3", 1).decision == "ALLOW"
     assert refund(world, "j4", 1, topic="job.support.refund-2").decision == "REQUIRE_APPROVAL"
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_topic_without_a_result_for_90_days_is_new_again() -> None:
@@ -236,7 +236,7 @@ def test_a_strange_refund_is_held_after_the_cold_start_and_verify_recomputes_it(
     usual, strange = refund(world, "usual", 22), refund(world, "strange", 9_000)
     assert (usual.decision, strange.decision) == ("ALLOW", "REQUIRE_APPROVAL")
     assert {fact.source for fact in strange.facts if fact.name == "anomaly_score"} == {"own"}
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 # --- levels and modes
@@ -280,7 +280,7 @@ def test_an_observed_bundle_grants_and_records_what_it_would_have_held() -> None
     assert [rule.id for rule in decision.observed.rules] == ["approve-prod-deploys"]
     assert len(world.grants("j1")) == 1
     assert world.events("approval.requests", ApprovalRequest) == []
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_an_observed_layer_leaves_the_others_acting() -> None:
@@ -340,4 +340,4 @@ rules:
     assert [hour for hour, allowed in actual.items() if allowed] == [
         24 * day + hour for day in range(5) for hour in (8, 9, 10)
     ]
-    assert world.verified().faults == []
+    assert world.verify().faults == []

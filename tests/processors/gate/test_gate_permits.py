@@ -56,7 +56,7 @@ def test_the_same_again_runs_as_often_as_was_permitted(world: World) -> None:
     assert [len(world.grants(job_id)) for job_id in ("a", "b", "c")] == [1, 1, 0]
     assert world.grants("a")[0].request_id == request_id
     assert decisions[2].request_id == world.request("c").request_id
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_nobodys_permit_lets_their_own_job_run(world: World) -> None:
     world.submit("a", "job.pay.out", payload, on_behalf_of="ken")
     world.submit("b", "job.pay.out", payload, on_behalf_of="mia")
     assert [len(world.grants(job_id)) for job_id in ("a", "b")] == [0, 1]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_permit_ends_with_its_time(world: World) -> None:
@@ -104,7 +104,7 @@ def test_a_budget_is_taken_from_and_never_exceeded(world: World) -> None:
         submit(world, f"j{number}", amount) for number, amount in enumerate((0.1, None, 0.4, -5, 0.1, 0.1, 0.1))
     ]
     assert [decision.permit_id is not None for decision in decisions] == [True, False, False, False, True, True, False]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(("rule", "covered"), [({}, True), ({"reason": "another"}, False)])

@@ -72,7 +72,7 @@ def answer(world: World, question: Question, signer: Any = None, **changes: Any)
 def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> None:
     """Both are events of the gate's journal; the request stays open, and its approval counts."""
     request_id = world.request("j1").request_id
-    asking = Handling(handling_id="h", request_id=request_id, desk="desk", word="ask", note="why on a Friday?")
+    asking = Handling(handling_id="h", request_id=request_id, desk="desk", action="ask", note="why on a Friday?")
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", asking)
     world.run()
     question = world.last("approval.resolutions", Question)
@@ -91,7 +91,7 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
     assert (note.kind, note.detail) == ("answer", question.question_id)
     world.decide("j1", "approve")
     assert len(world.grants("j1")) == 1
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ def test_the_desks_second_review_reaches_the_gate() -> None:
     review_drawn = world.last("approval.events", SecondReviewDrawn)
     world.decide("j1", "deny", "mia", request_id=review_drawn.second_request_id)
     assert notes(world) == ["second_review", "incident"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_disagreement_is_an_incident_and_ends_what_was_permitted(world: World) -> None:

@@ -86,7 +86,7 @@ def test_a_request_carries_what_its_rules_say(world: World) -> None:
     assert (request.expires_at_ms - request.created_at_ms, request.extension_sec) == (120_000, 60)
     assert request.thresholds == [Threshold(layer="rules", rule="pay", approve=2, deny=1, groups="finance")]
     assert (request.permit, request.editable) == (Permit(uses_max=3, lasts_sec=600, budget_usd=100.0), ["amount"])
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_where_no_rule_says_a_deadline_the_setting_holds() -> None:
@@ -163,7 +163,7 @@ def test_other_kinds_of_request_are_routed_and_have_no_on_timeout() -> None:
     assert [approval_request.category for approval_request in (lost, output, sample)] == ["storage"] * 3
     assert {approval_request.on_timeout for approval_request in (lost, output, sample, level)} == {None}
     assert world.last("agent.autonomy", LevelChanged).change == "requested"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 # --- approval by timeout
@@ -191,7 +191,7 @@ def test_an_approval_by_timeout_grants_the_job_and_names_no_person() -> None:
     world.submit("j2", "job.look")
     world.decide("j2", "approve")
     assert finished(world, "j2").approved_by == ["ken"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_approval_by_timeout_is_never_a_label() -> None:

@@ -148,7 +148,7 @@ def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -
 
 def test_the_log_of_a_flood_verifies(world: World) -> None:
     """It is recomputed from the log, refusals and all."""
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_the_rate_limit_resets_after_a_minute() -> None:

@@ -35,17 +35,17 @@ def files(more: dict[str, str], *wider_actions: Any) -> dict[str, str]:
 
 def decide(world: World, payload: bytes = b"{}", topic: str = "job.shop.list", **fields: Any) -> tuple[str, str | None]:
     """Submit a job and return the enforced decision and the observed one."""
-    world.submit(world.number("job"), topic, payload, **fields)
+    world.submit(world.new_id("job"), topic, payload, **fields)
     decision = world.last("job.decisions", Decision)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     return decision.decision, None if decision.observed is None else decision.observed.decision
 
 
 def review(world: World, content: bytes) -> Result:
-    world.submit(job_id := world.number("job"), "job.shop.list")
+    world.submit(job_id := world.new_id("job"), "job.shop.list")
     world.start(grant := world.grants(job_id, AGENT_POOL)[-1])
     world.finish(grant, content)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     return world.last("job.results", Result)
 
 

@@ -32,7 +32,7 @@ def test_a_paused_job_writes_nothing_until_it_is_resumed() -> None:
     world.command("resume", "agent:deployer")
     world.advance_ms(0)
     assert len(world.grants("j1")) == 1
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_job_that_is_woken_in_vain_sleeps_again() -> None:

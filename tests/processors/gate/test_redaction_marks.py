@@ -22,14 +22,14 @@ KEY = "AKIA" + "Q3EGUNXKZ7T5WB2M"
 
 
 def read(world: World, output: Any) -> None:
-    world.submit(job_id := world.number("read"), "job.read")
+    world.submit(job_id := world.new_id("read"), "job.read")
     world.start(grant := world.grants(job_id)[-1])
     world.finish(grant, json.dumps(output).encode())
 
 
 def write(world: World, payload: Any, topic: str = "job.write", agent: str = "deployer") -> str:
-    world.submit(world.number("write"), topic, json.dumps(payload).encode(), agent)
-    assert world.verified().faults == []
+    world.submit(world.new_id("write"), topic, json.dumps(payload).encode(), agent)
+    assert world.verify().faults == []
     return world.last("job.decisions", Decision).rules[0].id
 
 
@@ -139,4 +139,4 @@ def test_such_a_denial_verifies_after_an_erasure(tmp_path: Path) -> None:
     read(world, ENV)
     assert write(world, {"content": "DB_PASSWORD=[REDACTED]"}) == "redaction-mark"
     world.erase(agent="deployer")
-    assert world.verified().faults == []
+    assert world.verify().faults == []

@@ -111,7 +111,7 @@ def test_what_is_never_reported_is_unknown_and_counted(world: World, audit_store
     assert world.grants("j", AGENT_POOL) == [grant]
     changed = world.last("agent.autonomy", LevelChanged)
     assert (changed.change, changed.level) == ("set", 1)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     project(audit_store, world.records())
     assert rows(audit_store, "SELECT agent_id, reported, unreported FROM run_by_agents") == [["deployer", 0, 1]]
     projected = world.records()

@@ -125,7 +125,7 @@ def test_an_agent_is_promoted_after_successes_and_a_sign_off(world: World) -> No
     assert decided(world) == ("ALLOW", 1)
     world.submit("write", "job.crm.write")
     assert decided(world) == ("REQUIRE_APPROVAL", 1)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_nobody_signs_off_their_own_agent(world: World) -> None:
@@ -151,7 +151,7 @@ def test_an_incident_applies_to_the_very_next_intent(world: World) -> None:
     assert actual == [("before", "ALLOW", 2), ("after", "REQUIRE_APPROVAL", 0)]
     assert changes(world)[-1] == ("demoted", 2, 0)
     assert world.last("agent.autonomy", LevelChanged).by == OPERATOR.key_id
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
@@ -163,7 +163,7 @@ def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
     assert world.last("agent.autonomy", LevelChanged).job_id == "bad"
     world.submit("next", "job.crm.read")
     assert decided(world) == ("REQUIRE_APPROVAL", 0)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_breach_demotes_before_its_output_is_reviewed(world: World) -> None:
@@ -188,7 +188,7 @@ def test_a_breach_demotes_before_its_output_is_reviewed(world: World) -> None:
     assert changes(world)[-1] == ("demoted", 1, 0)
     world.decide("j", "approve", choice="release")
     assert len(changes(world)) == 3
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_destroyed_output_is_an_error_and_an_expired_one_is_not(world: World) -> None:
@@ -203,7 +203,7 @@ def test_a_destroyed_output_is_an_error_and_an_expired_one_is_not(world: World) 
         run(world, f"j{number}")
     first = world.events("agent.autonomy", LevelChanged)[0]
     assert (first.change, first.successes_count, first.errors_count) == ("requested", 3, 1)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_failed_job_is_an_error_and_a_denied_job_is_not(world: World) -> None:
@@ -226,7 +226,7 @@ def test_too_many_errors_cost_one_level(world: World) -> None:
         run(world, f"j{number}", succeeded=number >= 7)
     assert changes(world) == [("set", 0, 2), ("demoted", 2, 1)]
     assert "7 errors of 20 finished" in world.last("agent.autonomy", LevelChanged).reason
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_level_set_by_an_operator_applies_to_the_next_intent(world: World) -> None:
@@ -243,16 +243,16 @@ def test_a_level_set_by_an_operator_applies_to_the_next_intent(world: World) -> 
     report_incident(world)
     world.submit("k", "job.crm.write")
     assert decided(world) == ("REQUIRE_APPROVAL", 0)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(("scope", "level"), [("topic:job.*", 2), ("agent:deployer", -1), ("agent:deployer", None)])
 def test_set_level_needs_one_agent_and_a_valid_level(world: World, scope: str, level: int | None) -> None:
     """Anything else is refused as `bad_level`."""
     world.command("set_level", scope, level=level)
-    expected = world.state().last_result
-    assert expected is not None
-    assert expected.code == "bad_level"
+    result = world.state().last_result
+    assert result is not None
+    assert result.code == "bad_level"
     assert world.state().levels == {}
 
 
@@ -260,9 +260,9 @@ def test_set_level_needs_one_agent_and_a_valid_level(world: World, scope: str, l
 def test_nobody_sets_a_level_without_a_reason(world: World, reason: str | None) -> None:
     """A missing or blank reason is refused as `no_reason`."""
     world.command("set_level", "agent:deployer", level=2, reason=reason)
-    expected = world.state().last_result
-    assert expected is not None
-    assert (expected.code, world.state().levels) == ("no_reason", {})
+    result = world.state().last_result
+    assert result is not None
+    assert (result.code, world.state().levels) == ("no_reason", {})
 
 
 def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
@@ -274,7 +274,7 @@ def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
     world.submit("j", "job.crm.read")
     assert decided(world) == ("REQUIRE_APPROVAL", 0)
     assert changes(world)[-1] == ("anew", 1, 0)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_agent_begins_at_the_level_that_its_document_gives(world: World) -> None:
@@ -298,7 +298,7 @@ def test_a_promotion_request_is_withdrawn_on_demotion(world: World) -> None:
     assert world.last("approval.requests", RequestWithdrawn).request_id == request.request_id
     sign_off(world, "approve")
     assert changes(world)[-1] == ("demoted", 1, 0)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize("word", ["deny", "silence"])
@@ -316,7 +316,7 @@ def test_a_denied_or_expired_promotion_request_resets_the_counts(world: World, w
     assert changes(world) == [("requested", 0, 1)]
     run(world, "k2")
     assert changes(world) == [("requested", 0, 1), ("requested", 0, 1)]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_verify_finds_an_altered_level(world: World) -> None:
@@ -328,7 +328,7 @@ def test_verify_finds_an_altered_level(world: World) -> None:
     assert isinstance(event, LevelChanged)
     altered = CODEC.encode(msgspec.structs.replace(event, level=3))
     records[index] = msgspec.structs.replace(records[index], value=altered)
-    report = world.verified(records)
+    report = world.verify(records)
     assert {fault.topic for fault in report.faults} == {"agent.autonomy"}
 
 
@@ -389,4 +389,4 @@ def test_only_jobs_of_the_named_topics_count() -> None:
     assert world.events("agent.autonomy", LevelChanged)[0].errors_count == 0
     world.submit("bad", "job.forbidden")
     assert changes(world)[-1] == ("demoted", 1, 0)
-    assert world.verified().clean
+    assert world.verify().clean

@@ -40,7 +40,7 @@ def test_a_level_is_earned_in_a_domain_of_topics(domains: World) -> None:
     ):
         domains.submit(topic, topic)
         assert decided(domains) == expected
-    assert domains.verified().clean
+    assert domains.verify().clean
 
 
 def test_an_incident_costs_the_level_everywhere(domains: World) -> None:
@@ -60,7 +60,7 @@ def test_an_incident_costs_the_level_everywhere(domains: World) -> None:
     )
     domains.submit("next", "job.pay.read")
     assert decided(domains) == ("REQUIRE_APPROVAL", 0)
-    assert domains.verified().clean
+    assert domains.verify().clean
 
 
 def test_a_person_sets_a_level_in_one_domain_or_in_all(domains: World) -> None:
@@ -73,7 +73,7 @@ def test_a_person_sets_a_level_in_one_domain_or_in_all(domains: World) -> None:
     set_level(domains, 1)
     domains.submit("c", "job.crm.write")
     assert decided(domains) == ("REQUIRE_APPROVAL", 1)
-    assert domains.verified().clean
+    assert domains.verify().clean
 
 
 def giving(level: int, **by_domain: int) -> dict[str, str]:
@@ -99,7 +99,7 @@ def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: Audit
     for policy in (giving(2, crm=1), giving(1, crm=2)):
         world.activate(policy)
         for topic in ("job.x.read", "job.crm.read"):
-            world.submit(world.number("job"), topic)
+            world.submit(world.new_id("job"), topic)
             assert decided(world) == ("ALLOW", 1)
     report_incident(world)
     project(audit_store, world.records())

@@ -37,7 +37,7 @@ def world() -> World:
 
 
 def take(world: World, topic: str = "job.pay", **fields: Any) -> Grant:
-    world.submit(job_id := world.number("job"), topic, **fields)
+    world.submit(job_id := world.new_id("job"), topic, **fields)
     world.start(grant := world.grants(job_id, AGENT_POOL)[-1])
     return grant
 
@@ -51,7 +51,7 @@ def miss_reports(world: World) -> None:
 
 def next_level(world: World, **fields: Any) -> int | None:
     world.submit("next", "job.pay", **fields)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     return world.last("job.decisions", Decision).level
 
 

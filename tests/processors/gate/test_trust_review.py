@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import yaml
 from test_audits import AUDIT, LEVELS, begin_epoch, files, find, refusal, run
-from test_control_world import GLASS, send_command
+from test_control_world import BREAK_GLASS_SETTINGS, send_command
 from test_control_world import files as with_roles
 from world import PEOPLE, World
 
@@ -43,7 +43,7 @@ def resolve(world: World, request: ApprovalRequest, word: Any, **overrides: Any)
 @pytest.mark.parametrize("first", ["review", "finding"])
 def test_a_job_that_a_review_and_an_audit_find_wrong_is_one_error(first: str) -> None:
     """In either order, the job's success is subtracted only once."""
-    roles = {name: with_roles(**GLASS)[name] for name in ("bundle.yaml", "reviewers.yaml")}
+    roles = {name: with_roles(**BREAK_GLASS_SETTINGS)[name] for name in ("bundle.yaml", "reviewers.yaml")}
     world = World(files(**{"audit-policy.yaml": ALL, "autonomy.yaml": LEVELS, **roles}))
     begin_epoch(world)
     run(world, "good", "job.x")
@@ -55,11 +55,11 @@ def test_a_job_that_a_review_and_an_audit_find_wrong_is_one_error(first: str) ->
     review, sample = asked(world, "j", "break_glass"), asked(world, "j", "audit")
     assert sample.approved_by == ["rosa"]
     for approval_request in (review, sample) if first == "review" else (sample, review):
-        expected = {"choice": "wrong", "error_class": "c", "severity": "low"} if approval_request is sample else {}
-        resolve(world, approval_request, "deny", **expected)
+        finding = {"choice": "wrong", "error_class": "c", "severity": "low"} if approval_request is sample else {}
+        resolve(world, approval_request, "deny", **finding)
     assert world.last("agent.audits", Finding).job_id == "j"
     assert counted(world) == (1, 1)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_reused_job_id_is_a_separate_job() -> None:
@@ -82,7 +82,7 @@ def test_a_reused_job_id_is_a_separate_job() -> None:
     assert newer.request_id != old.request_id
     resolve(world, newer, "approve", choice="correct")
     assert [event.finding for event in world.events("agent.audits", Finding)] == ["harmful", "correct"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_finding_on_a_removed_agent_is_logged() -> None:
@@ -95,7 +95,7 @@ def test_a_finding_on_a_removed_agent_is_logged() -> None:
     world.activate({**first, "agents.yaml": yaml.safe_dump({"agents": agents})})
     find(world, "j", "wrong", "mia")
     assert world.last("agent.audits", Finding).finding == "wrong"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_oversized_result_is_still_audited() -> None:
@@ -109,7 +109,7 @@ def test_an_oversized_result_is_still_audited() -> None:
     request = asked(world, "big", "audit")
     assert request.output is None
     assert "see job.results" in request.reason
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_approving_a_retry_counts_as_approving_the_job() -> None:
@@ -128,7 +128,7 @@ def test_approving_a_retry_counts_as_approving_the_job() -> None:
     assert world.request("l").approved_by == ["ken"]
     find(world, "l", "correct", "ken")
     assert refusal(world) == "own_approval"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_the_policy_that_last_judged_a_job_decides_whether_it_is_sampled() -> None:
@@ -145,4 +145,4 @@ def test_the_policy_that_last_judged_a_job_decides_whether_it_is_sampled() -> No
         world.start(grant)
         world.finish(grant)
     assert [event.job_id for event in world.events("agent.audits", AuditDrawn)] == ["asked"]
-    assert world.verified().clean
+    assert world.verify().clean

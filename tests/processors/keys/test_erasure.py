@@ -7,7 +7,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import ErasureWorld, asked, granted, held, incidents, make_erasure_world, quarantined
+from erasure_world import (
+    ErasureWorld,
+    incidents,
+    make_erasure_world,
+    make_granted_job,
+    make_held_job,
+    make_quarantined_job,
+    make_waiting_job,
+)
 from world import agent_key, ids
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
@@ -21,7 +29,7 @@ def world(tmp_path: Path) -> ErasureWorld:
 
 def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
     """The erased job cannot be judged, so it is withdrawn without retries and without an incident."""
-    held(world)
+    make_held_job(world)
     world.erase("j1")
     world.command("resume", "agent:deployer")
     world.advance(6)
@@ -29,13 +37,13 @@ def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
     assert (closed.job_id, closed.outcome, closed.by) == ("j1", "withdrawn", "gate")
     assert (closed.reason or "").startswith(PAYLOAD_ERASED)
     assert not incidents(world)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize("edits", [False, True])
 def test_an_approved_job_ends_when_it_would_be_granted(world: ErasureWorld, edits: bool) -> None:
     """The approved payload cannot be read, so no worker gets a grant, with or without edits."""
-    asked(world)
+    make_waiting_job(world)
     changes: dict[str, Any] = {}
     if edits:
         key_id = world.request("j1").payload.key_id
@@ -45,12 +53,12 @@ def test_an_approved_job_ends_when_it_would_be_granted(world: ErasureWorld, edit
     assert not world.grants("j1")
     assert (world.last("job.decisions", Closed).reason or "").startswith(PAYLOAD_ERASED)
     assert not incidents(world)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_the_output_of_an_erased_job_closes_it_and_is_not_delivered(world: ErasureWorld) -> None:
     """The handler has run, so the job gets a result, but without an output."""
-    granted(world)
+    make_granted_job(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
     content = b'{"ok":true}'
@@ -69,13 +77,13 @@ def test_the_output_of_an_erased_job_closes_it_and_is_not_delivered(world: Erasu
     assert (result.output_safety_decision, result.rule, result.output) == ("QUARANTINE", PAYLOAD_ERASED, None)
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert not incidents(world)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize(("choice", "word"), [("release", "approve"), ("release_redacted", "approve")])
 def test_a_held_output_cannot_be_released_once_it_is_erased(world: ErasureWorld, choice: str, word: Any) -> None:
     """The job ends with a result without output, and the request is over."""
-    quarantined(world)
+    make_quarantined_job(world)
     world.erase("j1")
     world.decide("j1", word, choice=choice)
     result = world.last("job.results", Result)
@@ -83,16 +91,16 @@ def test_a_held_output_cannot_be_released_once_it_is_erased(world: ErasureWorld,
     assert (result.choice, result.redaction_details) == (choice, [])
     assert world.last("job.decisions", Closed).outcome == "succeeded"
     assert not incidents(world)
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_destroying_needs_no_key(world: ErasureWorld) -> None:
     """A reviewer can still destroy an erased output."""
-    quarantined(world)
+    make_quarantined_job(world)
     world.erase("j1")
     world.decide("j1", "deny", choice="destroy")
     assert world.last("job.results", Result).rule != PAYLOAD_ERASED
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_an_intent_under_an_erased_key_is_refused_without_an_incident(world: ErasureWorld) -> None:
@@ -106,4 +114,4 @@ def test_an_intent_under_an_erased_key_is_refused_without_an_incident(world: Era
         world.run()
         refused = world.last("job.decisions", Refused)
         assert (refused.job_id, refused.code, refused.incident) == (item.job_id, PAYLOAD_ERASED, False)
-    assert world.verified().faults == []
+    assert world.verify().faults == []

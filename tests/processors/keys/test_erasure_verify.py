@@ -12,16 +12,16 @@ from erasure_world import (
     FILES,
     PHASES,
     ErasureWorld,
-    asked,
     breached,
-    changed,
-    done,
     finish,
-    granted,
-    held,
     make_erasure_world,
+    make_finished_job,
+    make_granted_job,
+    make_held_job,
+    make_quarantined_job,
+    make_waiting_job,
     pay,
-    quarantined,
+    verify_with_changed_event,
 )
 from world import agent_key, policy_files
 
@@ -51,11 +51,11 @@ def world(tmp_path: Path) -> ErasureWorld:
 def test_the_log_verifies_after_an_erasure(world: ErasureWorld, phase: Any, whose: str) -> None:
     """In every phase, decisions are recomputed from their facts and counted separately."""
     phase(world)
-    assert world.verified().clean
+    assert world.verify().clean
     world.erase("j1") if whose == "job" else world.erase(agent="deployer")
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []
-    if phase is not held:
+    if phase is not make_held_job:
         assert report.erased["Decision"] == 1
         assert "Decision" not in report.recomputed
 
@@ -65,10 +65,10 @@ def test_the_log_verifies_after_an_erasure(world: ErasureWorld, phase: Any, whos
 )
 def test_what_people_released_is_verified_after_an_erasure(world: ErasureWorld, choice: str, word: Any) -> None:
     """Released outputs are accepted as recorded. Destroying needs no key, before or after the erasure."""
-    quarantined(world)
+    make_quarantined_job(world)
     world.decide("j1", word, choice=choice)
     world.erase("j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize(
@@ -80,16 +80,18 @@ def test_an_output_held_for_a_breach_is_verified_after_an_erasure(world: Erasure
     if word:
         world.decide("j1", word, choice=choice)
     world.erase("j1")
-    assert world.verified().faults == []
-    report = changed(world, Quarantined, lambda event: msgspec.structs.replace(event, rule="other", reason="x"))
+    assert world.verify().faults == []
+    report = verify_with_changed_event(
+        world, Quarantined, lambda event: msgspec.structs.replace(event, rule="other", reason="x")
+    )
     assert any("`rule`, `reason`" in fault.message for fault in report.faults)
 
 
 def test_a_quarantine_for_a_breach_without_a_breach_event_is_a_fault(world: ErasureWorld) -> None:
     """The log must contain the breach that the quarantine names."""
-    quarantined(world)
+    make_quarantined_job(world)
     world.erase("j1")
-    report = changed(world, Quarantined, lambda event: msgspec.structs.replace(event, rule="breach"))
+    report = verify_with_changed_event(world, Quarantined, lambda event: msgspec.structs.replace(event, rule="breach"))
     assert any(fault.kind == "differs" and "`rule`" in fault.message for fault in report.faults)
 
 
@@ -97,10 +99,10 @@ def test_a_quarantine_for_a_breach_without_a_breach_event_is_a_fault(world: Eras
 def test_a_result_must_be_encrypted_with_the_key_of_its_job(world: ErasureWorld, released: bool) -> None:
     """An output under another key would survive the erasure of the job."""
     if released:
-        quarantined(world)
+        make_quarantined_job(world)
         world.decide("j1", "approve", choice="release")
     else:
-        done(world)
+        make_finished_job(world)
     world.erase("j1")
 
     def moved(event: Result) -> Result:
@@ -108,29 +110,29 @@ def test_a_result_must_be_encrypted_with_the_key_of_its_job(world: ErasureWorld,
         key_id = event.output.key_id[:-10] + "0" * 10
         return msgspec.structs.replace(event, output=msgspec.structs.replace(event.output, key_id=key_id))
 
-    assert any("`output`" in fault.message for fault in changed(world, Result, moved).faults)
+    assert any("`output`" in fault.message for fault in verify_with_changed_event(world, Result, moved).faults)
 
 
 def test_a_hash_mismatch_is_accepted_as_recorded_after_an_erasure(world: ErasureWorld) -> None:
     """Hash and size cannot be checked without the output."""
-    granted(world)
+    make_granted_job(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
     world.finish(grant, b'{"ok":true}', output_hash="0" * 64)
     assert world.last("job.results", Refused).code == "hash_mismatch"
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert (report.faults, report.as_recorded) == ([], {"Refused": 1})
 
 
 def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: ErasureWorld) -> None:
     """Events that depend only on hashes are recomputed without the content."""
-    asked(world)
+    make_waiting_job(world)
     pay(world)
     pay(world, amount=7)
     assert world.last("job.decisions", Refused).code == "id_reused"
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []
     assert report.erased["Repeated"] == 1
 
@@ -138,14 +140,14 @@ def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: Er
 @pytest.mark.parametrize("before", [True, False])
 def test_an_edited_job_that_is_held_is_verified(world: ErasureWorld, before: bool) -> None:
     """Its hash is in the journal. An erasure before the grant ends the job; a later one leaves the grant valid."""
-    asked(world)
+    make_waiting_job(world)
     sealed = world.keys.seal(b'{"amount":40}', bytes(16), world.request("j1").payload.key_id)
     world.command("pause", "agent:deployer")
     world.decide("j1", "approve", edits=sealed, edited=["amount"])
     assert world.last("job.decisions", Held).job_hash != world.request("j1").job_hash
     if before:
         world.erase("j1")
-        assert world.verified().faults == []
+        assert world.verify().faults == []
     world.command("resume", "agent:deployer")
     world.advance(6)
     if before:
@@ -153,17 +155,17 @@ def test_an_edited_job_that_is_held_is_verified(world: ErasureWorld, before: boo
     else:
         assert world.grants("j1")
         world.erase("j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_failed_edits_are_accepted_as_recorded_after_an_erasure(world: ErasureWorld) -> None:
     """Why the edit failed cannot be checked without the payload. The outcome is still compared."""
-    asked(world)
+    make_waiting_job(world)
     sealed = world.keys.seal(b'["amount"]', bytes(16), world.request("j1").payload.key_id)
     world.decide("j1", "approve", edits=sealed, edited=["amount"])
     assert world.last("job.decisions", Closed).outcome == "denied"
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert (report.faults, report.as_recorded) == ([], {"Closed": 1})
 
 
@@ -173,7 +175,7 @@ def test_a_denial_by_schema_is_accepted_as_recorded_after_an_erasure(world: Eras
     world.submit("j2", "job.pay.out", b'{"amount":"x"}')
     assert "payload does not match its schema" in world.last("job.decisions", Decision).reason
     world.erase("j2")
-    report = world.verified()
+    report = world.verify()
     assert (report.faults, report.as_recorded) == ([], {"Decision": 1})
 
 
@@ -185,19 +187,19 @@ def test_a_malformed_payload_refusal_is_accepted_as_recorded_after_an_erasure(
     world.submit("j1", "job.pay.out", payload)
     assert world.last("job.decisions", Refused).code == "malformed"
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert (report.faults, report.as_recorded) == ([], {"Refused": 1})
 
 
 def test_an_edited_job_is_verified_after_an_erasure(world: ErasureWorld) -> None:
     """The edited payload's hash is accepted as recorded. The approvers and constraints are recomputed."""
-    asked(world)
+    make_waiting_job(world)
     key_id = world.request("j1").payload.key_id
     sealed = world.keys.seal(b'{"amount":40}', bytes(16), key_id)
     world.decide("j1", "approve", edits=sealed, edited=["amount"])
     assert world.last("job.decisions", Granted).submitted_hash
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []
     assert report.as_recorded["Granted"] == 1
 
@@ -207,7 +209,7 @@ def test_decisions_are_recomputed_from_every_kind_of_fact(world: ErasureWorld, p
     """Covers numbers, booleans, missing values and wrong types. A recorded 1 is read as true where only that fits."""
     pay(world, **payload)
     world.erase("j1")
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []
     assert "Decision" not in report.recomputed
 
@@ -224,11 +226,11 @@ def test_what_comes_after_an_erased_job_is_still_recomputed(world: ErasureWorld)
             finish(world, {"ok": True}, f"j{number}")
     assert counts == [0, 1, 0, 0, 1, 0]
     world.erase("j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     world.erase("j0")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     world.erase(agent="deployer")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_job_held_by_open_requests_max_is_verified(world: ErasureWorld) -> None:
@@ -245,12 +247,12 @@ def test_a_job_held_by_open_requests_max_is_verified(world: ErasureWorld) -> Non
     world.advance(6)
     assert world.last("job.decisions", Held).scope == "open_requests_max"
     world.erase("j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     world.decide("j0", "deny")
     world.advance(61)
     assert world.last("approval.requests", ApprovalRequest).job_id == "j2"
     world.erase("j2")
-    report = world.verified()
+    report = world.verify()
     assert report.faults == []
     assert report.as_recorded["Held"] == 1
     assert report.erased["Held"] == 3
@@ -266,9 +268,9 @@ def test_a_decision_that_its_facts_do_not_give_is_found_after_an_erasure(
     """An altered decision contradicts its recorded facts."""
     pay(world, **payload)
     world.erase("j1")
-    assert world.verified().clean
+    assert world.verify().clean
     other = "ALLOW" if payload["amount"] == 950 else "DENY"
-    report = changed(world, Decision, lambda event: msgspec.structs.replace(event, decision=other))
+    report = verify_with_changed_event(world, Decision, lambda event: msgspec.structs.replace(event, decision=other))
     assert any(fault.kind == "differs" and "`decision`" in fault.message for fault in report.faults)
 
 
@@ -289,21 +291,21 @@ def test_what_does_not_need_the_content_is_compared(
     world: ErasureWorld, cls: type[Any], field: str, value: Any
 ) -> None:
     """An altered field is a fault after an erasure as before it."""
-    quarantined(world)
+    make_quarantined_job(world)
     world.erase("j1")
-    report = changed(world, cls, lambda event: msgspec.structs.replace(event, **{field: value}))
+    report = verify_with_changed_event(world, cls, lambda event: msgspec.structs.replace(event, **{field: value}))
     assert not report.clean
 
 
 @pytest.mark.parametrize("field", ["output_hash", "result_hash", "output"])
 def test_an_output_that_was_let_through_whole_is_bound_by_its_hash(world: ErasureWorld, field: str) -> None:
     """If review changed nothing, the result must match the output, even when it cannot be decrypted."""
-    granted(world)
+    make_granted_job(world)
     finish(world, {"ok": True})
     world.erase("j1")
-    assert world.verified().clean
+    assert world.verify().clean
     value = None if field == "output" else "0" * 64
-    report = changed(world, Result, lambda event: msgspec.structs.replace(event, **{field: value}))
+    report = verify_with_changed_event(world, Result, lambda event: msgspec.structs.replace(event, **{field: value}))
     assert not report.clean
 
 
@@ -312,44 +314,44 @@ def test_an_erasure_without_an_erase_command_is_a_fault(world: ErasureWorld, pha
     """Deleted keys count as erased only if the log has an `erase` command for that job."""
     phase(world)
     world.erase("j1", said=False)
-    assert [fault.kind for fault in world.verified().faults if "no accepted `erase` command" in fault.message] == [
+    assert [fault.kind for fault in world.verify().faults if "no accepted `erase` command" in fault.message] == [
         "erased"
     ]
     world.command("erase", "job:another")
-    assert not world.verified().clean
+    assert not world.verify().clean
     world.command("erase", "job:j1")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results"])
 def test_what_was_judged_after_its_key_was_gone_is_found(world: ErasureWorld, topic: str) -> None:
     """A gate that could not decrypt the payload must have invented its facts."""
-    done(world)
+    make_finished_job(world)
     world.erase("j1")
     later_ms = time.time_ns() // 1_000_000 + 3 * 3_600_000
     records = [
         msgspec.structs.replace(record, timestamp_ms=later_ms) if record.topic == topic else record
         for record in world.records()
     ]
-    assert any("after it was erased" in fault.message for fault in world.verified(records).faults)
+    assert any("after it was erased" in fault.message for fault in world.verify(records).faults)
 
 
 def test_an_unsigned_erase_command_does_not_count(world: ErasureWorld) -> None:
     """Deleting keys and writing an unsigned command is reported as a fault."""
-    asked(world)
+    make_waiting_job(world)
     world.erase("j1", said=False)
     word = Command(command_id="c-x", kind="erase", scope="job:j1", by="operator/olga", reason="x")
     world.write_unsigned("control.commands", "job:j1", word)
-    assert [fault.kind for fault in world.verified().faults] == ["erased"]
+    assert [fault.kind for fault in world.verify().faults] == ["erased"]
 
 
 def test_an_erase_command_hides_nothing_while_the_key_exists(world: ErasureWorld) -> None:
     """A payload that can still be decrypted is recomputed in full."""
     pay(world, amount=950)
     world.command("erase", "job:j1", reason="x")
-    report = changed(world, Decision, lambda event: msgspec.structs.replace(event, facts=[]))
+    report = verify_with_changed_event(world, Decision, lambda event: msgspec.structs.replace(event, facts=[]))
     assert not report.clean
-    assert world.verified().recomputed["Decision"] == 1
+    assert world.verify().recomputed["Decision"] == 1
 
 
 def test_a_refusal_as_erased_is_a_fault_if_the_key_exists(world: ErasureWorld) -> None:
@@ -359,5 +361,5 @@ def test_a_refusal_as_erased_is_a_fault_if_the_key_exists(world: ErasureWorld) -
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
     there = KeyStore(world.store._file.path.parent / "other.db", make=True)
-    type(world).keys = StoreKeyring(there, creates=True)
-    assert not world.verified().clean
+    type(world).keys = StoreKeyring(there, may_create=True)
+    assert not world.verify().clean

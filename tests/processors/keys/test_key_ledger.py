@@ -179,11 +179,11 @@ def test_a_gate_writes_nothing_for_a_missing_key(service: Service) -> None:
     service.start(whole)
     world.run()
     assert world.grants("j")
-    assert world.verified().clean
+    assert world.verify().clean
     service.start(b"")
     keyring.forget()
     with pytest.raises(KeysUnavailable):
-        world.verified()
+        world.verify()
 
 
 @pytest.mark.parametrize("older_gate", [False, True])
@@ -206,9 +206,9 @@ def test_a_key_that_never_existed_is_refused(
             patched.setattr(keyring, "open", as_before)
         world.run()
     assert world.last("job.decisions", Refused).code == "malformed"
-    assert world.verified().faults == []
+    assert world.verify().faults == []
     service.key()
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_a_step_asks_once_for_all_jobs_of_a_month(service: Service) -> None:

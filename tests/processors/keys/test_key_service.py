@@ -121,7 +121,7 @@ def world(tmp_path: Path) -> Iterator[World]:
 @pytest.mark.parametrize(("signer", "agent"), [(SUPPORT, "support"), (OPS, "ops")])
 def test_an_agent_encrypts_and_decrypts_its_own_jobs(world: World, signer: Signer, agent: str) -> None:
     """This works with HMAC and Ed25519 signers. A keyring that reads the store directly has the same key."""
-    keys = world.keyring(signer, creates=True)
+    keys = world.keyring(signer, may_create=True)
     sealed = keys.seal(b'{"a": 1}', SALT, key_of("j", agent))
     assert keys.open(sealed) == (b'{"a": 1}', SALT)
     assert StoreKeyring(world.store).open(sealed) == (b'{"a": 1}', SALT)
@@ -262,7 +262,7 @@ def test_a_nonce_is_remembered_as_long_as_its_request_could_be_valid() -> None:
 
 def test_requests_beyond_the_nonce_limit_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit is per client, so others are not affected."""
-    monkeypatch.setattr(key_service, "QUESTIONS_MAX", 2)
+    monkeypatch.setattr(key_service, "REQUESTS_PER_CALLER_MAX", 2)
     nonces = NonceCache()
     nonces.use("a", "1", 0)
     nonces.use("a", "2", 0)
@@ -321,7 +321,7 @@ def test_a_response_is_sent_in_one_write(world: World) -> None:
 
 def test_an_erased_key_raises_key_erased_in_the_client(world: World) -> None:
     """The client raises the store's exception with the store's message."""
-    keys = world.keyring(SUPPORT, creates=True)
+    keys = world.keyring(SUPPORT, may_create=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
     world.store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
     with pytest.raises(KeyErased, match="by `operator/omar`: asked to"):
@@ -334,7 +334,7 @@ def test_an_erased_key_raises_key_erased_in_the_client(world: World) -> None:
 
 def test_a_keyring_cache_is_limited_in_size_and_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client can decrypt an erased job only while the key is still in its cache."""
-    keys = world.keyring(SUPPORT, creates=True)
+    keys = world.keyring(SUPPORT, may_create=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
     world.store.erase_job(TENANT, "support", "j", "asked to", "operator/omar")
     assert keys.open(sealed) == (b"{}", SALT)
@@ -379,7 +379,7 @@ def test_concurrent_clients_get_the_right_keys(world: World) -> None:
     actual: dict[str, bytes] = {}
 
     def ask(job: str) -> None:
-        actual[job] = world.keyring(SUPPORT, creates=True).leaf_to_seal(key_of(job))
+        actual[job] = world.keyring(SUPPORT, may_create=True).leaf_to_seal(key_of(job))
 
     threads = [threading.Thread(target=ask, args=(f"j{number}",)) for number in range(16)]
     for thread in threads:
@@ -417,7 +417,7 @@ def test_an_erasure_by_another_process_applies_to_the_next_request(tmp_path: Pat
         assert service.stdin is not None
         assert service.stdout is not None
         endpoint = service.stdout.readline().strip()
-        sealed = ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT), creates=True).seal(
+        sealed = ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT), may_create=True).seal(
             b"{}", SALT, key_of("j")
         )
         assert ServiceKeyring(KeyClient(lambda: endpoint, SUPPORT, TENANT)).open(sealed) == (b"{}", SALT)

@@ -38,7 +38,7 @@ def receivers(tmp_path: Path) -> Iterator[World]:
 
 def channels(receivers: World) -> dict[str, Channel]:
     """One of each kind."""
-    hook = {"url": receivers.receiver.outside.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
+    hook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
     found = receivers.document(
         slack={"slack": CHANNEL, "tell": TELL},
         hook={"webhook": hook, "tell": TELL},
@@ -66,11 +66,11 @@ def actions(found: dict[str, Any]) -> list[str]:
 def test_untrusted_text_is_escaped() -> None:
     """Names and reasons cannot add links, channel mentions, hidden characters or overlong text."""
     notification = make_notification(topic=HOSTILE, agent_id=HOSTILE, reason=HOSTILE, queue=HOSTILE)
-    expected = build_message(notification, in_place=True)
-    assert list(block_faults({"channel": CHANNEL, **expected})) == []
-    assert "&lt;!channel&gt;" in expected["text"]
+    message = build_message(notification, in_place=True)
+    assert list(block_faults({"channel": CHANNEL, **message})) == []
+    assert "&lt;!channel&gt;" in message["text"]
     assert {
-        block["text"]["type"] for block in expected["blocks"] if "text" in block and "*Decide" not in str(block)
+        block["text"]["type"] for block in message["blocks"] if "text" in block and "*Decide" not in str(block)
     } == {"plain_text"}
 
 
@@ -108,7 +108,7 @@ def test_new_reviewers_of_a_request_are_notified() -> None:
     builder = NotificationBuilder()
     builder.remember(opened("r1", tier="high"))
     about: dict[str, Any] = {"request_id": "r1", "job_id": "j1"}
-    moved = Handled(**journal(), **about, handling_id="h1", word="move", by="oversight/oversight", queue="leads")
+    moved = Handled(**journal(), **about, handling_id="h1", action="move", by="oversight/oversight", queue="leads")
     drawn: dict[str, Any] = {"agent_id": "a", "probability": "1", "drawn": True, "epoch": 1}
     notification = builder.build(moved, CAUSE)
     assert notification is not None
@@ -118,7 +118,7 @@ def test_new_reviewers_of_a_request_are_notified() -> None:
         "leads",
         "job.mail.send",
     )
-    assert builder.build(msgspec.structs.replace(moved, word="claim"), CAUSE) is None
+    assert builder.build(msgspec.structs.replace(moved, action="claim"), CAUSE) is None
     second = builder.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=True), CAUSE)
     assert second is not None
     assert (second.title, second.queue) == ("One more approval needed", "ops")
@@ -138,7 +138,7 @@ def test_each_channel_sends(receivers: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fate", "word", "detail"),
+    ("behaviour", "word", "detail"),
     [
         ("invalid_auth", "refused", "invalid_auth"),
         ("ratelimited", "refused", "HTTP 429"),
@@ -146,9 +146,9 @@ def test_each_channel_sends(receivers: World) -> None:
         ("close", "unknown", "the answer was cut off"),
     ],
 )
-def test_slack_errors_are_refused_or_unknown(receivers: World, fate: str, word: str, detail: str) -> None:
+def test_slack_errors_are_refused_or_unknown(receivers: World, behaviour: str, word: str, detail: str) -> None:
     """A clear refusal may be retried. An error after which the message may have been posted may not."""
-    receivers.slack.fates = [fate]
+    receivers.slack.behaviours = [behaviour]
     answer = send(channels(receivers)["slack"])
     assert answer.status == word
     assert detail in (answer.detail or "")
@@ -197,9 +197,9 @@ def test_a_title_is_only_text_in_slack_and_mail(receivers: World) -> None:
     titled, mail = msgspec.structs.replace(make_notification(), job_title=line), channels(receivers)["mail"]
     assert isinstance(mail, MailChannel)
     assert mail.build_mail(titled, "n")["Subject"].count("”") == 1
-    expected = build_message(titled, in_place=False)
-    assert expected["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
-    assert expected["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
+    message = build_message(titled, in_place=False)
+    assert message["text"].startswith("Approval needed: Pay “&lt;!channel&gt;")
+    assert message["blocks"][1]["text"] == {"type": "plain_text", "text": line, "emoji": False}
 
 
 def test_the_message_about_a_held_output_has_its_title() -> None:

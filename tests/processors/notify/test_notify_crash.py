@@ -34,13 +34,13 @@ def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
     last: dict[str, Notice] = {}
     for notice in notices:
         before = last.get(notice.notice_id)
-        if notice.word == "intended":
-            assert before is None or before.word == "refused", f"{notice} came after {before}"
+        if notice.status == "intended":
+            assert before is None or before.status == "refused", f"{notice} came after {before}"
         else:
             assert before is not None
-            assert before.word == "intended"
+            assert before.status == "intended"
         last[notice.notice_id] = notice
-    return {(notice.channel, notice.request_id or ""): notice.word for notice in last.values()}
+    return {(notice.channel, notice.request_id or ""): notice.status for notice in last.values()}
 
 
 def told_or_unknown(receivers: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
@@ -67,18 +67,18 @@ def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: in
     for number in range(kills):
         goal = receivers.slack.asked + rng.randrange(1, max(2, count // (kills + 1)))
         # Two times in three Slack is in the middle of a call, having taken the message or not; else notify is anywhere.
-        if fate := ("late", "hang", "")[number % 3]:
-            receivers.slack.fates = ["ok"] * (goal - receivers.slack.asked - 1) + [fate]
+        if behaviour := ("late", "hang", "")[number % 3]:
+            receivers.slack.behaviours = ["ok"] * (goal - receivers.slack.asked - 1) + [behaviour]
         with running_notify(settings, folder, ready=number == 0) as process:
             if number == 0:  # the channel's start offset is recorded
                 for request_id in requests:
                     desk.open(request_id)
             receivers.slack.wait(lambda slack, goal=goal: slack.asked >= goal)  # type: ignore[misc]  # bound for the lambda
             process.kill()
-        receivers.slack.fates = []
+        receivers.slack.behaviours = []
     with running_notify(settings, folder) as process:
         notices = desk.notices(
-            lambda found: len({item.request_id for item in found if item.word != "intended"}) == count
+            lambda found: len({item.request_id for item in found if item.status != "intended"}) == count
         )
         assert process.health()["ready"] is True
         assert process.terminate() == 0

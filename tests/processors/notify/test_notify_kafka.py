@@ -36,7 +36,7 @@ def test_a_request_is_posted_and_its_message_shows_the_outcome(
     settings: Settings, receivers: World, desk: Desk, tmp_path: Path
 ) -> None:
     """Slack gets one message per request, which is changed when the request ends; others get what they asked for."""
-    webhook = {"url": receivers.receiver.outside.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
+    webhook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
     receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"], "queues": ["ops"]}]},
         hook={"webhook": webhook, "tell": [{"kinds": ["opened", "alarm", "resolved"]}]},
@@ -51,7 +51,7 @@ def test_a_request_is_posted_and_its_message_shows_the_outcome(
         desk.resolve("r1")
         receivers.slack.wait(lambda slack: len(slack.updated) == 1)
         receivers.receiver.wait(4)
-        notices = desk.notices(lambda notices: len([notice for notice in notices if notice.word == "sent"]) >= 7)
+        notices = desk.notices(lambda notices: len([notice for notice in notices if notice.status == "sent"]) >= 7)
         assert process.health()["ready"] is True
         assert process.terminate() == 0
     assert receivers.slack.faults == []
@@ -60,7 +60,7 @@ def test_a_request_is_posted_and_its_message_shows_the_outcome(
     messages = [(expected["type"], expected["data"].get("request_id")) for _, expected in receivers.receiver.taken]
     assert messages == [("request.opened", "r1"), ("request.opened", "r2"), ("alarm", None), ("request.resolved", "r1")]
     assert "Subject: Escalated to leads: job.mail.send" in receivers.mail.mails[0]
-    words = [notice.word for notice in notices if notice.channel == "ops"]
+    words = [notice.status for notice in notices if notice.channel == "ops"]
     assert words == ["intended", "sent", "intended", "sent"]
 
 
@@ -70,11 +70,11 @@ def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World,
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]},
         leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["alarm"]}]},
     )
-    receivers.slack.fates = ["not_in_channel"] * 5
+    receivers.slack.behaviours = ["not_in_channel"] * 5
     with running_notify(settings, tmp_path) as process:
         desk.open("given-up")
         notices = desk.notices(
-            lambda notices: any(notice.subject == "warning" and notice.word == "sent" for notice in notices)
+            lambda notices: any(notice.subject == "warning" and notice.status == "sent" for notice in notices)
         )
         health = until(lambda: {} if (found := process.health())["ready"] else found)
         assert health["running"] is True
@@ -82,10 +82,10 @@ def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World,
         assert "Subject: Channel ops fails" in receivers.mail.mails[0]
         desk.open("told")  # its first attempt is refused, the second gets through
         notices = desk.notices(
-            lambda notices: any(notice.subject == "channel" and notice.word == "sent" for notice in notices)
+            lambda notices: any(notice.subject == "channel" and notice.status == "sent" for notice in notices)
         )
         until(lambda: process.health()["ready"])
-    words = [(notice.request_id, notice.word, notice.attempt) for notice in notices if notice.subject == "opened"]
+    words = [(notice.request_id, notice.status, notice.attempt) for notice in notices if notice.subject == "opened"]
     given_up = [("given-up", word, attempt) for attempt in (1, 2, 3, 4) for word in ("intended", "refused")]
     assert words == [
         *given_up,

@@ -17,7 +17,7 @@ def notice(
 ) -> Notice:
     cause = at(offset)
     values = {"notice_id": derive_notice_id("ops", cause, about), "channel": "ops", "subject": subject, "cause": cause}
-    return Notice(**{**values, "word": word, "attempt": attempt, "request_id": "r1", **overrides})
+    return Notice(**{**values, "status": word, "attempt": attempt, "request_id": "r1", **overrides})
 
 
 def fold_notices(*notices: Notice) -> DeliveryState:

@@ -40,7 +40,7 @@ def test_a_request_is_decided_in_slack(
                     "type": "block_actions",
                     "user": {"id": "U1"},
                     "actions": [buttons[0]],
-                    "response_url": f"{receivers.slack.outside.url}/answer",
+                    "response_url": f"{receivers.slack.server.url}/answer",
                 }
                 body = urllib.parse.urlencode({"payload": json.dumps(payload)}).encode()
                 now = str(int(time.time()))

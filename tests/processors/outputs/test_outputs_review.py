@@ -145,7 +145,7 @@ def test_a_person_decides_what_becomes_of_it(world: World, choice: str, word: An
     else:
         assert ("ghp_" in json.dumps(opened(actual))) == (choice == "release")
     assert world.last("job.decisions", Closed).outcome == "succeeded"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_expired_held_output_is_never_delivered(world: World) -> None:
@@ -154,7 +154,7 @@ def test_an_expired_held_output_is_never_delivered(world: World) -> None:
     world.advance(3600)
     actual = result(world)
     assert (actual.output_safety_decision, actual.output, actual.choice, actual.by) == ("QUARANTINE", None, None, None)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -272,7 +272,7 @@ def test_an_attempt_that_overran_has_failed_and_is_not_run_again() -> None:
     assert world.last("job.results", AttemptEnded).outcome == "overran"
     closed = world.last("job.decisions", Closed)
     assert (closed.outcome, closed.reason, len(world.grants("j1"))) == ("failed", "ran longer than 5 s", 1)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(("code", "grants"), [("constraint_exceeded", 1), ("constraint_unenforceable", 2)])
@@ -293,7 +293,7 @@ def test_a_worker_that_cannot_keep_a_constraint_runs_nothing(code: str, grants: 
 
 def view(world: World, person: str = "ken", **changes: Any) -> None:
     request = world.request("j1")
-    viewed = Viewed(view_id=world.number("view"), request_id=request.request_id, desk="desk", approver_id=person)
+    viewed = Viewed(view_id=world.new_id("view"), request_id=request.request_id, desk="desk", approver_id=person)
     for name, value in changes.items():
         setattr(viewed, name, value)
     world.signed(PEOPLE[person], "approval.verdicts", "desk", viewed)
@@ -307,7 +307,7 @@ def test_viewing_a_masked_output_is_logged(world: World) -> None:
     view_accepted = world.last("approval.events", ViewAccepted)
     assert (view_accepted.approver_id, view_accepted.request_id) == ("ken", world.request("j1").request_id)
     decide(world, "destroy", "deny")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(

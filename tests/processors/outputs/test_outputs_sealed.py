@@ -22,7 +22,7 @@ TOKEN = "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"
 @pytest.fixture
 def world(tmp_path: Path) -> World:
     class Sealing(World):
-        keys = StoreKeyring(KeyStore(tmp_path / "keystore.db", make=True), creates=True)
+        keys = StoreKeyring(KeyStore(tmp_path / "keystore.db", make=True), may_create=True)
 
     return Sealing(policy_files(), sealing=AES_256_GCM)
 
@@ -52,7 +52,7 @@ def test_a_redacted_value_is_stored_nowhere_in_plain_text(world: World) -> None:
     assert result.output is not None
     assert json.loads(world.keys.open(result.output)[0]) == {"ssn": "[REDACTED]", "ok": True}
     assert SSN.encode() not in everything(world)
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_a_held_output_is_readable_nowhere_while_and_after_it_is_held(world: Wor
     if result.output is not None:
         assert not parse_key_id(result.output.key_id).request
         assert (TOKEN.encode() in world.keys.open(result.output)[0]) == (choice == "release")
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_what_is_not_sealed_is_refused_where_sealing_is_wanted(world: World) -> None:

@@ -59,7 +59,7 @@ def test_a_workers_answer_to_a_stop_is_noted(world: World, word: str) -> None:
     world.start(grant_of(world))
     answer(world, word)
     assert stops(world) == [f"{word} for c1"]
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_an_answer_after_the_output_is_noted_as_well(world: World) -> None:
@@ -148,7 +148,7 @@ def test_a_start_long_after_a_revocation_is_an_incident_and_its_output_is_held(w
     assert (refused.code, refused.subject, refused.incident) == ("revoked", "start", True)
     world.finish(grant_of(world))
     assert world.last("job.results", Quarantined).reason == "the attempt broke `revoked`"
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_revocation_covers_tags_that_the_agent_added() -> None:
@@ -201,7 +201,7 @@ def test_a_start_counts_from_when_it_was_appended(monkeypatch: pytest.MonkeyPatc
     world.run()
     assert len(world.events("job.results", AttemptStarted)) == 2
     assert world.events("job.results", Refused) == []
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_a_workers_answer_has_a_length_limit(world: World, changes: dict[str, st
     answer(world, **changes)
     assert bool(stops(world)) == taken
     assert [event.code for event in world.events("job.results", Refused)] == ([] if taken else ["malformed"])
-    assert world.verified().clean
+    assert world.verify().clean
 
 
 def test_a_workers_revocation_message_is_attributed_and_truncated(world: World) -> None:

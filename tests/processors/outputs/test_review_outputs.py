@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import quote, quote_plus
 
 import pytest
-from growth import grows_with_its_input
+from growth import scales_linearly
 
 from sluicegate.policies.documents.output import AudienceKind
 from sluicegate.policies.output.policy import OutputPolicy
@@ -167,12 +167,12 @@ def test_similar_but_harmless_values_are_allowed(document: Any) -> None:
 def test_a_sensitive_key_name_is_in_no_detail(audience: AudienceKind) -> None:
     """Details are kept forever in plain text, so they omit any key with a finding, even an allowed one."""
     document = {MAIL: {"inner": [{"ssn": SSN}]}, f"n {SSN}": {"x": KEY}, "10.1.2.3": {"iban": IBAN}}
-    expected = reviewed(document, audience=audience)
-    assert expected.details
+    result = reviewed(document, audience=audience)
+    assert result.details
     output = json.dumps(
-        [[detail.field, detail.reason, detail.action] for detail in (*expected.details, *expected.redacted_details)]
+        [[detail.field, detail.reason, detail.action] for detail in (*result.details, *result.redacted_details)]
     )
-    assert not any(value in output + expected.reason for value in (MAIL, SSN, "10.1.2.3", KEY, IBAN))
+    assert not any(value in output + result.reason for value in (MAIL, SSN, "10.1.2.3", KEY, IBAN))
 
 
 @pytest.mark.parametrize(
@@ -215,16 +215,16 @@ def policy_with_detector(pattern: str) -> OutputPolicy:
 def test_a_custom_pattern_takes_linear_time(pattern: str, document: Callable[[int], Any]) -> None:
     """Work grows with the document, not with its square."""
     policy = policy_with_detector(pattern)
-    assert grows_with_its_input(lambda size: reviewed(document(size), policy), 4_000)
+    assert scales_linearly(lambda size: reviewed(document(size), policy), 4_000)
 
 
 def test_a_pattern_with_long_matches_misses_nothing() -> None:
     """A value behind a long match is found in a later pass, or else the output is held."""
     policy = policy_with_detector("(EMP-[0-9]+)[^,]*")
     for gap in (10, 5_000):
-        expected = reviewed({"x": f"EMP-1 {'y' * gap} EMP-2 {'y' * gap} EMP-3"}, policy)
-        assert expected.decision == "REDACT"
-        assert expected.document is not None
-        assert b"EMP" not in expected.document
-    expected = reviewed({"x": f"EMP-1 {'y' * 5_000} " * 20}, policy)
-    assert (expected.decision, expected.redacted) == ("QUARANTINE", None)
+        result = reviewed({"x": f"EMP-1 {'y' * gap} EMP-2 {'y' * gap} EMP-3"}, policy)
+        assert result.decision == "REDACT"
+        assert result.document is not None
+        assert b"EMP" not in result.document
+    result = reviewed({"x": f"EMP-1 {'y' * 5_000} " * 20}, policy)
+    assert (result.decision, result.redacted) == ("QUARANTINE", None)

@@ -107,7 +107,7 @@ def test_epochs_begin_end_and_are_revealed() -> None:
     world.log.advance(REVEAL_AFTER_MS + MARGIN_MS)
     assert [running.tick() for _ in range(2)] == ["reveal 1", None]
     world.audit_master = None  # type: ignore[assignment]  # a verifier has no master key
-    report = world.verified()
+    report = world.verify()
     assert report.clean
     assert (report.recomputed["AuditDrawn"], report.as_recorded) == (1, {})
 

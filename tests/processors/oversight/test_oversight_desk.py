@@ -66,7 +66,7 @@ class OversightHarness:
         self.seen, before = len(self.day.events), len(self.said)
         self.world.log.clock_ms = self.day.now_ms
         self.oversight.tick(Control(self.world.state(), TENANT, None, TRUSTED), self.day.now_ms)
-        return [event.code if isinstance(event, Alarm) else event.word for event in self.said[before:]]
+        return [event.code if isinstance(event, Alarm) else event.action for event in self.said[before:]]
 
     def revoked(self) -> bool:
         revocation = self.world.state().find_revocation(0, "deployer", "job.x", (), "job-r")

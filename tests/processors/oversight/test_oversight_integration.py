@@ -48,12 +48,12 @@ def test_the_desk_moves_what_oversight_proposes() -> None:
     desk = Desk()
     harness = OversightHarness(desk)
     for name in ("r1", "r2"):
-        desk.ask(name)
+        desk.open_request(name)
     assert harness.run_cycle() == 0
     for name in ("ann", "bob", "cleo"):
         assert desk.duty("rest", name, until_ms=desk.log.clock_ms + 600_000) is None
     assert harness.run_cycle() == 2
-    moved = [event for event in desk.events(EVENTS, Handled) if event.word == "move"]
+    moved = [event for event in desk.events(EVENTS, Handled) if event.action == "move"]
     assert [(event.request_id, event.to) for event in moved] == [
         ("r1", "finance-approvers"),
         ("r2", "security-approvers"),
@@ -70,7 +70,7 @@ def test_late_decisions_are_an_alarm_in_the_journal() -> None:
     desk = Desk(contract_with(CONTRACT, escalate_after_sec=None, sampled_second_review_rate=0))
     harness = OversightHarness(desk)
     for number in range(5):
-        desk.ask(f"r{number}")
+        desk.open_request(f"r{number}")
     desk.advance(1_200)
     for number in range(5):
         assert desk.send_verdict(f"r{number}", "approve", "ann") is None
@@ -90,7 +90,7 @@ def test_a_second_persons_denial_revokes_the_job() -> None:
     """The desk draws a second review, an independent reviewer denies it, and the job's grant is revoked."""
     desk = Desk(contract_with(CONTRACT, sampled_second_review_rate=1))
     harness = OversightHarness(desk)
-    desk.ask("r1")
+    desk.open_request("r1")
     assert desk.send_verdict("r1", "approve", "ann") is None
     second = desk.last(EVENTS, RequestOpened)
     assert second.kind == "second_review"

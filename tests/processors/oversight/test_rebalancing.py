@@ -23,7 +23,7 @@ def list_moves(journal: DeskJournal, behind: Any = (), owner: str | None = None)
 
 def do(journal: DeskJournal, move: Move, refused: str | None = None) -> None:
     handling = Handling(
-        handling_id=move.handling_id, request_id=move.request_id, desk="desk", word="move", to=move.queue
+        handling_id=move.handling_id, request_id=move.request_id, desk="desk", action="move", to=move.queue
     )
     journal.answer(handling, 0, refused)
 

@@ -10,14 +10,14 @@ import msgspec
 import pytest
 import second_audit as second
 from audit_world import (
+    append_approved_resolution,
     audit_world,
     build_audited_world,
+    build_report_from_log,
     drawn_in,
     find_event_index,
-    of_log,
     replace_event_fields,
     use_break_glass,
-    with_time_out,
 )
 from test_audits import AUDIT, begin_epoch, files, find, reveal, run
 from test_control_world import send_command
@@ -58,7 +58,7 @@ def test_rates_are_those_of_a_second_computation(share: tuple[float, float]) -> 
     """Counts, Horvitz-Thompson estimates and exact bounds agree in total and by agent, topic and stratum."""
     times = [draw.at_ms for draw in drawn_in(log())]
     begins, ends = (int(min(times) + part * (max(times) + 1 - min(times))) for part in share)
-    report = of_log(log(), begins, ends)
+    report = build_report_from_log(log(), begins, ends)
     jobs = second.jobs_of(log(), begins, ends)
     assert {"name": "all", **second.rate_of(jobs)} == msgspec.to_builtins(report.whole)
     for rates, name_of in (
@@ -73,16 +73,16 @@ def test_rates_are_those_of_a_second_computation(share: tuple[float, float]) -> 
 
 def test_a_report_of_one_agent_has_its_jobs_only() -> None:
     """All counts are filtered by agent. The sampling rates are the same for all agents."""
-    report = of_log(log(), agent="reader")
+    report = build_report_from_log(log(), agent="reader")
     jobs = [job for job in second.jobs_of(log(), 0, 2**60) if job[0].agent_id == "reader"]
     assert {"name": "all", **second.rate_of(jobs)} == msgspec.to_builtins(report.whole)
     assert {error.agent_id for error in report.errors} == {"reader"}
-    assert report.detection == of_log(log()).detection
+    assert report.detection == build_report_from_log(log()).detection
 
 
 def test_detection_is_counted_job_by_job() -> None:
     """The jobs needed to detect a defect rate of 1, 5 and 10 % are computed at each stratum's sampling rate."""
-    detections = {detection.stratum: detection for detection in of_log(log()).detection}
+    detections = {detection.stratum: detection for detection in build_report_from_log(log()).detection}
     assert {name: detection.rate for name, detection in detections.items()} == {"read": 0.25, "prod": 1.0, "other": 0.5}
     for detection in detections.values():
         counted = {str(defect): second.until_found(defect, detection.rate) for defect in (0.01, 0.05, 0.1)}
@@ -91,7 +91,7 @@ def test_detection_is_counted_job_by_job() -> None:
 
 def test_the_allocation_is_neymans_with_as_many_samples() -> None:
     """The reference finds its factor by bisection. Mandatory jobs are excluded, and the expected sample count stays."""
-    allocation = of_log(log()).allocation
+    allocation = build_report_from_log(log()).allocation
     free = [job for job in second.jobs_of(log(), 0, 2**60) if not job[0].mandatory]
     rates = {"read": 0.25, "prod": 1.0, "other": 0.5}
     strata = {}
@@ -110,7 +110,7 @@ def test_the_allocation_is_neymans_with_as_many_samples() -> None:
 
 def test_the_reported_weights_give_the_suggested_rates() -> None:
     """A bundle with the rate and the weights of the report has the suggested rates in force."""
-    allocation = of_log(log()).allocation
+    allocation = build_report_from_log(log()).allocation
     assert allocation.weights is not None
     weights = ", ".join([f"{tag}: {weight}" for tag, weight in allocation.weights.items()])
     sampling = f"rate: {allocation.sampling_rate}, strategy: stratified, weights: {{ risk_tags: {{ {weights} }} }}"
@@ -118,7 +118,7 @@ def test_the_reported_weights_give_the_suggested_rates() -> None:
         **{"audit-policy.yaml": AUDIT.replace(AUDIT[AUDIT.index("rate:") : AUDIT.index(" }\n")], sampling)}
     )
     run(world, "j", "job.x")
-    after = {detection.stratum: detection.rate for detection in of_log(world.records()).detection}
+    after = {detection.stratum: detection.rate for detection in build_report_from_log(world.records()).detection}
     assert after == pytest.approx({share.stratum: share.suggested for share in allocation.shares}, abs=1e-5)
 
 
@@ -137,7 +137,7 @@ def test_a_rate_is_capped_at_one_and_the_others_get_the_rest() -> None:
 
 def test_errors_are_listed_and_counted() -> None:
     """With class, severity, note and who found it; none is left out."""
-    report = of_log(log())
+    report = build_report_from_log(log())
     wrong = [job for job in second.jobs_of(log(), 0, 2**60) if second.is_wrong(job)]
     assert report.errors_count == len(report.errors) == len(wrong) > 5
     reply = {
@@ -151,7 +151,7 @@ def test_errors_are_listed_and_counted() -> None:
 
 def test_samples_that_wait_say_how_long_and_how_often_overdue() -> None:
     """Waits are measured up to the newest record. The report also gives the share of samples judged."""
-    report = of_log(log())
+    report = build_report_from_log(log())
     newest = max(record.timestamp_ms for record in log())
     overdue = second.overdue_in(log())
     waiting = [job[0] for job in second.jobs_of(log(), 0, 2**60) if job[0].drawn and job[1] is None]
@@ -174,16 +174,16 @@ def test_a_job_counts_by_when_it_ended_and_the_end_is_not_in_the_period() -> Non
     world.log.advance(5_000)
     find(world, "d", "wrong")
     records = world.records()
-    assert of_log(records, at_ms, at_ms + 1).whole.wrong == 1
-    assert of_log(records, at_ms + 1).whole.jobs == 0
-    assert of_log(records, 0, at_ms).whole.jobs == 0
+    assert build_report_from_log(records, at_ms, at_ms + 1).whole.wrong == 1
+    assert build_report_from_log(records, at_ms + 1).whole.jobs == 0
+    assert build_report_from_log(records, 0, at_ms).whole.jobs == 0
 
 
 def test_without_a_finding_nothing_is_known() -> None:
     """There is no rate, and the bounds are 0 and 1."""
     world = audit_world()
     run(world, "d", "job.deploy")
-    error_rate = of_log(world.records()).whole
+    error_rate = build_report_from_log(world.records()).whole
     assert (error_rate.rate, error_rate.low, error_rate.high) == (None, 0.0, 1.0)
 
 
@@ -193,7 +193,7 @@ def test_zero_errors_still_give_an_upper_bound() -> None:
     for number in range(12):
         if run(world, f"j{number}", "job.x").drawn:
             find(world, f"j{number}", "correct")
-    error_rate = of_log(world.records()).whole
+    error_rate = build_report_from_log(world.records()).whole
     assert (error_rate.rate, error_rate.low) == (0.0, 0.0)
     assert 0 < error_rate.high < 1
 
@@ -206,7 +206,7 @@ def test_jobs_without_an_epoch_key_count_with_probability_one() -> None:
         find(world, job, choice)
     records = world.records()
     spoilt = replace_event_fields(records, find_event_index(records, AuditDrawn), probability="0.5")
-    report = of_log(spoilt)
+    report = build_report_from_log(spoilt)
     assert report.evidence.without_key == 2
     assert (report.whole.rate, report.whole.low, report.whole.high) == (0.5, 0.5, 0.5)
     assert {"name": "all", **second.rate_of(second.jobs_of(spoilt, 0, 2**60))} == msgspec.to_builtins(report.whole)
@@ -218,7 +218,7 @@ def test_without_an_audit_policy_the_last_draw_gives_the_rate() -> None:
     run(world, "a", "job.x")
     run(world, "b", "job.deploy", agent="reader")
     world.activate({name: text for name, text in files().items() if name != "audit-policy.yaml"})
-    report = of_log(world.records(), agent="reader")
+    report = build_report_from_log(world.records(), agent="reader")
     assert {detection.stratum: detection.rate for detection in report.detection} == {"other": 0.5, "prod": 1.0}
     assert (report.allocation.stratified, report.allocation.weights) == (False, None)
 
@@ -228,8 +228,8 @@ def test_without_an_audit_policy_the_last_draw_gives_the_rate() -> None:
 
 def test_a_break_glass_is_reported_with_its_jobs_and_their_reviews() -> None:
     """The report gives signer, scope, reason, end time, the jobs that it let run, and their reviews."""
-    (glass,) = of_log(log()).break_glass
-    assert (glass.by, glass.scope, glass.reason, glass.counted) == ("person/rosa", "topic:job.ask.*", "fire", True)
+    (glass,) = build_report_from_log(log()).break_glass
+    assert (glass.by, glass.scope, glass.reason, glass.accepted) == ("person/rosa", "topic:job.ask.*", "fire", True)
     assert glass.at_ms is not None
     assert glass.until_ms is not None
     assert glass.at_ms < glass.until_ms <= glass.at_ms + 60_000
@@ -241,21 +241,21 @@ def test_a_break_glass_without_jobs_is_reported_too() -> None:
     world = audit_world()
     send_command(world, "rosa", "break_glass", reason="drill", until_ms=world.log.clock_ms + 60_000)
     run(world, "j", "job.x")
-    (glass,) = of_log(world.records()).break_glass
+    (glass,) = build_report_from_log(world.records()).break_glass
     assert (glass.reason, glass.jobs) == ("drill", [])
     assert glass.at_ms is not None
     assert glass.until_ms is not None
     records = world.records()
-    assert len(of_log(records, glass.until_ms - 1, glass.until_ms).break_glass) == 1
-    assert of_log(records, glass.until_ms, glass.until_ms + 1).break_glass == []
-    assert of_log(records, 0, glass.at_ms).break_glass == []
+    assert len(build_report_from_log(records, glass.until_ms - 1, glass.until_ms).break_glass) == 1
+    assert build_report_from_log(records, glass.until_ms, glass.until_ms + 1).break_glass == []
+    assert build_report_from_log(records, 0, glass.at_ms).break_glass == []
 
 
 def test_a_refused_break_glass_is_not_reported() -> None:
     """The signer lacks the role. The evidence section counts the command as refused."""
     world = audit_world()
     send_command(world, "ken", "break_glass", reason="me too", until_ms=world.log.clock_ms + 60_000)
-    report = of_log(world.records())
+    report = build_report_from_log(world.records())
     assert report.break_glass == []
     assert report.evidence.commands_refused == 1
 
@@ -265,32 +265,32 @@ def test_a_job_run_under_a_missing_or_forged_break_glass_is_reported() -> None:
     world = audit_world()
     use_break_glass(world)
     without = [record for record in world.records() if record.topic != "control.commands"]
-    (gone,) = of_log(without).break_glass
-    assert (gone.counted, gone.at_ms, gone.by) == (False, None, "unknown")
+    (gone,) = build_report_from_log(without).break_glass
+    assert (gone.accepted, gone.at_ms, gone.by) == (False, None, "unknown")
     records = world.records()
     index = next(
         at
         for at, record in enumerate(records)
         if isinstance(event := CODEC.decode_or_none(record.value), Command) and event.kind == "break_glass"
     )
-    (forged,) = of_log(replace_event_fields(records, index, reason="another")).break_glass
-    assert (forged.counted, forged.reason) == (False, "another")
+    (forged,) = build_report_from_log(replace_event_fields(records, index, reason="another")).break_glass
+    assert (forged.accepted, forged.reason) == (False, "another")
     assert forged.jobs_count == 2
 
 
 def test_a_report_on_one_agent_lists_every_break_glass() -> None:
     """Only that agent's jobs are listed under it."""
-    (glass,) = of_log(log(), agent="reader").break_glass
+    (glass,) = build_report_from_log(log(), agent="reader").break_glass
     assert glass.jobs == []
 
 
 @pytest.mark.parametrize(("approvers", "by"), [((), "nobody"), (("policy:after-an-hour",), "policy:after-an-hour")])
 def test_an_approval_by_timeout_is_reported(approvers: tuple[str, ...], by: str) -> None:
     """A request approved without a person's verdict is listed. One that a person approved is not."""
-    assert of_log(log()).timed_out_count == 0
-    (timeout_approval,) = of_log(with_time_out(log(), approvers)).timed_out
+    assert build_report_from_log(log()).timed_out_count == 0
+    (timeout_approval,) = build_report_from_log(append_approved_resolution(log(), approvers)).timed_out
     assert (timeout_approval.by, timeout_approval.kind) == (by, "intent")
-    assert of_log(with_time_out(log(), ("ken",))).timed_out_count == 0
+    assert build_report_from_log(append_approved_resolution(log(), ("ken",))).timed_out_count == 0
 
 
 # --- evidence
@@ -301,7 +301,7 @@ def test_evidence_names_the_log_that_was_read() -> None:
     world = audit_world()
     run(world, "j", "job.x")
     records = world.records()
-    report_evidence = of_log(records).evidence
+    report_evidence = build_report_from_log(records).evidence
     assert report_evidence.records == len(records)
     ends: Counter[str] = Counter()
     for record in records:
@@ -315,8 +315,8 @@ def test_evidence_names_the_log_that_was_read() -> None:
     world.log.advance(10_000)
     changed_ms = world.log.clock_ms
     world.activate({**files(), "audit-policy.yaml": AUDIT.replace("0.5,", "0.25,")})
-    assert of_log(world.records(), 0, changed_ms).evidence.policy_snapshot == active.name
-    assert of_log(world.records()).evidence.policy_snapshot != active.name
+    assert build_report_from_log(world.records(), 0, changed_ms).evidence.policy_snapshot == active.name
+    assert build_report_from_log(world.records()).evidence.policy_snapshot != active.name
 
 
 def test_evidence_says_whether_each_epoch_key_is_revealed() -> None:
@@ -327,13 +327,13 @@ def test_evidence_says_whether_each_epoch_key_is_revealed() -> None:
     world.log.advance(REVEAL_AFTER_MS)
     reveal(world, 1)
     run(world, "k", "job.deploy")
-    first, later = of_log(world.records()).evidence.epochs
+    first, later = build_report_from_log(world.records()).evidence.epochs
     assert (first.epoch.number, first.jobs, first.drawn) == (1, 1, 1)
-    assert first.epoch.revealed is not None
+    assert first.epoch.revealed_key is not None
     assert first.epoch.ended_at_ms == later.epoch.began_at_ms
-    assert (later.epoch.number, later.epoch.revealed, later.jobs) == (2, None, 1)
+    assert (later.epoch.number, later.epoch.revealed_key, later.jobs) == (2, None, 1)
 
 
 def test_the_order_of_the_records_changes_nothing() -> None:
     """Partitions have no common order."""
-    assert of_log(log()[::-1]) == of_log(log())
+    assert build_report_from_log(log()[::-1]) == build_report_from_log(log())

@@ -113,7 +113,7 @@ def test_all_jobs_are_those_of_a_second_computation() -> None:
     """Bins, exact bounds, means, gaps, Brier score, thresholds with weights."""
     jobs = second.jobs_of(full_log(), *EVER)
     assert plain(reported().whole) == expected(jobs)
-    assert reported().silent == sum(job[0].confidence is None for job in jobs) > 0
+    assert reported().without_confidence == sum(job[0].confidence is None for job in jobs) > 0
 
 
 def test_each_agent_and_topic_is_that_of_a_second_computation() -> None:

@@ -413,14 +413,14 @@ def test_the_held_share_is_set_against_5_to_10_percent(large: int, place: str) -
     for number in range(20):
         refund(world, f"j{number}", 200 if number < large else 1)
     report = impact(world, LARGE)
-    assert (report.after.held_share, report.after.held_place) == (large / 20, place)
+    assert (report.after.held_share, report.after.held_rating) == (large / 20, place)
 
 
 def test_a_sealed_payload_is_judged_again_and_an_erased_one_counted_apart(tmp_path: Path) -> None:
     """Encrypted jobs are judged only with the key store. An erased key is counted separately from a missing one."""
 
     class Sealing(World):
-        keys = StoreKeyring(KeyStore(tmp_path / "keystore.db", make=True), creates=True)
+        keys = StoreKeyring(KeyStore(tmp_path / "keystore.db", make=True), may_create=True)
 
     world = Sealing(files(PASS), sealing=AES_256_GCM)
     for job in ("j1", "j2", "j3"):

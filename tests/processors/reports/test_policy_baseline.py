@@ -89,7 +89,7 @@ def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, lea
     strange = pay(world, "strange", "reader", unusual_payment())
     assert (usual.decision, score(usual)[1]) == ("ALLOW", "pooled")
     assert (strange.decision, score(strange)[1]) == ("REQUIRE_APPROVAL", "pooled")
-    assert world.verified().faults == []
+    assert world.verify().faults == []
 
 
 def test_one_log_gives_one_baseline(world: World, learned: LearnedBaseline) -> None:

@@ -105,7 +105,7 @@ def test_rules_that_people_always_approve_are_known() -> None:
         else:
             journal.end(f"r{number}", by="policy:safety/money")
     work = measured([*events, *journal.events])
-    assert (work.jobs, work.held, work.held_share, work.held_place) == (100, 50, 0.5, "above")
+    assert (work.jobs, work.held, work.held_share, work.held_rating) == (100, 50, 0.5, "above")
     assert [(rule.rule, rule.held, rule.decided, rule.approved, rule.always_approved) for rule in work.rules] == [
         ("safety/money", 30, 20, 19, False),
         ("safety/prod", 20, 20, 20, True),
@@ -197,7 +197,7 @@ def test_hours_that_nobody_serves_are_named() -> None:
     queues = {"q": {"members": ["early", "late"]}}
     noon = BEGAN_MS + 2 * HOUR_MS
     came = tuple(at_ms // (HOUR_MS // 2) for at_ms in (noon, noon + HOUR_MS))
-    work = Workload(0, 0, 0, "below", 10, {"q": QueueFlow(2, 2, came=came)}, [])
+    work = Workload(0, 0, 0, "below", 10, {"q": QueueFlow(2, 2, arrivals=came)}, [])
     whole = report(people, queues, Assumptions(), work)
     queue_staff = queue_of(whole)
     assert queue_staff.unserved[:2] == ["mon 12:00 to mon 13:00", "tue 12:00 to tue 13:00"]

@@ -367,9 +367,9 @@ def test_a_refused_login_ends_the_process(settings: Settings, tmp_path: Path) ->
     logins.chmod(0o600)
     with running_timers(settings.model_copy(update={"logins_file": logins}), tmp_path) as process:
         assert process.wait() == 1
-        expected = process.errors.read_text()
-    assert "LoginRefused" in expected
-    assert "not the password" not in expected
+        stderr = process.errors.read_text()
+    assert "LoginRefused" in stderr
+    assert "not the password" not in stderr
 
 
 @pytest.mark.campaign

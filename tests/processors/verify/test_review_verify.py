@@ -17,7 +17,7 @@ def world() -> World:
 
 
 def rekeyed(world: World, topic: str, key: bytes, new: bytes) -> Any:
-    return world.verified(
+    return world.verify(
         [
             msgspec.structs.replace(record, key=new) if (record.topic, record.key) == (topic, key) else record
             for record in world.records()
@@ -45,7 +45,7 @@ def test_verify_finds_a_record_on_a_foreign_partition(world: World, topic: str) 
         else record
         for record in world.records()
     ]
-    assert not world.verified(moved).clean
+    assert not world.verify(moved).clean
 
 
 def test_verify_finds_a_decision_under_an_outdated_control_offset(world: World) -> None:
@@ -56,12 +56,12 @@ def test_verify_finds_a_decision_under_an_outdated_control_offset(world: World) 
     world.fold = lambda _state, _record: stale  # type: ignore[assignment]
     world._states = {}
     world.submit("j1", "job.crm.read")
-    assert world.verified().clean
+    assert world.verify().clean
     records = world.records()
     paused = [record for record in records if record.topic == "control.commands"][-1]
     moved = msgspec.structs.replace(paused, offset=paused.offset + 2)
     world2 = [moved if record is paused else record for record in records]
-    assert any(fault.kind == "control_offset" for fault in world.verified(world2).faults)
+    assert any(fault.kind == "control_offset" for fault in world.verify(world2).faults)
 
 
 def test_verify_finds_an_input_that_was_passed_over_for_hours(world: World) -> None:
@@ -75,7 +75,7 @@ def test_verify_finds_an_input_that_was_passed_over_for_hours(world: World) -> N
     world.submit("j2", "job.crm.read", agent=second)
     later = [record for record in world.records() if record not in unjudged and record.key != first.encode()]
     keep = [r for r in [*unjudged, *later] if _job_of(r) != "j1" or r.topic == "job.intents"]
-    assert any(fault.kind == "skipped" for fault in world.verified(keep).faults)
+    assert any(fault.kind == "skipped" for fault in world.verify(keep).faults)
 
 
 def _job_of(record: Any) -> Any:
@@ -97,4 +97,4 @@ def _job_of(record: Any) -> Any:
 def test_verify_checks_what_a_gate_acknowledged(world: World, changes: dict[str, Any], clean: bool) -> None:
     """An acknowledgement says what the command at its offset did, and which snapshot is active after it."""
     world.acknowledge(**changes)
-    assert world.verified().clean is clean
+    assert world.verify().clean is clean

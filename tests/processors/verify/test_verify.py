@@ -120,14 +120,14 @@ def samples(world: World) -> Iterator[tuple[Record, str]]:
 
 def with_one(world: World, changed: Record) -> VerifyReport:
     position = (changed.topic, changed.partition, changed.offset)
-    return world.verified(
+    return world.verify(
         [changed if (item.topic, item.partition, item.offset) == position else item for item in world.records()]
     )
 
 
 def test_the_untouched_log_is_clean(world: World) -> None:
     """Everything is recomputed, and the report counts each event class."""
-    report = world.verified()
+    report = world.verify()
     assert report.clean, report.faults
     assert {"Decision", "Granted", "Grant", "Resolution", "Result", "Closed", "Held", "Repeated", "Refused"} <= set(
         report.recomputed
@@ -167,7 +167,7 @@ def test_an_altered_input_is_found(world: World, topic: str) -> None:
 def test_a_missing_record_is_found(world: World, topic: str) -> None:
     """Whatever is cut out of a topic that steps write leaves a gap."""
     record = world.log.records(topic)[0]
-    assert not world.verified([item for item in world.records() if item is not record]).clean
+    assert not world.verify([item for item in world.records() if item is not record]).clean
 
 
 @pytest.mark.parametrize("topic", ["job.grants.default", "approval.resolutions", "approval.requests"])
@@ -175,7 +175,7 @@ def test_a_foreign_record_is_found(world: World, topic: str) -> None:
     """A duplicate of a real grant is a record that no step wrote."""
     record = world.log.records(topic)[0]
     copy = msgspec.structs.replace(record, offset=1000)
-    report = world.verified([*world.records(), copy])
+    report = world.verify([*world.records(), copy])
     assert ("foreign", 1000) in [(fault.kind, fault.offset) for fault in report.faults if fault.topic == topic]
 
 
@@ -184,9 +184,9 @@ def test_where_others_write_too_only_what_is_missing_is_found(world: World, monk
     kept = tuple(name for name in verify.WRITTEN_BY_STEPS if name != "approval.requests")
     monkeypatch.setattr(verify, "WRITTEN_BY_STEPS", kept)
     records, one = world.records(), world.log.records("approval.requests")[-1]
-    report = world.verified([*records, msgspec.structs.replace(one, offset=1000, value=one.value + b"x")])
+    report = world.verify([*records, msgspec.structs.replace(one, offset=1000, value=one.value + b"x")])
     assert (report.faults, report.recomputed["ApprovalRequest"] > 0) == ([], True)
-    gone = world.verified([record for record in records if record is not one])
+    gone = world.verify([record for record in records if record is not one])
     assert ("missing", "approval.requests") in [(fault.kind, fault.topic) for fault in gone.faults]
 
 
@@ -199,7 +199,7 @@ def test_a_firing_that_nobody_asked_for_is_found(world: World) -> None:
     made_up = CODEC.encode(msgspec.structs.replace(event, timer_id="lease/nobody/1"))
     again = msgspec.structs.replace(asked, offset=1000)
     forged = msgspec.structs.replace(asked, offset=1001, value=made_up)
-    faults = world.verified([*records, again, forged]).faults
+    faults = world.verify([*records, again, forged]).faults
     assert [(fault.kind, fault.offset) for fault in faults] == [("foreign", 1001)]
 
 
@@ -208,11 +208,11 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
     records = world.records()
     real = world.log.records("policy.snapshots")[0]
     forged = msgspec.structs.replace(real, offset=1000, headers=())
-    faults = world.verified([*records, forged]).faults
+    faults = world.verify([*records, forged]).faults
     assert [(fault.kind, fault.topic, fault.offset) for fault in faults] == [("snapshot", "policy.snapshots", 1000)]
     digest = real.key.decode()
     for code, kinds in (("unsigned", []), ("stale", ["acknowledgement", "snapshot"])):
-        expected = Acknowledged(
+        acknowledged = Acknowledged(
             instance="0", control_offset=1000, command_id=digest, accepted=False, code=code, topic="policy.snapshots"
         )
         spoken = Record(
@@ -220,11 +220,11 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
             choose_partition(b"gate/0", 3),
             1000,
             b"gate/0",
-            CODEC.encode(expected),
+            CODEC.encode(acknowledged),
             (),
             forged.timestamp_ms,
         )
-        assert [fault.kind for fault in world.verified([*records, forged, spoken]).faults] == kinds
+        assert [fault.kind for fault in world.verify([*records, forged, spoken]).faults] == kinds
 
 
 DAY_MS: Final = 24 * 3_600_000
@@ -269,7 +269,7 @@ def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.Mo
 
     control._compile_snapshot.cache_clear()
     monkeypatch.setattr(evaluate, "_WORDS", ("ALLOW_WITH_CONSTRAINTS", "ALLOW", "REQUIRE_APPROVAL", "DENY"))
-    report = world.verified()
+    report = world.verify()
     monkeypatch.undo()
     control._compile_snapshot.cache_clear()
     assert any("`Decision` differs" in fault.message and "`decision`" in fault.message for fault in report.faults)
@@ -324,7 +324,7 @@ def test_faults_of_every_kind_leave_a_log_that_verifies(seed: int, monkeypatch: 
                 world.start(grant)
                 world.finish(grant)
     world.advance(100)
-    report = world.verified()
+    report = world.verify()
     assert report.clean, report.faults[:3]
     for job_id in [f"r{number}" for number in range(6)]:
         assert len({grant.grant_id for grant in world.grants(job_id)}) == len(world.grants(job_id))

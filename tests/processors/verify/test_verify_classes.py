@@ -58,7 +58,7 @@ def troubled() -> World:
     return world
 
 
-def lives() -> list[World]:
+def build_worlds() -> list[World]:
     """Return worlds whose logs together contain every class in `CLASSES`."""
     jobs = World()
     jobs.submit("read", "job.crm.read")
@@ -88,7 +88,7 @@ def lives() -> list[World]:
     again.decide("j1", "approve")
 
     desk = Desk()
-    desk.ask()
+    desk.open_request()
     desk.send_handling("ask", "r1", "ann", note="why on a Friday?")
     desk.send_handling("claim", "r1", "ann")
     desk.duty("rest", "bob", until_ms=desk.log.clock_ms + 60_000)
@@ -124,7 +124,7 @@ class Specimen:
 @pytest.fixture(scope="module")
 def specimens() -> dict[str, Specimen]:
     specimens: dict[str, Specimen] = {}
-    for world in lives():
+    for world in build_worlds():
         known = places(world, world.records())
         for record in world.records():
             if record.topic.startswith(WRITTEN_BY_STEPS) and get_position(record) not in known:
@@ -133,7 +133,7 @@ def specimens() -> dict[str, Specimen]:
 
 
 def places(world: World, records: list[Record]) -> set[Position]:
-    return {(fault.topic, fault.partition, fault.offset) for fault in world.verified(records).faults}
+    return {(fault.topic, fault.partition, fault.offset) for fault in world.verify(records).faults}
 
 
 @pytest.mark.parametrize("name", CLASSES)

@@ -64,7 +64,7 @@ def test_a_second_answer_on_another_partition_is_found(world: World) -> None:
     first = world.log.records("job.results")[0]
     key = next(key for key in (b"a", b"b", b"c", b"d") if choose_partition(key, 3) != first.partition)
     again = replace(first, key=key, partition=choose_partition(key, 3), offset=1_000)
-    assert "twice" in {fault.kind for fault in world.verified([*world.records(), again]).faults}
+    assert "twice" in {fault.kind for fault in world.verify([*world.records(), again]).faults}
 
 
 def test_the_log_is_neither_kept_in_memory_nor_left_on_disk(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test_a_killed_process_gives_no_result(world: World, monkeypatch: pytest.Monk
 
     monkeypatch.setattr(payloads.Replayer, "run", killed)
     with pytest.raises(Unavailable, match="was killed"):
-        world.verified()
+        world.verify()
 
 
 def test_a_full_disk_is_no_fault_of_the_log(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,4 +108,4 @@ def test_a_full_disk_is_no_fault_of_the_log(world: World, monkeypatch: pytest.Mo
 
     monkeypatch.setattr(payloads.KeyState, "get", get)
     with pytest.raises(Unavailable, match="TMPDIR"):
-        world.verified()
+        world.verify()

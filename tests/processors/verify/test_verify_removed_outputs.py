@@ -7,7 +7,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import FILES, SSN, TOKEN, ErasureWorld, done, finish, granted, make_erasure_world, quarantined
+from erasure_world import (
+    FILES,
+    SSN,
+    TOKEN,
+    ErasureWorld,
+    finish,
+    make_erasure_world,
+    make_finished_job,
+    make_granted_job,
+    make_quarantined_job,
+)
 from msgspec.structs import replace
 from world import CODEC, policy_files
 
@@ -31,17 +41,17 @@ def archived(world: ErasureWorld) -> list[Record]:
 
 def test_an_output_that_was_delivered_unchanged_is_still_recomputed(world: ErasureWorld) -> None:
     """Its result has the same envelope."""
-    granted(world)
+    make_granted_job(world)
     finish(world, {"ok": True})
-    report = world.verified(archived(world))
-    assert (report.faults, report.as_recorded, report.recomputed) == ([], {}, world.verified().recomputed)
+    report = world.verify(archived(world))
+    assert (report.faults, report.as_recorded, report.recomputed) == ([], {}, world.verify().recomputed)
 
 
 def test_a_redaction_is_taken_as_recorded(world: ErasureWorld) -> None:
     """What was redacted is nowhere. Rows in ClickHouse and the hashes of a checkpoint still fit."""
-    done(world)
+    make_finished_job(world)
     records = archived(world)
-    report = world.verified(records)
+    report = world.verify(records)
     assert (report.faults, report.as_recorded) == ([], {"Result": 1})
     assert not any(SSN.encode() in record.value for record in records)
     assert extend_chains({}, records, {}) == extend_chains({}, world.records(), {})
@@ -57,24 +67,24 @@ def test_a_held_output_is_verified(
 ) -> None:
     """Also one whose request had no room for the redacted form."""
     monkeypatch.setattr(content_review, "REQUEST_BYTES_MAX", bytes_max)
-    quarantined(world)
+    make_quarantined_job(world)
     world.decide("j1", word, choice=choice)
-    assert world.verified(archived(world)).faults == []
+    assert world.verify(archived(world)).faults == []
 
 
 @pytest.mark.parametrize("value", [{"ok": True}, {"ssn": SSN}, {"token": TOKEN}])
 def test_an_output_that_came_before_its_start_is_verified(world: ErasureWorld, value: Any) -> None:
     """It is reviewed in the step of another input."""
-    granted(world)
+    make_granted_job(world)
     world.finish(grant := world.grants("j1")[-1], json.dumps(value).encode())
     world.start(grant)
     assert world.events(RESULTS, Parked)
-    assert world.verified(archived(world)).faults == []
+    assert world.verify(archived(world)).faults == []
 
 
 def test_refused_outputs_are_verified(world: ErasureWorld) -> None:
     """One with a wrong hash, one whose signature does not match, and one too many."""
-    granted(world)
+    make_granted_job(world)
     world.start(grant := world.grants("j1")[-1])
     world.finish(grant, b"1", output_hash="0" * 64)
     record = world.log.records(OUTPUTS)[-1]
@@ -83,38 +93,38 @@ def test_refused_outputs_are_verified(world: ErasureWorld) -> None:
     world.finish(grant, b"2")
     world.finish(grant, b"3")
     assert [event.code for event in world.events(RESULTS, Refused)] == ["hash_mismatch", "bad_signature", "late"]
-    assert world.verified(archived(world)).faults == []
+    assert world.verify(archived(world)).faults == []
 
 
 def test_an_output_that_could_not_be_processed_is_verified(
     world: ErasureWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its dead letter has the whole record."""
-    granted(world)
+    make_granted_job(world)
     monkeypatch.setattr(content_review, "_review", lambda *_: 1 // 0)
     finish(world, {"ok": True})
     assert world.log.records(DEAD_LETTERS)
-    assert world.verified(archived(world)).faults == []
+    assert world.verify(archived(world)).faults == []
 
 
 def test_a_removed_output_is_verified_after_an_erasure(tmp_path: Path) -> None:
     """Erasure and removal are independent of each other."""
-    quarantined(world := make_erasure_world(tmp_path))
+    make_quarantined_job(world := make_erasure_world(tmp_path))
     world.decide("j1", "approve", choice="release")
     world.erase("j1")
-    assert world.verified(archived(world)).faults == []
+    assert world.verify(archived(world)).faults == []
 
 
 def test_a_removed_output_in_kafka_is_a_fault(world: ErasureWorld) -> None:
     """Only the archive can say that it has removed an output."""
-    done(world)
-    assert not world.verified([replace(record, original_sha256=b"") for record in archived(world)]).clean
+    make_finished_job(world)
+    assert not world.verify([replace(record, original_sha256=b"") for record in archived(world)]).clean
 
 
 def test_what_needs_no_content_is_still_compared(world: ErasureWorld) -> None:
     """Here the result names another output."""
-    done(world)
+    make_finished_job(world)
     result = world.last(RESULTS, Result)
     before, after = CODEC.encode(result), CODEC.encode(replace(result, output_hash="0" * 64))
     records = [replace(record, value=after) if record.value == before else record for record in archived(world)]
-    assert any("`output_hash`" in fault.message for fault in world.verified(records).faults)
+    assert any("`output_hash`" in fault.message for fault in world.verify(records).faults)

@@ -55,7 +55,7 @@ class Compared:
         names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
         audit_store.insert("log_ends", names, list(zip(*covered, strict=True)))
 
-    def verified(
+    def verify(
         self,
         records: list[Record] | None = None,
         starts: PartitionOffsets | None = None,
@@ -94,23 +94,21 @@ def test_an_untouched_audit_store_matches_the_log(compared: Compared, monkeypatc
 
     The page size does not matter.
     """
-    report, row_report = compared.verified()
+    report, row_report = compared.verify()
     assert report.clean, report.faults
     assert row_report == RowReport(rows=2 * len(compared.records) - 1)
     monkeypatch.setattr(verify_log, "PAGE_ROWS", 7)
-    assert compared.verified() == (report, row_report)
+    assert compared.verify() == (report, row_report)
 
 
 def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
     """A record beyond the projected offset is only counted, and so is a row that arrived after the log was read."""
     last = max(compared.records, key=place_of)
     later = Record(last.topic, last.partition, last.offset + 1, last.key, last.value, (), last.timestamp_ms)
-    report, row_report = compared.verified([*compared.records, later])
+    report, row_report = compared.verify([*compared.records, later])
     assert (report.clean, row_report.unprojected) == (True, 1)
     before = [record for record in compared.records if record is not last]
-    report, row_report = compared.verified(
-        before, read_to={**ends_of(compared.records), place_of(last)[:2]: last.offset}
-    )
+    report, row_report = compared.verify(before, read_to={**ends_of(compared.records), place_of(last)[:2]: last.offset})
     assert (report.clean, row_report.newer) == (True, 2)
 
 
@@ -120,7 +118,7 @@ def test_rows_of_records_deleted_by_retention_are_counted(compared: Compared) ->
     kept = [
         record for record in compared.records if place_of(record)[:2] != (topic, partition) or record.offset > offset
     ]
-    report, row_report = compared.verified(kept, starts={(topic, partition): offset + 1})
+    report, row_report = compared.verify(kept, starts={(topic, partition): offset + 1})
     assert (report.clean, row_report.aged) == (True, 2 * (len(compared.records) - len(kept)))
 
 
@@ -154,20 +152,20 @@ def test_each_changed_row_is_named(audit_store: AuditStore, records: list[Record
     """Each changed, deleted or added row gives one fault of the right kind, at the position of its record."""
     changed = Compared(audit_store, records, tmp_path / "run")
     starts = [place_of(record) for record in records if isinstance(CODEC.decode_or_none(record.value), AttemptStarted)]
-    expected = []
+    positions = []
     for (kind, change), position in zip(CHANGES.values(), starts, strict=False):
         typed, at = "(log_topic, log_partition, log_offset)", f"= {position}"
         audit_store._writer.command(
             change.format(db=audit_store.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
         )
-        expected.append((kind, position))
-    assert len(expected) == len(CHANGES)
+        positions.append((kind, position))
+    assert len(positions) == len(CHANGES)
     made_up = [("job.decisions", 0, 1_000_000), ("it's nothing", 0, 5)]
     audit_store.insert("events", ["topic", "partition", "offset"], list(zip(*made_up, strict=True)))
-    report, _ = changed.verified()
+    report, _ = changed.verify()
     changed.service.stop()
     actual = [(fault.kind, (fault.topic, fault.partition, fault.offset)) for fault in report.faults]
-    assert sorted(actual) == sorted([*expected, *[("row_foreign", position) for position in made_up]])
+    assert sorted(actual) == sorted([*positions, *[("row_foreign", position) for position in made_up]])
 
 
 CELLS_BLANKED: Final = (

@@ -36,10 +36,10 @@ def test_nothing_starts_after_a_refused_approval(word: str) -> None:
 def test_a_paused_run_asks_nobody_again() -> None:
     """An intent that needs approval was postponed, and then the run is paused. It is resubmitted on `resume`."""
     run = journal("{ ask: { type: approval, reason: much }, a: { type: action, topic: t, depends_on: [ask] } }")
-    run.meet(("postponed", ("a", 1, "full")))
-    run.meet(("pause", ()))
-    assert run.meet(("fired", ("a", 1, "again"))) == (True, [])
-    assert run.meet(("resume", ()))[1][-1] == SubmitAction("a", 2, "ask")
+    run.apply(("postponed", ("a", 1, "full")))
+    run.apply(("pause", ()))
+    assert run.apply(("fired", ("a", 1, "retry"))) == (True, [])
+    assert run.apply(("resume", ()))[1][-1] == SubmitAction("a", 2, "ask")
 
 
 @pytest.mark.parametrize(
@@ -66,19 +66,19 @@ def test_a_retried_action_needs_its_approval_again(steps: str) -> None:
     run = journal(steps)
     (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
     assert first.approval == "ask"
-    run.meet(("granted", (first.step, 1)))
-    run.meet(("failed", (first.step, 1, "failed", "no")))
-    assert run.meet(("retry", ("sub",)))[1][-2:] == [
+    run.apply(("granted", (first.step, 1)))
+    run.apply(("failed", (first.step, 1, "failed", "no")))
+    assert run.apply(("retry", ("sub",)))[1][-2:] == [
         StepEvent("ask", "requested", 2, "much"),
         SubmitAction(first.step, 2, "ask"),
     ]
-    run.meet(("postponed", (first.step, 2, "no room")))
-    run.meet(("pause", ()))
-    run.meet(("fired", (first.step, 2, "again")))
-    assert [item for item in run.meet(("resume", ()))[1] if isinstance(item, SubmitAction)] == [
+    run.apply(("postponed", (first.step, 2, "no room")))
+    run.apply(("pause", ()))
+    run.apply(("fired", (first.step, 2, "retry")))
+    assert [item for item in run.apply(("resume", ()))[1] if isinstance(item, SubmitAction)] == [
         SubmitAction(first.step, 3, "ask")
     ]
-    assert run.meet(("granted", (first.step, 3)))[1] == [
+    assert run.apply(("granted", (first.step, 3)))[1] == [
         StepEvent("ask", "approved", 3),
         StepEvent(first.step, "started", 3),
     ]
@@ -100,10 +100,10 @@ def test_a_retried_action_does_not_run_without_a_new_approval(word: str, on_time
     """
     ask = f"ask: {{ type: approval, reason: much, timeout_sec: 9, on_timeout: {on_timeout} }}"
     run = journal(f"{{ {ask}, pay: {{ type: action, topic: t, depends_on: [ask] }} }}")
-    run.meet(("granted", ("pay", 1)))
-    run.meet(("failed", ("pay", 1, "failed", "no")))
-    run.meet(("retry", ("pay",)))
-    acts = [item for item in run.meet(("failed", ("pay", 2, word, "")))[1] if isinstance(item, SubmitAction)]
+    run.apply(("granted", ("pay", 1)))
+    run.apply(("failed", ("pay", 1, "failed", "no")))
+    run.apply(("retry", ("pay",)))
+    acts = [item for item in run.apply(("failed", ("pay", 2, word, "")))[1] if isinstance(item, SubmitAction)]
     assert (run.run.outcome, acts) == (ends, [] if ends else [SubmitAction("pay", 3)])
 
 
@@ -116,12 +116,12 @@ def test_retrying_one_approval_of_an_action_requests_all_of_them_again() -> None
     pay: { type: action, topic: t, depends_on: [first, second] }
     """
     run = journal(steps)
-    run.meet(("resolved", ("first", 1, "done")))
-    run.meet(("completed", ("slow", 1)))
-    run.meet(("granted", ("pay", 1)))
-    run.meet(("failed", ("pay", 1, "failed", "no")))
-    assert run.meet(("retry", ("first",)))[1][-1] == OpenRequest("first", 2, "one")
-    assert run.meet(("resolved", ("first", 2, "done")))[1][-1] == SubmitAction("pay", 2, "second")
+    run.apply(("resolved", ("first", 1, "done")))
+    run.apply(("completed", ("slow", 1)))
+    run.apply(("granted", ("pay", 1)))
+    run.apply(("failed", ("pay", 1, "failed", "no")))
+    assert run.apply(("retry", ("first",)))[1][-1] == OpenRequest("first", 2, "one")
+    assert run.apply(("resolved", ("first", 2, "done")))[1][-1] == SubmitAction("pay", 2, "second")
 
 
 @pytest.mark.parametrize("around", ["type: subworkflow, workflow: inner", "type: parallel, steps: [a]"])
@@ -135,15 +135,15 @@ def test_an_approval_during_a_pause_is_not_lost(around: str) -> None:
     """
     run = journal(steps)
     (first,) = (effect for effect in run.effects if isinstance(effect, SubmitAction))
-    run.meet(("pause", ()))
-    expected = [item for item in run.meet(("granted", (first.step, 1)))[1] if isinstance(item, StepEvent)]
-    assert [(step_event.step, step_event.kind) for step_event in expected] == [
+    run.apply(("pause", ()))
+    step_events = [item for item in run.apply(("granted", (first.step, 1)))[1] if isinstance(item, StepEvent)]
+    assert [(step_event.step, step_event.kind) for step_event in step_events] == [
         ("ask", "approved"),
         ("around", "started"),
         (first.step, "started"),
     ]
-    assert not any(isinstance(item, SubmitAction) for item in run.meet(("completed", (first.step, 1)))[1])
-    assert any(isinstance(item, SubmitAction) for item in run.meet(("resume", ()))[1])
+    assert not any(isinstance(item, SubmitAction) for item in run.apply(("completed", (first.step, 1)))[1])
+    assert any(isinstance(item, SubmitAction) for item in run.apply(("resume", ()))[1])
 
 
 @pytest.mark.parametrize("waits", ["", ", depends_on: [slow]"])
@@ -158,7 +158,7 @@ def test_nothing_starts_after_an_approval_that_was_abandoned(waits: str) -> None
     """
     run = journal(steps)
     for step in ("a", "slow"):
-        run.meet(("completed", (step, 1)))
+        run.apply(("completed", (step, 1)))
     assert run.run.outcome == "completed"
     assert run.run.steps["pay"].attempt == 0
 
@@ -174,7 +174,7 @@ def test_a_condition_does_not_wait_for_an_approval_that_is_skipped() -> None:
     ask: { type: approval, reason: much, depends_on: [c] }
     """
     run = journal(steps)
-    run.meet(("completed", ("d", 1)))
+    run.apply(("completed", ("d", 1)))
     assert (run.run.outcome, run.run.steps["b"].attempt) == ("completed", 0)
 
 
@@ -190,9 +190,9 @@ def test_an_action_does_not_run_twice_when_an_approval_races_its_timeout() -> No
     """The withdrawn intent may already have been granted. It is resubmitted only once its outcome is known."""
     for word, more in (("completed", ()), ("failed", ("withdrawn", ""))):
         run = journal(LATE)
-        assert run.meet(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")
-        assert not any(isinstance(item, SubmitAction) for item in run.meet(("fired", ("both", 1, "timeout")))[1])
-        acts = [item for item in run.meet((word, ("pay", 1, *more)))[1] if isinstance(item, SubmitAction)]
+        assert run.apply(("completed", ("a", 1)))[1][-1] == SubmitAction("pay", 1, "ask")
+        assert not any(isinstance(item, SubmitAction) for item in run.apply(("fired", ("both", 1, "timeout")))[1])
+        acts = [item for item in run.apply((word, ("pay", 1, *more)))[1] if isinstance(item, SubmitAction)]
         assert acts == ([] if word == "completed" else [SubmitAction("pay", 2)])
         assert run.run.outcome == ("completed" if word == "completed" else None)
 
@@ -248,7 +248,7 @@ def test_an_unclear_condition_does_not_choose_who_approves() -> None:
     """
     run = journal(steps)
     assert run.effects[-1] == OpenRequest("which", 1, "no branch clearly matches", ("large", "middle"))
-    assert run.meet(("resolved", ("which", 1, "done", "", "large")))[1][-1] == SubmitAction("pay", 1, "board")
+    assert run.apply(("resolved", ("which", 1, "done", "", "large")))[1][-1] == SubmitAction("pay", 1, "board")
     run = journal(steps.replace("next: lead", "next: board"))
     assert run.effects[-1] == SubmitAction("pay", 1, "board")
 
@@ -263,9 +263,9 @@ def test_a_denial_in_one_branch_of_a_race_does_not_end_the_run() -> None:
     a: { type: action, topic: t }
     """
     run = journal(steps)
-    run.meet(("resolved", ("ask", 1, "denied")))
+    run.apply(("resolved", ("ask", 1, "denied")))
     assert run.run.outcome is None
-    run.meet(("completed", ("a", 1)))
+    run.apply(("completed", ("a", 1)))
     assert run.run.outcome == "completed"
 
 
@@ -279,9 +279,9 @@ def test_people_are_not_asked_about_what_has_lost_its_race() -> None:
     """
     run = journal(steps)
     assert SubmitAction("slow", 1, "ask") in run.effects
-    expected = run.meet(("completed", ("fast", 1)))[1]
-    assert not any(isinstance(item, OpenRequest) for item in expected)
-    run.meet(("failed", ("slow", 1, "withdrawn", "")))
+    effects = run.apply(("completed", ("fast", 1)))[1]
+    assert not any(isinstance(item, OpenRequest) for item in effects)
+    run.apply(("failed", ("slow", 1, "withdrawn", "")))
     assert run.run.outcome == "completed"
 
 
@@ -303,16 +303,16 @@ def test_an_approval_covers_automatic_retries() -> None:
     """`retry` needs no new approval, even after a pause. A manual retry does."""
     ask, more = "ask: { type: approval, reason: much }", "retry: { attempts: 3, backoff_sec: 9 }"
     run = journal(f"{{ {ask}, pay: {{ type: action, topic: t, depends_on: [ask], {more} }} }}")
-    run.meet(("granted", ("pay", 1)))
-    run.meet(("failed", ("pay", 1, "failed", "no")))
-    assert run.meet(("fired", ("pay", 1, "again")))[1] == [StepEvent("pay", "started", 2), SubmitAction("pay", 2)]
-    run.meet(("failed", ("pay", 2, "failed", "no")))
-    run.meet(("pause", ()))
-    run.meet(("fired", ("pay", 2, "again")))
-    assert run.meet(("resume", ()))[1] == [StepEvent("pay", "started", 3), SubmitAction("pay", 3)]
-    run.meet(("failed", ("pay", 3, "failed", "no")))
+    run.apply(("granted", ("pay", 1)))
+    run.apply(("failed", ("pay", 1, "failed", "no")))
+    assert run.apply(("fired", ("pay", 1, "retry")))[1] == [StepEvent("pay", "started", 2), SubmitAction("pay", 2)]
+    run.apply(("failed", ("pay", 2, "failed", "no")))
+    run.apply(("pause", ()))
+    run.apply(("fired", ("pay", 2, "retry")))
+    assert run.apply(("resume", ()))[1] == [StepEvent("pay", "started", 3), SubmitAction("pay", 3)]
+    run.apply(("failed", ("pay", 3, "failed", "no")))
     assert run.run.outcome == "failed"
-    assert run.meet(("retry", ("pay",)))[1][-1] == SubmitAction("pay", 4, "ask")
+    assert run.apply(("retry", ("pay",)))[1][-1] == SubmitAction("pay", 4, "ask")
 
 
 CHAIN = """
@@ -329,15 +329,15 @@ def test_a_chain_of_approvals_continues_after_the_last(small: int, asked: list[s
     run = journal(CHAIN % small)
     for name in asked[:-1]:
         assert run.run.steps["pay"].attempt == 0
-        run.meet(("resolved", (name, 1, "done")))
+        run.apply(("resolved", (name, 1, "done")))
     assert [effect for effect in run.effects if isinstance(effect, SubmitAction)] == [
         SubmitAction("pay", 1, "director")
     ]
-    run.meet(("granted", ("pay", 1)))
-    run.meet(("completed", ("pay", 1)))
+    run.apply(("granted", ("pay", 1)))
+    run.apply(("completed", ("pay", 1)))
     assert run.run.outcome == "completed"
     run = journal(CHAIN % small)
-    run.meet(("resolved", (asked[0], 1, "denied")) if len(asked) > 1 else ("failed", ("pay", 1, "denied", "no")))
+    run.apply(("resolved", (asked[0], 1, "denied")) if len(asked) > 1 else ("failed", ("pay", 1, "denied", "no")))
     assert run.run.outcome == "denied"
 
 
@@ -350,7 +350,7 @@ def test_an_approval_is_requested_even_if_its_next_step_has_run() -> None:
     note: { type: action, topic: t }
     """)
     for step in ("pay", "note", "check"):
-        run.meet(("completed", (step, 1)))
+        run.apply(("completed", (step, 1)))
     assert run.effects[-1] == OpenRequest("audit", 1, "look at every payment")
 
 
@@ -369,9 +369,9 @@ def test_a_denied_action_does_not_run_when_another_step_is_retried(around: str) 
     pay: {{ type: action, topic: t, depends_on: [sub] }}
     {"" if prefix else inner.strip()}
     """)
-    run.meet(("completed", ("x", 1)))
-    run.meet(("completed", (f"{prefix}one", 1)))
-    run.meet(("failed", (f"{prefix}three", 1, "denied", "no")))
+    run.apply(("completed", ("x", 1)))
+    run.apply(("completed", (f"{prefix}one", 1)))
+    run.apply(("failed", (f"{prefix}three", 1, "denied", "no")))
     assert run.run.outcome == "denied"
     assert list_submitted_actions(run, ("retry", ("x",)), ("completed", ("x", 2))) == ["x", f"{prefix}three"]
     assert run.run.steps["pay"].attempt == 0

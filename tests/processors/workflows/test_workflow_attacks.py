@@ -36,7 +36,7 @@ def test_an_operators_retry_needs_a_new_approval() -> None:
     flow.decide("r1/process/2", "approve")
     flow.work("r1", "process", {}, attempt=2)
     assert flow.step_events("r1")[-1] == "process completed"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 SECRET = "-----BEGIN RSA PRIVATE KEY-----"
@@ -59,7 +59,7 @@ def test_a_destroyed_result_makes_a_condition_unclear(when: str) -> None:
     flow.work("r1", "look", {"alarm": 1, "key": SECRET})
     flow.decide("r1/look/1", "deny", choice="destroy")
     assert "pay started" not in flow.step_events("r1")
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_an_action_gets_no_stale_input_after_a_destroyed_result() -> None:
@@ -73,9 +73,9 @@ def test_an_action_gets_no_stale_input_after_a_destroyed_result() -> None:
     flow.work("r1", "cap", {"amount": 10, "key": SECRET})
     flow.decide("r1/cap/1", "deny", choice="destroy")
     assert flow.grants("r1/pay/1") == []
-    expected = flow.last("workflow.runs", RunEnded)
-    assert expected.reason == "its input cannot be made: the result of `cap` was not released"
-    assert flow.verified().clean
+    ended = flow.last("workflow.runs", RunEnded)
+    assert ended.reason == "its input cannot be made: the result of `cap` was not released"
+    assert flow.verify().clean
 
 
 def test_a_late_result_changes_nothing_that_people_have_seen() -> None:
@@ -98,7 +98,7 @@ def test_a_late_result_changes_nothing_that_people_have_seen() -> None:
     flow.finish(grant, b'{"amount": 1000000}')
     flow.decide(asked, "approve")
     assert json.loads(flow.keys.open(flow.grants("r1/pay/1")[-1].payload)[0]) == {"amount": 1}
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 @pytest.mark.parametrize("erased", ["r1/look/1", "r1"])
@@ -114,7 +114,7 @@ def test_why_an_action_had_no_input_is_verified_after_an_erasure(tmp_path: Path,
     flow.work("r1", "look", {"total": 10})
     assert flow.last("workflow.runs", RunEnded).reason == "its input cannot be made: `result.amount` is missing"
     flow.erase(erased)
-    assert flow.verified().faults == []
+    assert flow.verify().faults == []
 
 
 def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
@@ -128,7 +128,7 @@ def test_a_run_goes_on_when_its_engine_was_away_for_days() -> None:
     flow.advance(10)
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     assert flow.step_events("r1")[-1] == "process started"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_results_that_are_too_large_together_fail_the_action_that_would_get_them() -> None:
@@ -144,9 +144,9 @@ def test_results_that_are_too_large_together_fail_the_action_that_would_get_them
     flow.begin("r1", "chain.begun")
     for name in "abcd":
         flow.work("r1", name, {name: "x" * 250_000})
-    expected = flow.last("workflow.runs", RunEnded).reason or ""
-    assert expected.endswith("bytes, limit 262128; use `input` to pass only what the step needs")
-    assert flow.verified().clean
+    reason = flow.last("workflow.runs", RunEnded).reason or ""
+    assert reason.endswith("bytes, limit 262128; use `input` to pass only what the step needs")
+    assert flow.verify().clean
 
 
 def test_a_run_ends_whose_output_is_too_large() -> None:
@@ -155,9 +155,9 @@ def test_a_run_ends_whose_output_is_too_large() -> None:
     flow = WorkflowWorld(chain(f"{{ a: {{ type: action, topic: job.support.a, output: {{ {names} }} }} }}"))
     flow.begin("r1", "chain.begun")
     flow.work("r1", "a", {"x": "x" * 250_000})
-    expected = flow.last("workflow.runs", RunEnded)
-    assert (expected.outcome, expected.output) == ("completed", None)
-    assert flow.verified().clean
+    ended = flow.last("workflow.runs", RunEnded)
+    assert (ended.outcome, ended.output) == ("completed", None)
+    assert flow.verify().clean
 
 
 def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
@@ -170,7 +170,7 @@ def test_a_run_goes_on_when_its_workflow_is_published_no_more() -> None:
     assert flow.last("workflow.runs", RunEnded).outcome == "completed"
     flow.begin("r2")
     assert flow.last("workflow.runs", Refused).code == "unknown_trigger"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_the_owner_of_the_starting_agent_approves_nothing_in_the_run() -> None:
@@ -186,7 +186,7 @@ def test_the_owner_of_the_starting_agent_approves_nothing_in_the_run() -> None:
     assert flow.ended("r2") is None
     flow.decide(asked, "approve", "ken")
     assert flow.last("workflow.runs", RunEnded).outcome == "completed"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_the_owner_of_the_starting_agent_releases_no_output_of_the_run() -> None:
@@ -198,7 +198,7 @@ def test_the_owner_of_the_starting_agent_releases_no_output_of_the_run() -> None
     assert flow.step_events("r1") == ["analyze started"]
     flow.decide("r1/analyze/1", "approve", "ken", choice="release")
     assert flow.step_events("r1")[1] == "analyze completed"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_an_agent_that_is_paused_begins_no_run() -> None:
@@ -211,17 +211,19 @@ def test_an_agent_that_is_paused_begins_no_run() -> None:
     flow.command("resume", "agent:deployer")
     flow.begin("r1")
     assert flow.step_events("r1") == ["analyze started"]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_nobody_uses_up_the_run_ids_of_others() -> None:
     """A refused record does not reserve its run id. Ids are often order numbers, which anybody can guess."""
     flow = WorkflowWorld()
-    flow.signed(agent_key("reader"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", word="cancel"))
+    flow.signed(
+        agent_key("reader"), "workflow.triggers", "r1", RunCommand(run_id="r1", command_id="c", action="cancel")
+    )
     flow.run()
     flow.begin("r1")
     assert flow.step_events("r1") == ["analyze started"]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_replayed_command_is_refused() -> None:
@@ -229,7 +231,7 @@ def test_a_replayed_command_is_refused() -> None:
     flow = WorkflowWorld()
     flow.begin("r1")
     flow.work("r1", "analyze", {}, succeeded=False)
-    event = RunCommand(run_id="r1", command_id="c1", word="retry", step="analyze")
+    event = RunCommand(run_id="r1", command_id="c1", action="retry", step="analyze")
     record = flow.signed(OPERATOR, "workflow.triggers", "r1", event)
     flow.run()
     flow.work("r1", "analyze", {}, succeeded=False, attempt=2)
@@ -237,7 +239,7 @@ def test_a_replayed_command_is_refused() -> None:
     flow.run()
     assert flow.last("workflow.runs", Refused).code == "repeated"
     assert flow.grants("r1/analyze/3") == []
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_large_integer_reaches_the_next_step_unrounded() -> None:
@@ -274,4 +276,4 @@ def test_a_workflow_says_which_agents_may_begin_it() -> None:
     assert (refused.code, "`reader` may not start workflow `chain`" in refused.message) == ("not_permitted", True)
     flow.begin("r2", "chain.begun", agent="deployer")
     assert [event.run_id for event in flow.events("workflow.runs", RunStarted)] == ["r2"]
-    assert flow.verified().clean
+    assert flow.verify().clean

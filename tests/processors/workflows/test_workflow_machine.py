@@ -27,11 +27,11 @@ def check_any_order(rng: Random) -> None:
         else:
             rng.choice(moves)()
     if world.run.paused:
-        world.meet("resume")
+        world.apply("resume")
     finish(world)
     again = Journal(definition, world.journal.payload)
-    for stimulus in world.journal.met:
-        again.meet(stimulus)
+    for stimulus in world.journal.applied:
+        again.apply(stimulus)
     assert (again.run, again.effects) == (world.run, world.journal.effects)
 
 
@@ -53,7 +53,7 @@ def steer(world: World, rng: Random) -> None:
         ("retry", name),
         rng.choice(stale),
     ]
-    world.meet(*rng.choice(words))
+    world.apply(*rng.choice(words))
 
 
 def check_retries_complete(rng: Random) -> None:
@@ -71,10 +71,10 @@ def check_retries_complete(rng: Random) -> None:
     finish(world)
     while world.run.outcome != "completed":
         for step, attempt in list(world.intents):
-            world.meet("failed", step, attempt, "withdrawn", "")
+            world.apply("failed", step, attempt, "withdrawn", "")
         for name in rng.sample(list(definition.steps), len(definition.steps)):
             if world.run.outcome is not None:
-                world.meet("retry", name)
+                world.apply("retry", name)
         assert world.run.outcome is None, "nothing can be retried"
         finish(world)
     assert done(world) == done(plain)

@@ -50,7 +50,7 @@ def test_a_small_refund_runs_by_itself(flow: WorkflowWorld) -> None:
     assert ended.outcome == "completed"
     assert ended.output is not None
     assert json.loads(flow.keys.open(ended.output)[0]) == {"ok": True}
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_large_refund_waits_for_one_request_and_then_runs(flow: WorkflowWorld) -> None:
@@ -69,7 +69,7 @@ def test_a_large_refund_waits_for_one_request_and_then_runs(flow: WorkflowWorld)
     assert flow.step_events("r1")[-2:] == ["human-review approved", "process started"]
     flow.work("r1", "process", {"ok": True})
     assert flow.ended("r1").outcome == "completed"  # type: ignore[union-attr]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_denied_refund_never_runs(flow: WorkflowWorld) -> None:
@@ -80,7 +80,7 @@ def test_a_denied_refund_never_runs(flow: WorkflowWorld) -> None:
     assert flow.step_events("r1")[-1] == "human-review denied"
     assert flow.ended("r1").outcome == "denied"  # type: ignore[union-attr]
     assert flow.grants("r1/process/1") == []
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_an_approval_that_times_out_escalates(flow: WorkflowWorld) -> None:
@@ -115,7 +115,7 @@ steps:
     assert (request.kind, request.run_id, flow.ended("r1")) == ("step", "r1", None)
     flow.decide(request.job_id, "approve")
     assert flow.ended("r1").reason.startswith("its input cannot be made")  # type: ignore[union-attr]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_an_action_that_takes_too_long_ends_the_run(flow: WorkflowWorld) -> None:
@@ -127,7 +127,7 @@ def test_an_action_that_takes_too_long_ends_the_run(flow: WorkflowWorld) -> None
     assert flow.ended("r1").outcome == "failed"  # type: ignore[union-attr]
     flow.finish(grant, b'{"amount": 1, "prior_refunds": 0}')
     assert flow.step_events("r1") == ["analyze started", "analyze timed_out"]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_run_begins_once(flow: WorkflowWorld) -> None:
@@ -151,7 +151,7 @@ def test_a_run_stays_on_the_definition_it_began_with(flow: WorkflowWorld) -> Non
     flow.begin("r2")
     flow.work("r2", "analyze", {"amount": 45, "prior_refunds": 0})
     assert flow.grants("r2/process/1")[-1].topic == "job.support.other"
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_an_operator_pauses_resumes_and_cancels(flow: WorkflowWorld) -> None:
@@ -166,7 +166,7 @@ def test_an_operator_pauses_resumes_and_cancels(flow: WorkflowWorld) -> None:
     assert flow.ended("r1").outcome == "cancelled"  # type: ignore[union-attr]
     flow.decide("r1/process/1", "approve")
     assert flow.grants("r1/process/1") == []
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_a_failed_run_goes_on_from_a_step(flow: WorkflowWorld) -> None:
@@ -178,7 +178,7 @@ def test_a_failed_run_goes_on_from_a_step(flow: WorkflowWorld) -> None:
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     flow.work("r1", "process", {"ok": True})
     assert [event.outcome for event in flow.events("workflow.runs", RunEnded)] == ["failed", "completed"]
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: WorkflowWorld) -> None:
@@ -194,13 +194,13 @@ def test_what_a_worker_has_begun_is_not_retried_before_it_ends(flow: WorkflowWor
     flow.finish(grant, b'{"ok": true}')
     flow.send_run_command("r1", "retry", step="process")
     assert len(flow.grants("r1/process/2")) == 1
-    assert flow.verified().clean
+    assert flow.verify().clean
 
 
 def test_only_an_operator_or_its_own_agent_steers_a_run(flow: WorkflowWorld) -> None:
     """Another agent's command is refused."""
     flow.begin("r1")
-    event = RunCommand(run_id="r1", command_id="c", word="cancel")
+    event = RunCommand(run_id="r1", command_id="c", action="cancel")
     flow.signed(agent_key("reader"), "workflow.triggers", "r1", event)
     flow.run()
     assert flow.last("workflow.runs", Refused).code == "wrong_signer"
@@ -246,6 +246,6 @@ def test_a_run_is_verified_after_an_erasure(tmp_path: Path, erased: str, amount:
     if amount == 1400:
         flow.decide("r1/process/1", "approve")
     flow.work("r1", "process", {"ok": True})
-    assert flow.verified().clean
+    assert flow.verify().clean
     flow.erase(erased) if erased else flow.erase(agent="workflow/customer-refund")
-    assert flow.verified().faults == []
+    assert flow.verify().faults == []

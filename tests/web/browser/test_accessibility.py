@@ -35,7 +35,7 @@ def test_the_shared_pages_meet_wcag(log_in_offline: LogIn, tmp_path: Path) -> No
 def test_language_colours_and_times_are_the_readers(log_in_offline: LogIn, world: web_world.WebUi) -> None:
     """The device's settings apply until the user chooses others."""
     page = log_in_offline("ken", locale="de-DE", timezone_id="Asia/Kathmandu")
-    world.world.clock = lambda: 60_000
+    world.app_state.clock = lambda: 60_000
     page.goto(f"{address(page)}/parts")
     expect(page.locator("time").first).to_have_text("1. Jan., 05:31")
     page.goto(f"{address(page)}/settings")
@@ -48,7 +48,7 @@ def test_language_colours_and_times_are_the_readers(log_in_offline: LogIn, world
 
 def test_keyboard_and_screen_reader_reach_everything(log_in_offline: LogIn, world: web_world.WebUi) -> None:
     """Each page has one main heading and names for all controls. The focus is visible and never trapped."""
-    world.desk.apply(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.world.clock()))
+    world.desk.apply(*generate_history(jobs=6, waiting=1, agents=2, now_ms=world.app_state.clock()))
     world.desk.ask("r1")
     page = log_in_offline("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
     debugger, faults = page.context.new_cdp_session(page), []

@@ -26,10 +26,10 @@ PAINTED = """async () => {
 
 def quarantines(world: web_world.WebUi, page: Page) -> Locator:
     """The chart of a week with one quarantine three days ago, and one a day later."""
-    now_ms, history = world.world.clock(), History()
-    world.world.clock = lambda: now_ms  # so that midnight does not move the days
+    now_ms, history = world.app_state.clock(), History()
+    world.app_state.clock = lambda: now_ms  # so that midnight does not move the days
     for name, days in (("earlier", 3), ("later", 2)):
-        world.desk.apply(*history.job(name, fate="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
+        world.desk.apply(*history.job(name, scenario="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
     page.goto(f"{address(page)}/board")
     assert page.evaluate(PAINTED)
     return page.get_by_role("region", name="Quarantines")

@@ -19,8 +19,8 @@ from sluicegate.streams.settings import Settings
 
 def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """With three clicks after the login; the address keeps the search."""
-    for fate, amount in (("timeout", 7_200), ("approved", 8_000), ("denied", 9_000), ("allowed", 40)):
-        world.index.apply(History().job(fate, fate=fate, amount_usd=amount))
+    for scenario, amount in (("timeout", 7_200), ("approved", 8_000), ("denied", 9_000), ("allowed", 40)):
+        world.index.apply(History().job(scenario, scenario=scenario, amount_usd=amount))
     page = log_in_offline("ada")
     page.get_by_role("link", name="Jobs", exact=True).click()
     page.get_by_role("link", name="Payments that nobody approved").click()
@@ -51,7 +51,7 @@ def test_new_jobs_appear_but_move_nothing_under_a_reader(world: web_world.WebUi,
 def test_the_jobs_pages_meet_wcag(world: web_world.WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """In German, whose words are longer."""
     world.index.apply(
-        [*generate_history(10, 1), *History().job("paid", fate="approved", amount_usd=7_200, title="Refund |o-7|")]
+        [*generate_history(10, 1), *History().job("paid", scenario="approved", amount_usd=7_200, title="Refund |o-7|")]
     )
     page = log_in_offline("ada", locale="de-DE")
     paths = ("/jobs?sort=amount", "/jobs/paid?events=yes", "/jobs/paid?as=print")

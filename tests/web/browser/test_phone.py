@@ -34,7 +34,7 @@ def test_one_thumb_reaches_every_page_and_pauses_everything(log_in_offline: LogI
     page.get_by_role("button", name="Show what this affects").tap()
     page.get_by_role("button", name="Pause").tap()
     expect(page.locator("#notice")).to_contain_text("Paused")
-    assert world.switches.sent_commands == [("rosa", "pause", "everything", "at night")]
+    assert world.control_client.sent_commands == [("rosa", "pause", "everything", "at night")]
 
 
 def test_the_app_can_be_installed_and_shows_push_notifications(
@@ -44,14 +44,14 @@ def test_the_app_can_be_installed_and_shows_push_notifications(
     # With a profile, because Chromium installs nothing in a private window.
     launch = chromium.browser_type.launch_persistent_context
     with launch(tmp_path / "profile", executable_path=CHROMIUM, permissions=["notifications"], **PHONE) as phone:
-        page, origin = phone.new_page(), world.world.web_url
+        page, origin = phone.new_page(), world.app_state.web_url
         page.add_init_script(f"PushManager.prototype.subscribe = async () => ({{endpoint: '{ENDPOINT}'}})")
         page.goto(f"{origin}/login")
         page.get_by_label("Your token").fill("token-ken")
         logged_in(page).goto(f"{origin}/settings")
         page.get_by_label("Tell me when").tap()
         expect(page.locator("#push")).to_contain_text("On.", timeout=WAIT_MS)
-        assert [device.endpoint for device in world.world.devices.list_all()] == [ENDPOINT]
+        assert [device.endpoint for device in world.app_state.devices.list_all()] == [ENDPOINT]
 
         debugger, workers = phone.new_cdp_session(page), list[Any]()
         assert debugger.send("Page.getInstallabilityErrors")["installabilityErrors"] == []
@@ -69,7 +69,7 @@ def test_the_app_can_be_installed_and_shows_push_notifications(
         assert until(pushed) == ["A request needs your decision."]
         page.get_by_label("Tell me when").tap()
         expect(page.locator("#push")).to_contain_text("Off.", timeout=WAIT_MS)
-        assert world.world.devices.list_all() == []
+        assert world.app_state.devices.list_all() == []
 
         phone.set_offline(True)
         page.goto(origin)

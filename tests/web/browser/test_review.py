@@ -28,8 +28,8 @@ def test_every_screen_meets_wcag(log_in: LogIn, tmp_path: Path) -> None:
     """The operator's screens are included."""
     page, operator = log_in("mei"), log_in("rosa")
     first = a_request(page)
-    log_in_offline = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
-    assert find_accessibility_faults(log_in_offline, tmp_path) == []
+    pages = [(page, path) for path in (*SCREENS, first)] + [(operator, path) for path in ("/control", first)]
+    assert find_accessibility_faults(pages, tmp_path) == []
 
 
 def send_now(page: Page, output: str) -> None:
@@ -141,11 +141,11 @@ def test_the_page_may_ask_kafka_whether_gate_and_desk_run(play: Settings) -> Non
 @pytest.mark.parametrize("name", ["gate", "desk"])
 def test_a_frozen_processor_is_reported_until_it_is_back(play: Settings, log_in: LogIn, name: str) -> None:
     """Kafka drops it from its group, and open pages show that without a reload."""
-    expected = log_in("ken").locator("#outbox").get_by_text(f"The {name} is not running")
+    message = log_in("ken").locator("#outbox").get_by_text(f"The {name} is not running")
     pid = json.loads((play.run_dir / "run" / f"{name}.0.json").read_text())["pid"]
     os.kill(pid, signal.SIGSTOP)
     try:
-        expect(expected).to_be_visible(timeout=3 * WAIT_MS)
+        expect(message).to_be_visible(timeout=3 * WAIT_MS)
     finally:
         os.kill(pid, signal.SIGCONT)
-    expect(expected).to_be_hidden(timeout=3 * WAIT_MS)
+    expect(message).to_be_hidden(timeout=3 * WAIT_MS)

@@ -259,24 +259,24 @@ def test_a_slow_connection_is_reported_and_sends_nothing_twice(world: World, log
     expect(page.locator("#busy")).to_be_visible()
     held[0].abort()
     expect(page.locator("#no-answer")).to_be_visible()
-    assert world.world.outbox.list_entries() == []
+    assert world.app_state.outbox.list_entries() == []
     button(page, "Deny").click()
     button(page, "Undo").click()
     expect(page.locator("#no-answer")).to_be_visible()
-    assert [outbox_entry.given["reason"] for outbox_entry in world.world.outbox.list_entries()] == ["not today"]
+    assert [outbox_entry.given["reason"] for outbox_entry in world.app_state.outbox.list_entries()] == ["not today"]
 
 
 def test_a_gate_or_desk_that_is_down_is_reported(world: World, log_in_offline: LogIn) -> None:
     """A decision is shown as unconfirmed until the desk is back and has accepted it."""
     page = at(log_in_offline("ken"), "/requests/r1")
-    world.world.get_down_services = lambda: ("gate", "desk")
+    world.app_state.get_down_services = lambda: ("gate", "desk")
     world.answer = VerdictAnswer(request_id="r1", verdict_id="", status="unanswered")
     says(page, "The gate is not running")
     says(page, "The desk is not running")
     button(page, "Approve").click()
     button(page, "Send now").click()
     says(page, "Your approval is not confirmed")
-    world.world.get_down_services = tuple
+    world.app_state.get_down_services = tuple
     world.desk.decide("r1", "ken")
     says(page, "Approved.")
     expect(page.locator("#outbox")).not_to_contain_text("not running")

@@ -33,7 +33,7 @@ def test_a_title_is_shown_until_its_job_is_erased(
     payload = {"service": SERVICE, "version": "2.4", "environment": "production"}
     pending, page = deployer.submit("job.deploy.web", payload, job_id=JOB), log_in("ken")
 
-    def expected(*args: str) -> str:
+    def cli(*args: str) -> str:
         run(list(args))
         return capsys.readouterr().out
 
@@ -41,11 +41,11 @@ def test_a_title_is_shown_until_its_job_is_erased(
         return page.request.get(f"{address(page)}/api/requests").text()
 
     until(lambda: SERVICE in listed())
-    assert LINE in expected("approvals", "list", "--as", "ken")
-    assert LINE in expected("job", "status", JOB, "--as", "deployer")
-    expected("audit", "job", JOB, "--evidence", "evidence")
+    assert LINE in cli("approvals", "list", "--as", "ken")
+    assert LINE in cli("job", "status", JOB, "--as", "deployer")
+    cli("audit", "job", JOB, "--evidence", "evidence")
     assert SERVICE in (tmp_path / "evidence" / "title.json").read_text()
-    assert "erased for" in expected("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
+    assert "erased for" in cli("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
     until(lambda: SERVICE not in (found := listed()) and JOB in found)
     pending.cancel()
 
