@@ -253,8 +253,8 @@ def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatc
     monkeypatch.setattr(module, "TRIM_TICKS", 2)
     supervisor = make("good")
     log = settings.run_dir / "logs" / "good.0.log"
-    until(lambda: log.with_suffix(".log.1").exists())
-    assert "hello" in log.with_suffix(".log.1").read_text() or log.stat().st_size < 20
+    older = log.with_suffix(".log.1")
+    until(lambda: older.exists() and "hello" in older.read_text() and "hello" not in log.read_text())
     assert supervisor.status()[0].pid is not None
 
 

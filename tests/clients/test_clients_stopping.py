@@ -9,7 +9,7 @@ import pytest
 from clients_events import grant
 from clients_world import Control
 
-from sluicegate.clients.grants.attempts import Attempt, Finished, WorkerEvents, finished
+from sluicegate.clients.grants.attempts import Finished, WorkerEvents, finished
 from sluicegate.clients.handler.call import Call, run_call
 from sluicegate.clients.handler.frames import Note, Spend
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
@@ -167,8 +167,6 @@ def test_each_command_is_answered_once() -> None:
 
 def test_an_attempt_is_covered_by_stops_after_its_start_only() -> None:
     """A stop does not apply to an attempt that starts after the scope was resumed."""
-    attempt = Attempt(grant(), (), 0.0, control_offset=5)
-    assert attempt.control_offset == 5
     control = Control().state.__class__(stops=(STOP,))
     job: tuple[str, str, list[str], str] = ("a", "job.read", [], "j1")
     assert control.find_stops_after(5, *job) == ()

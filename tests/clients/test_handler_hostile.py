@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from handler_world import World, grows_no_more
 
-from sluicegate.clients.handler.frames import ERROR_KIND_PATTERN, NAME_CHARS_MAX, Returned
+from sluicegate.clients.handler.frames import Returned
 from sluicegate.clients.handler.grant_decision import EnforcedLimits
 from sluicegate.clients.handler.log import HandlerLog
 from sluicegate.clients.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
@@ -113,7 +113,6 @@ def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words
 def test_an_error_with_an_invalid_class_name_is_logged_as_exception(sandboxed: World) -> None:
     """The class name is not allowed in the log, so `Exception` replaces it."""
     assert sandboxed.run("raises_an_odd_kind").error == "Exception"
-    assert len(ERROR_KIND_PATTERN) < NAME_CHARS_MAX
 
 
 def test_a_forged_budget_answer_does_not_raise_the_budget(sandboxed: World) -> None:

@@ -115,7 +115,7 @@ def test_time_never_goes_back_for_a_key(world: World) -> None:
     world.log.advance(-3_600_000)
     world.submit("j2", "job.crm.read")
     first, second = world.events("job.decisions", Decision)
-    assert second.at_ms == first.at_ms + 2 or second.at_ms >= first.at_ms
+    assert second.at_ms >= first.at_ms
     assert second.seq > first.seq
 
 

@@ -115,8 +115,6 @@ def test_clients_and_the_test_kit_load_no_engine_and_no_store(modules: str, tmp_
 OFFLINE_PROGRAMS: Final = (
     "import sluicegate.schemas.events",
     "import sluicegate.policies.snapshot.load, sluicegate.policies.rules.evaluate",
-    # The command line's offline verbs come here, as
-    # "import sys; sys.argv = ['sluicegate', 'policy', 'check', ...]; from sluicegate.cli.main import main; main()".
 )
 
 

@@ -86,6 +86,7 @@ class Desk(World):
             "contract.json": json.dumps(CONTRACT if contract is None else contract),
         }
         super().__init__(files)
+        self.files = files
         self.asked: dict[str, ApprovalRequest] = {}
 
     def ask(self, request_id: str = "r1", **fields: Any) -> ApprovalRequest:

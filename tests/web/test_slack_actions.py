@@ -225,6 +225,7 @@ def test_a_press_of_a_link_needs_no_answer(
     """Slack reports clicks on link buttons too."""
     for body in (click(responses, OPEN), click(responses, type="view_closed")):
         assert actions.handle(signed(body), body).status == 200
+    actions.close()  # waits for the clicks that were accepted
     assert rosa.verdicts == []
 
 

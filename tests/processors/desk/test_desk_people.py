@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 from typing import Any
 
 import pytest
@@ -359,12 +360,8 @@ def test_changed_people_hold_at_once() -> None:
     """A person who is not a member of the queue in the active policy cannot decide its requests."""
     desk = Desk(NEVER_SECOND)
     desk.ask()
-    actual = copy.deepcopy(people())
-    actual["queues"]["ops-approvers"]["members"] = ["bob"]
-    other = Desk(contract_with(NEVER_SECOND), actual)
-    other.ask()
-    assert (desk.send_verdict("r1", "approve", "ann"), other.send_verdict("r1", "approve", "ann")) == (
-        None,
-        "not_in_queue",
-    )
+    reviewers = copy.deepcopy(people())
+    reviewers["queues"]["ops-approvers"]["members"] = ["bob"]
+    desk.activate(desk.files | {"reviewers.yaml": json.dumps(reviewers)})
+    assert [desk.send_verdict("r1", "approve", person) for person in ("ann", "bob")] == ["not_in_queue", None]
     assert desk.events("approval.events", Alarmed) == []

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from world import CODEC, TENANT, World, policy_files
+from world import CODEC, World, policy_files
 
 from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.events import (
@@ -445,4 +445,3 @@ def test_the_same_log_gives_the_same_draws(world: World) -> None:
     by_agent = Counter(event.agent_id for event in world.events("agent.audits", AuditDrawn))
     assert by_agent == {"deployer": 10, "reader": 10}
     assert world.verified().clean
-    assert TENANT == "default"

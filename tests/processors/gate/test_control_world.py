@@ -87,6 +87,16 @@ def test_a_proposed_bundle_judges_nothing_before_people_agree() -> None:
     assert world.verified().clean
 
 
+def test_break_glass_does_not_lift_a_denial() -> None:
+    """It replaces an approval, and nothing else."""
+    rule = "rules: [{id: never, match: {topics: [job.deploy.prod]}, decision: deny}]"
+    world = World(files(**GLASS) | {"never.yaml": rule})
+    send_command(world, "rosa", "break_glass", "agent:deployer", reason="fire", until_ms=world.log.clock_ms + 60_000)
+    world.submit("j1", "job.deploy.prod")
+    world.submit("j2", "job.deploy.test")
+    assert [grant.job_id for grant in grants(world)] == ["j2"]
+
+
 def test_break_glass_grants_a_job_that_needs_approval() -> None:
     """It applies within its scope. A pause of the scope overrides it."""
     world = World(files(**GLASS))

@@ -84,11 +84,13 @@ def test_a_denied_refund_never_runs(flow: WorkflowWorld) -> None:
 
 
 def test_an_approval_that_times_out_escalates(flow: WorkflowWorld) -> None:
-    """With `on_timeout: escalate`, the run is still waiting or has expired after the timeout."""
+    """With `on_timeout: escalate`, the desk is told to escalate. If it has no queue for that, the run expires."""
     flow.begin("r1")
     flow.work("r1", "analyze", {"amount": 1400, "prior_refunds": 0})
+    (request,) = flow.events("approval.requests", ApprovalRequest)
+    assert (request.on_timeout, flow.ended("r1")) == ("escalate", None)
     flow.advance(14_401)
-    assert flow.ended("r1") is None or flow.ended("r1").outcome == "expired"  # type: ignore[union-attr]
+    assert getattr(flow.ended("r1"), "outcome", None) == "expired"
 
 
 def test_a_missing_field_is_never_false(flow: WorkflowWorld) -> None:
