@@ -57,7 +57,7 @@ class RuleStats(msgspec.Struct, frozen=True):
     always_approved: bool
 
 
-class Workload(msgspec.Struct, frozen=True, kw_only=True):
+class Workload(msgspec.Struct, frozen=True):
     """The work in a period. ``handling_sec`` is the mean over all queues; None with too few decisions."""
 
     jobs: int
