@@ -49,14 +49,14 @@ def job_hash(payload: bytes, topic: str, agent_id: str, risk_tags: Sequence[str]
     ).hexdigest()
 
 
-def seal(content: bytes, salt: bytes) -> Sealed:
+def wrap_unencrypted(content: bytes, salt: bytes) -> Sealed:
     """Put content into an envelope without encryption. ``salt`` has 16 bytes."""
     if len(salt) != SALT_BYTES:
         raise SealingError(f"the salt has `{len(salt)}` bytes; give {SALT_BYTES}")
     return Sealed(algorithm=NONE, key_id="", nonce=b"", content=salt + content)
 
 
-def unseal(sealed: Sealed) -> tuple[bytes, bytes]:
+def unwrap_unencrypted(sealed: Sealed) -> tuple[bytes, bytes]:
     """Return the (content, salt) of an envelope without encryption. Raises SealingError for any other one."""
     if sealed.algorithm != NONE:
         raise SealingError(f"algorithm `{sealed.algorithm}` is not supported; this function opens only `{NONE}`")

@@ -62,8 +62,8 @@ AttemptOutcome = Annotated[
     Literal["lapsed", "lost", "revoked", "overran", "exceeded"], "how the attempt ended without an output"
 ]
 LevelChangeType = Annotated[
-    Literal["requested", "promoted", "demoted", "set", "anew"],
-    "what happened to the level; `anew` for a new version of the agent",
+    Literal["requested", "promoted", "demoted", "set", "version_reset"],
+    "what happened to the level; `version_reset` for a new version of the agent",
 ]
 FindingKind = Annotated[Literal["correct", "wrong", "harmful"], "what the auditor found the job to be"]
 Severity = Annotated[Literal["low", "medium", "high", "critical"], "how bad the error is; null where there is none"]
@@ -296,7 +296,7 @@ class TrustScore(msgspec.Struct, kw_only=True):
     successes: Annotated[int, "successes in the review period"]
     errors: Annotated[int, "errors in the review period"]
     labelled_correct: Annotated[int, "jobs at this level that people found correct"]
-    labelled_wrong: Annotated[int, "errors at this level"]
+    level_errors: Annotated[int, "errors at this level"]
     drift: Annotated[int, "sum of the test for drift, in millionths of a nat"]
     level_asked_for: Annotated[int | None, "the level that waits for a sign-off"] = None
     request_id: Annotated[str | None, "the request for that sign-off"] = None

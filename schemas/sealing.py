@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sluicegate.schemas.errors import SealingError
 from sluicegate.schemas.key_tree import SEED_BYTES
-from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, seal, unseal
+from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.schemas.records import Sealed
 
 AES_256_GCM: Final = "AES-256-GCM"
@@ -64,7 +64,7 @@ class LeafKeyring:
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
         """As `Keyring.open`."""
         if sealed.algorithm == NONE:
-            return unseal(sealed)
+            return unwrap_unencrypted(sealed)
         if sealed.algorithm != AES_256_GCM:
             _raise_unsupported(sealed)
         return open_with(self.leaf(sealed.key_id), sealed)
@@ -80,17 +80,17 @@ class NoKeyring:
         )
 
     def seal(self, content: bytes, salt: bytes, key_id: str, event_id: str = "") -> Sealed:
-        """As `payload.seal`."""
-        return seal(content, salt)
+        """As `payload.wrap_unencrypted`."""
+        return wrap_unencrypted(content, salt)
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
-        """As `payload.unseal`."""
+        """As `payload.unwrap_unencrypted`."""
         if sealed.algorithm == AES_256_GCM:
             raise SealingError(
                 f"encrypted with key `{sealed.key_id[:80]}`, but this process has no keys; set "
                 f"`sealing: {AES_256_GCM}`, as for the rest of the tenant"
             )
-        return unseal(sealed)
+        return unwrap_unencrypted(sealed)
 
 
 def seal_with(leaf: bytes, content: bytes, salt: bytes, key_id: str, event_id: str = "") -> Sealed:

@@ -14,7 +14,7 @@ import msgspec
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SealingError
-from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, seal, unseal
+from sluicegate.schemas.payload import NONE, SALT_BYTES, join_framed, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, open_with, seal_with
 
@@ -69,13 +69,13 @@ def title_key(job_key: bytes) -> bytes:
 def seal_title(title: Title, keys: Keyring, key_id: str) -> Sealed:
     """Return the envelope of a title; not encrypted if the job has no ``key_id``. Raises as `Keyring.leaf`."""
     content, salt = msgspec.json.encode(title), bytes(SALT_BYTES)  # a salt only protects hashes, and titles have none
-    return seal_with(title_key(keys.leaf(key_id)), content, salt, key_id) if key_id else seal(content, salt)
+    return seal_with(title_key(keys.leaf(key_id)), content, salt, key_id) if key_id else wrap_unencrypted(content, salt)
 
 
 def open_title(sealed: Sealed, key: bytes | None) -> Title | None:
     """Return the title in an envelope; None if it needs another key, or is no title."""
     try:
-        return from_json((unseal(sealed) if key is None else open_with(key, sealed))[0], Title)
+        return from_json((unwrap_unencrypted(sealed) if key is None else open_with(key, sealed))[0], Title)
     except (SealingError, msgspec.DecodeError, UnicodeDecodeError):
         return None
 

@@ -21,7 +21,7 @@ from confluent_kafka.admin import AdminClient
 from demo.runner import DemoRunner
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import Event, Grant, Output, Refused, Repeated, Started
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import NotPermitted, Publisher, Tail, build_event_headers, build_signed_headers
@@ -108,7 +108,9 @@ class Attacks:
 
     def alter_a_grant(self) -> None:
         """Somebody with the admin's login copies a grant and changes its payload."""
-        altered = msgspec.structs.replace(self._grant, payload=seal(b'{"customer":"everyone"}', bytes(SALT_BYTES)))
+        altered = msgspec.structs.replace(
+            self._grant, payload=wrap_unencrypted(b'{"customer":"everyone"}', bytes(SALT_BYTES))
+        )
         self._publish("admin", "job.grants.default", self._granted_job_id, altered)
         self._demo.expect(Refused, subject="grant", code="grant_unsigned", job_id=self._granted_job_id)
 
@@ -121,7 +123,7 @@ class Attacks:
         output = Output(
             **ids,
             succeeded=True,
-            output=seal(content, bytes(SALT_BYTES)),
+            output=wrap_unencrypted(content, bytes(SALT_BYTES)),
             output_hash=hashlib.sha256(content).hexdigest(),
             output_size_bytes=len(content),
         )

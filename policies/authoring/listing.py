@@ -127,7 +127,7 @@ def _find_excluding_tag(rule: ListedRule, actions: Sequence[ActionEntry]) -> Dea
         if tag not in allowed_tags
         for topic in entry.topics
     ]
-    # Read as a topic, a pattern fits another one only if all its topics do.
+    # If an action's glob matches the rule's pattern as a literal text, it covers every topic of that pattern.
     tags = [
         next((tag for topic, tag in excluded if _has_overlap(topic, pattern) and Glob(topic).matches(pattern)), "")
         for pattern in _get_topics(rule)

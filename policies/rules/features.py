@@ -1,8 +1,8 @@
 """Extract the features of an intent for the anomaly score, and map each one to a histogram bin.
 
 Every fact comes from what the gate itself knows (time, size, recent count) or from a path that the platform team
-mapped, none from an agent's own claims. Numbers get two bins per power of two, chosen by their exponent and leading
-bit, so that bins do not depend on the C library's logarithm.
+mapped, none from what an agent reports about itself. Numbers get two bins per power of two, chosen by their exponent
+and leading bit, so that bins do not depend on the C library's logarithm.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FEATURES: Final = ("rate", "hour", "amount", "affected_users", "payload_size", "
 """Names of the features, in the order of their bins. All come from what the gate knows or the platform team mapped."""
 
 Bins = tuple[int, ...]
-"""One bin per feature, followed by the target's truncated hash, which indexes the bitmap (0 without a target)."""
+"""One bin per feature, followed by the target's truncated hash, for the filter of known targets (0 without one)."""
 
 ABSENT_BIN: Final = 0
 INVALID_BIN: Final = 1
@@ -42,7 +42,7 @@ _USERS_LOW: Final = 0
 _SIZE_LOW: Final = 5
 
 TARGET_BITS: Final = 20
-"""How many bits of a target's hash are kept: two 10-bit indexes into a sketch's bitmap."""
+"""How many bits of a target's hash are kept: two 10-bit indexes into a sketch's Bloom filter of known targets."""
 
 _SHAPE_DEPTH_MAX: Final = 6
 _SHAPE_NODES_MAX: Final = 128
@@ -51,7 +51,7 @@ _TARGET_CHARS_MAX: Final = 4_096
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
-    """The raw values that the features are computed from. They come from trusted data only.
+    """The raw values that the features are computed from. The gate measures them itself.
 
     ``recent_count`` counts the agent's intents in the last 10 minutes, this one included. ``amount_usd`` and
     ``affected_users`` are facts of the platform team's mapping, None where the payload has none. ``shape`` is
@@ -144,7 +144,6 @@ def assign_bins(has_seen_target: Callable[[int], bool], observation: Observation
     if target is None:
         target_hash, target_bin = 0, ABSENT_BIN
     else:
-        # Two parts of one hash, which is as good as two hashes.
         target_hash = target & ((1 << TARGET_BITS) - 1)
         target_bin = _SEEN if has_seen_target(target_hash) else _NEW
     return (

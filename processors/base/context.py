@@ -21,7 +21,7 @@ from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, derive_id
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name
@@ -481,7 +481,7 @@ class ProcessorStep:
             reason=code,
             message=message[:1000],
             key=record.key,
-            value=seal(record.value, bytes(SALT_BYTES)),
+            value=wrap_unencrypted(record.value, bytes(SALT_BYTES)),
             headers=headers,
             appended_at_ms=record.timestamp_ms,
         )

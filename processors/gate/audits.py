@@ -106,14 +106,14 @@ def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, 
     )
     if queue is not None:
         event.request_id = job.audit_id = derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits)
-        moves, version = trust.get_level_marker(ctx, job.domain)
+        level_changes_then, version = trust.get_level_marker(ctx, job.domain)
         sample = PendingAudit(
             job_id=intent.job_id,
             topic=intent.topic,
             inclusion=inclusion,
             scored=job.scored,
             domain=job.domain,
-            level_changes=moves,
+            level_changes=level_changes_then,
             version=version,
         )
         ctx.put(_entry_name(job.audit_id), sample)

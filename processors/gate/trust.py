@@ -3,7 +3,7 @@
 A level falls in the same transaction as its cause, so the agent's next intent is already judged at the lower level.
 `policies.trust.autonomy` says what counts and when a level changes. Here are the events that count, the request where
 a person signs off a promotion, and the journal `agent.autonomy`. A `set_level` command and a new version of the agent
-take effect at the agent's next input, because they are not inputs of its key.
+take effect at the agent's next input, because they arrive on the control topic.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from sluicegate.schemas.events import (
     TrustScore,
 )
 from sluicegate.schemas.ids import derive_id
-from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal
+from sluicegate.schemas.payload import SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.streams.contract.topics import AUTONOMY
 
 ENTRY: Final = "trust"
@@ -161,7 +161,7 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
     """
     if domain is None:
         return
-    moves, version = marker
+    level_changes_then, version = marker
     domain = _resolve_domain(ctx, domain)
     trust = _load_trust(ctx, domain)
     if trust is None or trust.version != version:
@@ -170,7 +170,7 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
     if finding.finding != "correct":
         summary = FindingSummary(ctx.at_ms, finding.job_id, finding.finding, finding.error_class, finding.severity)
         trust.errors_found = [*trust.errors_found, summary][-ERRORS_FOUND_MAX:]
-    if finding.finding != "correct" or trust.level_changes == moves:
+    if finding.finding != "correct" or trust.level_changes == level_changes_then:
         _apply_event(ctx, trust, domain, _FINDING_EVENTS[finding.finding], job, finding.job_id, finding.by)
     else:
         ctx.put(_entry_name(domain), trust)
@@ -195,7 +195,7 @@ def journal_scores(ctx: GateContext) -> None:
 
 
 def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
-    """Return a score in its journal form: all sums, but only the slices that have changed."""
+    """Return a score in its journal form: all totals, but only the time buckets that have changed."""
     old, new = set(before.slices), set(after.slices)
     counts = {start: (0, 0) for start, _, _ in old - new} | {start: (good, bad) for start, good, bad in new - old}
     return TrustScore(
@@ -203,7 +203,7 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
         successes=after.successes,
         errors=after.errors,
         labelled_correct=after.labelled_correct,
-        labelled_wrong=after.level_errors,
+        level_errors=after.level_errors,
         drift=after.drift,
         level_asked_for=after.requested_level,
         request_id=after.request_id,
@@ -299,7 +299,7 @@ def _reset_for_version(ctx: GateContext, trust: Trust, domain: str, version: str
     change = LevelTransition(
         "set", initial_level, f"version `{version}` after `{old_version}`", set_score_level(trust, initial_level)
     )
-    _journal_level_change(ctx, trust, domain, change, kind="anew")
+    _journal_level_change(ctx, trust, domain, change, kind="version_reset")
 
 
 def _journal_level_change(
@@ -376,7 +376,7 @@ def _request_promotion(ctx: GateContext, trust: Trust, domain: str, change: Leve
         agent_id=ctx.key,
         agent_version=trust.version,
         topic=TOPIC,
-        payload=seal(content, salt),
+        payload=wrap_unencrypted(content, salt),
         job_hash=job_hash(content, TOPIC, ctx.key, [], salt),
         reason=f"promotion to level {change.level}{f' in {domain}' if domain else ''}: {change.reason}",
         attempt=0,

@@ -48,7 +48,7 @@ from sluicegate.schemas.events import (
     Resolution,
     Result,
 )
-from sluicegate.schemas.payload import SALT_BYTES, parse_strict, seal
+from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.contract.engine import Record
 
@@ -394,7 +394,7 @@ def _to_intent(recorded: RecordedIntent) -> Intent:
         agent_version="",
         topic=recorded.topic,
         risk_tags=recorded.risk_tags,
-        payload=seal(rfc8785.dumps(recorded.payload), bytes(SALT_BYTES)),
+        payload=wrap_unencrypted(rfc8785.dumps(recorded.payload), bytes(SALT_BYTES)),
         job_hash="",
         confidence=recorded.confidence,
         tenant="",

@@ -46,7 +46,7 @@ class CommandsSink:
                 self.wake_offset = max(self.wake_offset, offset)
         self._next_offset = offsets[_PARTITION]
 
-    def maintain(self, now_ms: int, current_at_ms: int) -> None:
+    def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """As `Sink.maintain`; nothing expires."""
 
     def close(self) -> None:

@@ -95,7 +95,7 @@ class Call(Scope):
             if self._name in self._gate.ungated:
                 run_and_report(self._args)
             else:
-                call = self._gate.call_in_place if self._waits_in_place else self._gate.call
+                call = self._gate.call_without_parking if self._waits_in_place else self._gate.call
                 while not self._conclude(call(self._name, self._next_job_id(), self._args, run_and_report)):
                     pass
         except BaseException as error:  # noqa: BLE001  # it is raised below, after the held runs have ended
@@ -116,7 +116,7 @@ class Call(Scope):
             if self._name in self._gate.ungated:
                 await run_and_report(self._args)
             else:
-                acall = self._gate.acall_in_place if self._waits_in_place else self._gate.acall
+                acall = self._gate.acall_without_parking if self._waits_in_place else self._gate.acall
                 while not self._conclude(await acall(self._name, self._next_job_id(), self._args, run_and_report)):
                     pass
         except BaseException as error:  # noqa: BLE001

@@ -281,7 +281,9 @@ class _GatedInvoker(_Invoker):
             tool.on_invoke_tool._invoke_tool_impl = _reject_arguments  # the SDK formats the error, and nothing runs
             return _deliver(await self._invoke(tool, context, arguments), context)
         job_id, run = job_id_of(self.name, context.tool_call_id, payload), partial(self._run, context, arguments)
-        status = await self._gate.acall_in_place(self.name, job_id, payload, run, claim=self._claims.pop(job_id, None))
+        status = await self._gate.acall_without_parking(
+            self.name, job_id, payload, run, claim=self._claims.pop(job_id, None)
+        )
         if not status.permitted_here and context.tool_call is not None:  # else its parked inner run would ask again
             scope_id = nested_runs.get_agent_tool_state_scope(context)
             nested_runs.drop_agent_tool_run_result(context.tool_call, scope_id=scope_id)

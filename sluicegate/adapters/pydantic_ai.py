@@ -30,7 +30,7 @@ from sluicegate.schemas.errors import BadInput, BadPayload
 
 _ENCLOSING_GATE: Final[ContextVar[Sluicegate | None]] = make_inherited_variable("enclosing_gate")
 _INTERRUPTIONS: Final = (errors.ApprovalRequired, errors.CallDeferred, errors.RunCancelled)
-_SIGNAL_FIELDS: Final = {
+_CONTROL_EXCEPTION_FIELDS: Final = {
     errors.ModelRetry: "message",
     errors.ToolFailed: "message",
     errors.ApprovalRequired: "metadata",
@@ -191,12 +191,12 @@ class _Call:
         ctx, job_id = self.ctx, self._make_job_id()
         parked = ctx.tool_call_metadata if isinstance(ctx.tool_call_metadata, dict) else {}
         is_resumed = str(parked.get(JOB_ID_KEY)).startswith(job_id)
-        if is_resumed:  # our resume is no approval for a tool that asks for its own
+        if is_resumed:  # resuming sets `tool_call_approved`; that must not satisfy a tool's own approval
             ctx = replace(ctx, tool_call_approved="approved" in parked, tool_call_metadata=parked.get("approved"))
         if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
             job_id += job_id_of(submitted)[4:13]
-        acall, run = self.gate.acall if parks else self.gate.acall_in_place, partial(self._run, ctx, submitted)
-        # A default such as the time differs after a resume. The job keeps what was submitted.
+        acall, run = self.gate.acall if parks else self.gate.acall_without_parking, partial(self._run, ctx, submitted)
+        # A default such as `now()` is evaluated again on resume. The job keeps what was submitted.
         status = await (
             acall(self.name, parked[JOB_ID_KEY], None, run) if is_resumed else acall(self.name, job_id, submitted, run)
         )
@@ -216,7 +216,7 @@ class _Call:
         return counts
 
     def _make_job_id(self) -> str:
-        """Derive the job id, using the response's time: some models reuse call ids, and a resumed run has a new id."""
+        """Derive the job id, using the response's time: some models reuse call ids, and a resume changes `run_id`."""
         ctx, counts = self.ctx, self._get_call_counts()
         if ctx.tool_call_id is None or ctx.partial_output:
             return new_id()
@@ -316,7 +316,9 @@ def _describe_outcome(outcome: _Outcome) -> Described:
 
 def _describe_raised(error: Exception) -> Described:
     described = describe_error(error)
-    kind, field = next(((kind, field) for kind, field in _SIGNAL_FIELDS.items() if isinstance(error, kind)), (None, ""))
+    kind, field = next(
+        ((kind, field) for kind, field in _CONTROL_EXCEPTION_FIELDS.items() if isinstance(error, kind)), (None, "")
+    )
     if isinstance(error, ValidationError):  # the model reads its details, and tries again
         kind, field, content = errors.ModelRetry, "message", json.loads(error.json(include_url=False))
     elif kind is None:

@@ -200,7 +200,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
             return _to_error_status(job_id, tool, error)
         return status
 
-    def call_in_place(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
+    def call_without_parking(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
         """Run `call` where the run cannot be parked. Nothing resumes the job, so it is withdrawn after the wait."""
         status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC)
         if status.pending:
@@ -208,10 +208,10 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
                 return self.api.withdraw(status.job_id)
         return status
 
-    async def acall_in_place(
+    async def acall_without_parking(
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
-        """`call_in_place` for asyncio."""
+        """`call_without_parking` for asyncio."""
         status = await self.acall(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, **more)
         if status.pending:
             with suppress(SluicegateError):

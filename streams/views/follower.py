@@ -59,8 +59,8 @@ class Sink(Protocol):
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         """Fold events. ``offsets`` are those after them; store both in one transaction, or neither."""
 
-    def maintain(self, now_ms: int, current_at_ms: int) -> None:
-        """Do what is due without an event, such as expiry. Called before every poll; see `Follower.current_at_ms`."""
+    def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
+        """Do what is due without an event, such as expiry. Called before every poll; see `Follower.caught_up_at_ms`."""
 
     def close(self) -> None:
         """Release what the sink holds. No call follows."""
@@ -94,7 +94,7 @@ class Follower:
         """Notified after new events, after errors, and at the end."""
         self.version = 0
         """Grows with each batch of events."""
-        self.current_at_ms = 0
+        self.caught_up_at_ms = 0
         """The sink has all that the log held at this time, in ms since the epoch; 0 until it first reached the end."""
         self.failure: SluicegateError | None = None
         """Why the log cannot be read at the moment. The sink keeps its last state meanwhile."""
@@ -132,7 +132,7 @@ class Follower:
     @property
     def lag_ms(self) -> int | None:
         """How long ago the sink was last known to be current; None if it never was. Up to `CHECK_SEC` is normal."""
-        return max(0, wall_clock.now_ms() - self.current_at_ms) if self.current_at_ms else None
+        return max(0, wall_clock.now_ms() - self.caught_up_at_ms) if self.caught_up_at_ms else None
 
     def wait_until_current(self, timeout_sec: float, *, or_until: Callable[[], object] = bool) -> bool:
         """Wait until the sink has all that is in the log now.
@@ -228,12 +228,12 @@ class Follower:
                 return
             self._read_batch(tail)
         with self.changed:
-            self._checks_done, self.current_at_ms, self.failure = check, checked_at_ms, None
+            self._checks_done, self.caught_up_at_ms, self.failure = check, checked_at_ms, None
             self.changed.notify_all()
 
     def _read_batch(self, tail: Tail) -> None:
         with self.changed:
-            self._sink.maintain(wall_clock.now_ms(), self.current_at_ms)
+            self._sink.maintain(wall_clock.now_ms(), self.caught_up_at_ms)
         records = tail.poll(BATCHED_POLL_SEC if self._batched else POLL_SEC)
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more

@@ -122,11 +122,11 @@ class RequestsSink:
                 self._last_record = (record.topic, record.partition, record.offset, record.timestamp_ms)
         self._offsets = offsets
 
-    def maintain(self, now_ms: int, current_at_ms: int) -> None:
+    def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """As `Sink.maintain`."""
         # Use the desk's time: while the desk is stalled or its journal is being read, a request may still be opened.
         at_ms = min(now_ms, self._view.at_ms)
-        if current_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
+        if caught_up_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
             self._expired_at_ms = at_ms
             self._view.expire(at_ms - CLOSED_RETENTION_MS)
             self._save()

@@ -15,7 +15,7 @@ import yaml
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Ask, Intent
-from sluicegate.schemas.payload import job_hash, seal
+from sluicegate.schemas.payload import job_hash, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import to_kafka_name
@@ -136,7 +136,7 @@ class IntentSigner:
             agent_version="1",
             topic=TOPIC,
             risk_tags=["read"],
-            payload=seal(payload, salt),
+            payload=wrap_unencrypted(payload, salt),
             job_hash=job_hash(payload, TOPIC, agent, ["read"], salt),
             confidence=0.9,
             tenant=self._tenant,

@@ -16,7 +16,7 @@ from sluicegate.cli.policy import activation as policy_activation
 from sluicegate.clients.stops import RunningAttempt, StopFold
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Ended, GrantRefused, Output, Progressed, Started, StopAnswered
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.control.terms import SnapshotTerms
 
 TERMS = SnapshotTerms(
@@ -36,7 +36,11 @@ def started(grant_id: str, **overrides: Any) -> Started:
 
 
 def output(grant_id: str, **overrides: Any) -> Output:
-    reply: dict[str, Any] = {"output": seal(b"{}", bytes(SALT_BYTES)), "output_hash": "h", "output_size_bytes": 2}
+    reply: dict[str, Any] = {
+        "output": wrap_unencrypted(b"{}", bytes(SALT_BYTES)),
+        "output_hash": "h",
+        "output_size_bytes": 2,
+    }
     return Output(**{**ids(grant_id), **overrides}, succeeded=True, **reply)
 
 

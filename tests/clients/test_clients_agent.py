@@ -9,7 +9,7 @@ from sluicegate.clients.jobs.intents import build_answer
 from sluicegate.clients.jobs.outcomes import OpenQuestion
 from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadInput, BadPayload, RecordTooLarge
-from sluicegate.schemas.payload import ANSWER_BYTES_MAX, job_hash, unseal
+from sluicegate.schemas.payload import ANSWER_BYTES_MAX, job_hash, unwrap_unencrypted
 
 
 def test_job_sent_again_has_the_same_hash() -> None:
@@ -21,7 +21,7 @@ def test_job_sent_again_has_the_same_hash() -> None:
 def test_hash_covers_the_submitted_bytes() -> None:
     """The hash is over the exact bytes in the envelope, topic, agent, tags and salt."""
     made = intent(b'{"a" : 1}', risk_tags=["x"])
-    content, salt = unseal(made.payload)
+    content, salt = unwrap_unencrypted(made.payload)
     assert content == b'{"a" : 1}'
     assert made.job_hash == job_hash(content, "job.read", "a", ["x"], salt)
 
@@ -67,6 +67,6 @@ def test_an_answer_too_long_is_not_sent() -> None:
     """The gate would refuse it. An answer is a few sentences, and large content should be linked."""
     question = OpenQuestion(job_id="j1", request_id="r1", question_id="q1", text="why now?")
     answer = build_answer(SIGNER, "default", "a", question, "a holiday")
-    assert unseal(answer.answer)[0] == b'"a holiday"'
+    assert unwrap_unencrypted(answer.answer)[0] == b'"a holiday"'
     with pytest.raises(RecordTooLarge, match="shorten it"):
         build_answer(SIGNER, "default", "a", question, "x" * ANSWER_BYTES_MAX)

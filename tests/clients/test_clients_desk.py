@@ -28,7 +28,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
 )
 from sluicegate.schemas.ids import derive_id
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views import requests as requests_view
@@ -142,7 +142,7 @@ def test_question_and_answer_are_shown_together() -> None:
         question_id=derive_id("question", "r1", 1),
         job_id="j1",
         agent_id="a",
-        answer=seal(b'{"why":"a typo"}', b"s" * 16),
+        answer=wrap_unencrypted(b'{"why":"a typo"}', b"s" * 16),
     )
     fold = desk()
     fold.apply(answer, 4_000)  # is on another topic than the question, and may be read first

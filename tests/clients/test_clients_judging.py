@@ -8,7 +8,7 @@ from clients_events import grant
 from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Sealed
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 
 
@@ -26,7 +26,7 @@ def test_valid_grant_starts_with_payload_and_constraints() -> None:
 @pytest.mark.parametrize(
     "altered",
     [
-        {"payload": seal(b'{"n":2}', b"s" * 16)},
+        {"payload": wrap_unencrypted(b'{"n":2}', b"s" * 16)},
         {"topic": "job.delete"},
         {"agent_id": "b"},
         {"risk_tags": ["safe"]},
@@ -104,6 +104,6 @@ def test_payload_that_is_no_strict_json_is_refused(broken: str) -> None:
 
     salt = b"s" * 16
     content = broken.encode()
-    actual = judged(payload=seal(content, salt), job_hash=job_hash(content, "job.read", "a", [], salt))
+    actual = judged(payload=wrap_unencrypted(content, salt), job_hash=job_hash(content, "job.read", "a", [], salt))
     assert isinstance(actual, Refuse)
     assert actual.code == "grant_unreadable"

@@ -16,7 +16,7 @@ from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, StopAnswered
-from sluicegate.schemas.payload import unseal
+from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
@@ -91,7 +91,7 @@ def test_a_stop_reaches_a_full_worker_and_a_revoked_grant_never_starts(
     assert (answer.command_id, answer.answer, answer.grant_id) == (stopped, "stopped", "runs")
     assert next(event.outcome for event in events if isinstance(event, Ended)) == "stopped"
     output = next(event for event in events if isinstance(event, Output))
-    assert (output.succeeded, json.loads(unseal(output.output)[0])["error"]["type"]) == (False, "Stopped")
+    assert (output.succeeded, json.loads(unwrap_unencrypted(output.output)[0])["error"]["type"]) == (False, "Stopped")
 
     command(settings, "revoke", "topic:job.read")
     events = outputs.read_until(

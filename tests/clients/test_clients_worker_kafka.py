@@ -22,7 +22,7 @@ from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, Progressed, Started
-from sluicegate.schemas.payload import unseal
+from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
@@ -84,7 +84,7 @@ def test_granted_job_runs_and_its_output_is_in_the_log(worker: Worker, gate: Raw
     gate.grant("g1")
     events = outputs.read_until(BOTH, has("g1", "Started", "Output"))
     output = next(event for event in events if isinstance(event, Output))
-    assert json.loads(unseal(output.output)[0]) == {"got": {"n": 1}}
+    assert json.loads(unwrap_unencrypted(output.output)[0]) == {"got": {"n": 1}}
     assert output.succeeded
     assert Counter(list_grant_event_names(events, "g1")) == {"Started": 1, "Output": 1}
 
@@ -110,7 +110,9 @@ def test_handler_that_raises_gives_a_failed_output(worker: Worker, gate: RawClie
     events = outputs.read_until(BOTH, has("g1", "Output", "Ended"))
     output = next(event for event in events if isinstance(event, Output))
     assert not output.succeeded
-    assert json.loads(unseal(output.output)[0]) == {"error": {"type": "ValueError", "message": "no such table"}}
+    assert json.loads(unwrap_unencrypted(output.output)[0]) == {
+        "error": {"type": "ValueError", "message": "no such table"}
+    }
 
 
 def test_oversize_output_is_a_failure_before_it_is_produced(
@@ -121,7 +123,7 @@ def test_oversize_output_is_a_failure_before_it_is_produced(
     gate.grant("g1", topic="job.large", payload=made.payload, job_hash=made.job_hash)
     events = outputs.read_until(BOTH, has("g1", "Output", "Ended"))
     output = next(event for event in events if isinstance(event, Output))
-    assert json.loads(unseal(output.output)[0])["error"]["type"] == "OutputTooLarge"
+    assert json.loads(unwrap_unencrypted(output.output)[0])["error"]["type"] == "OutputTooLarge"
 
 
 def test_grant_read_too_late_lapses(

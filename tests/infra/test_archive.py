@@ -19,7 +19,7 @@ from waiting import until
 
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.log.archiving import archive_log, remove_output
@@ -31,43 +31,43 @@ from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
 
-PLACE = ("job.outputs", 0)
+TOPIC_PARTITION = ("job.outputs", 0)
 WAIT_SEC = 20.0
 
 
 def records(offsets: Iterable[int]) -> list[Record]:
-    return [Record(*PLACE, at, b"a", b"\x00value %d" % at, (("ce_id", b"x"),), 1_000 + at) for at in offsets]
+    return [Record(*TOPIC_PARTITION, at, b"a", b"\x00value %d" % at, (("ce_id", b"x"),), 1_000 + at) for at in offsets]
 
 
 @pytest.fixture
 def sealed(tmp_path: Path) -> Path:
     """An archive with two segments of one partition. The first segment ends after a transaction marker."""
     segments = SegmentArchive(tmp_path)
-    segments.add(PLACE, 0, 4, records(range(3)))
-    segments.add(PLACE, 4, 8, records(range(4, 8)))
+    segments.add(TOPIC_PARTITION, 0, 4, records(range(3)))
+    segments.add(TOPIC_PARTITION, 4, 8, records(range(4, 8)))
     return tmp_path
 
 
 def test_a_reopened_archive_can_be_read_and_extended(sealed: Path) -> None:
     """Another process finds all records back to the first, and appends after the last segment."""
     segment_archive = SegmentArchive(sealed)
-    assert list(segment_archive.records(PLACE, 2, 6)) == records([2, 4, 5])
+    assert list(segment_archive.records(TOPIC_PARTITION, 2, 6)) == records([2, 4, 5])
     assert (
-        segment_archive.get_end_offset(PLACE),
-        segment_archive.find_contiguous_start(PLACE, 8),
-        segment_archive.find_contiguous_start(PLACE, 6),
-        segment_archive.find_contiguous_start(PLACE, 9),
+        segment_archive.get_end_offset(TOPIC_PARTITION),
+        segment_archive.find_contiguous_start(TOPIC_PARTITION, 8),
+        segment_archive.find_contiguous_start(TOPIC_PARTITION, 6),
+        segment_archive.find_contiguous_start(TOPIC_PARTITION, 9),
     ) == (8, 0, 0, 9)
     before = segment_archive.record_head()
-    segment_archive.add(PLACE, 8, 9, records([8]))
+    segment_archive.add(TOPIC_PARTITION, 8, 9, records([8]))
     assert SegmentArchive(sealed).record_head() == segment_archive.record_head() != before
 
 
 def test_the_contiguous_range_stops_at_a_gap(sealed: Path) -> None:
     """If records expired before they were archived, only the segments after the gap are joined with the log."""
     segment_archive = SegmentArchive(sealed)
-    segment_archive.add(PLACE, 20, 22, records([20, 21]))
-    assert segment_archive.find_contiguous_start(PLACE, 22) == 20
+    segment_archive.add(TOPIC_PARTITION, 20, 22, records([20, 21]))
+    assert segment_archive.find_contiguous_start(TOPIC_PARTITION, 22) == 20
 
 
 @pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
@@ -85,19 +85,19 @@ def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
     else:
         manifest.write_text(lines[1])
     with pytest.raises(BadInput, match=r"does not match|was changed|cannot be read"):
-        list(SegmentArchive(sealed).records(PLACE, 0, 8))
+        list(SegmentArchive(sealed).records(TOPIC_PARTITION, 0, 8))
 
 
 def test_a_saved_head_hash_detects_a_later_rewrite(sealed: Path) -> None:
     """The hash still verifies after an append. It fails after the archive is rewritten with new hashes."""
     kept = SegmentArchive(sealed).record_head()
-    SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
+    SegmentArchive(sealed).add(TOPIC_PARTITION, 8, 9, records([8]))
     assert SegmentArchive(sealed).verify_head(kept)
     content = (sealed / "heads.jsonl").read_text()
     shutil.rmtree(sealed / "job.outputs")
     forged = SegmentArchive(sealed)
-    forged.add(PLACE, 0, 4, records([0, 2]))
-    forged.add(PLACE, 4, 9, records(range(4, 9)))
+    forged.add(TOPIC_PARTITION, 0, 4, records([0, 2]))
+    forged.add(TOPIC_PARTITION, 4, 9, records(range(4, 9)))
     forged.record_head()
     assert not SegmentArchive(sealed).verify_head(kept)
     (sealed / "heads.jsonl").write_text(content.replace(kept, "0" * 64))
@@ -110,16 +110,16 @@ def test_an_incomplete_manifest_line_is_ignored_and_overwritten(sealed: Path) ->
     manifest = sealed / "job.outputs" / "0" / "manifest.jsonl"
     whole = manifest.read_text()
     manifest.write_text(whole + '{"file":"000')
-    assert (list(SegmentArchive(sealed).records(PLACE, 7, 9)), manifest.read_text()) == (
+    assert (list(SegmentArchive(sealed).records(TOPIC_PARTITION, 7, 9)), manifest.read_text()) == (
         records([7]),
         whole + '{"file":"000',
     )
     with SegmentArchive.open_for_append(sealed) as segment_archive:
-        segment_archive.add(PLACE, 8, 9, records([8]))
+        segment_archive.add(TOPIC_PARTITION, 8, 9, records([8]))
         with pytest.raises(Unavailable, match="another process is archiving"), SegmentArchive.open_for_append(sealed):
             pass
     assert manifest.read_text().startswith(whole)
-    assert list(SegmentArchive(sealed).records(PLACE, 7, 9)) == records([7, 8])
+    assert list(SegmentArchive(sealed).records(TOPIC_PARTITION, 7, 9)) == records([7, 8])
 
 
 def test_an_interrupted_first_run_leaves_an_empty_archive(tmp_path: Path) -> None:
@@ -128,11 +128,11 @@ def test_an_interrupted_first_run_leaves_an_empty_archive(tmp_path: Path) -> Non
     folder.mkdir(parents=True)
     (folder / "manifest.jsonl").write_text('{"file":"000')
     broken = SegmentArchive(tmp_path)
-    assert broken.get_end_offset(PLACE) == 0
+    assert broken.get_end_offset(TOPIC_PARTITION) == 0
     kept = broken.record_head()
     assert SegmentArchive(tmp_path).verify_head(kept)
-    broken.add(PLACE, 0, 4, records(range(3)))
-    assert list(SegmentArchive(tmp_path).records(PLACE, 0, 4)) == records(range(3))
+    broken.add(TOPIC_PARTITION, 0, 4, records(range(3)))
+    assert list(SegmentArchive(tmp_path).records(TOPIC_PARTITION, 0, 4)) == records(range(3))
     assert SegmentArchive(tmp_path).verify_head(broken.record_head())
 
 
@@ -142,7 +142,7 @@ def test_a_half_written_head_hash_is_overwritten(sealed: Path) -> None:
     whole = path.read_bytes()
     path.write_bytes(whole + b'{"head":"00')
     assert SegmentArchive(sealed).verify_head(kept)
-    SegmentArchive(sealed).add(PLACE, 8, 9, records([8]))
+    SegmentArchive(sealed).add(TOPIC_PARTITION, 8, 9, records([8]))
     later = SegmentArchive(sealed).record_head()
     assert SegmentArchive(sealed).verify_head(kept)
     assert SegmentArchive(sealed).verify_head(later)
@@ -181,13 +181,13 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
     cut(settings, "job.outputs", 3)
     write(2)
     log = read_log(settings)
-    assert (log.records[:5], len(log.records), log.starts[PLACE]) == (before, 7, 0)
-    assert read_log(settings.model_copy(update={"archive_dir": None})).starts[PLACE] == 3
+    assert (log.records[:5], len(log.records), log.starts[TOPIC_PARTITION]) == (before, 7, 0)
+    assert read_log(settings.model_copy(update={"archive_dir": None})).starts[TOPIC_PARTITION] == 3
     cut(settings, "job.outputs", 6)
     again = archive_log(settings, SegmentArchive(folder), check=True)
     assert (again.records, again.lost, again.differing) == (1, ["job.outputs/0 from 5 to before 6"], [])
     made_up = SegmentArchive(tmp_path / "other")
-    made_up.add(PLACE, 0, 7, [*log.records[:6], msgspec.structs.replace(log.records[6], value=b"else")])
+    made_up.add(TOPIC_PARTITION, 0, 7, [*log.records[:6], msgspec.structs.replace(log.records[6], value=b"else")])
     assert archive_log(settings, made_up, check=True).differing == ["job.outputs/0/6"]
 
 
@@ -196,7 +196,7 @@ def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFacto
     settings = tenant(services=("projector", "auditor"))
     writer = Writer(settings)
     raw = b'{"token": "secret"}'
-    writer.write("job.outputs", CODEC.encode(sample("Output", output=seal(raw, bytes(SALT_BYTES)))))
+    writer.write("job.outputs", CODEC.encode(sample("Output", output=wrap_unencrypted(raw, bytes(SALT_BYTES)))))
     writer.write("job.intents", CODEC.encode(sample("Intent")))
     writer.flush()
     before = read_log(settings).records
@@ -211,10 +211,10 @@ def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFacto
     writer.write("job.outputs", CODEC.encode(sample("Output")))
     writer.flush()
     ArchiveSchedule(settings, "projector").run_if_due()
-    assert SegmentArchive(settings.archive_path).get_end_offset(PLACE) == 1
+    assert SegmentArchive(settings.archive_path).get_end_offset(TOPIC_PARTITION) == 1
     os.utime(settings.archive_path / STAMP_FILE, (0, 0))
     ArchiveSchedule(settings, "projector").run_if_due()
-    assert SegmentArchive(settings.archive_path).get_end_offset(PLACE) == 2
+    assert SegmentArchive(settings.archive_path).get_end_offset(TOPIC_PARTITION) == 2
 
 
 def test_a_scheduled_run_that_fails_stays_due(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -22,7 +22,7 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.events import DeadLetter, Decision, Grant, Intent
 from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.payload import job_hash, parse_strict, seal, unseal
+from sluicegate.schemas.payload import job_hash, parse_strict, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.keys.identity import sign_record
 
@@ -192,7 +192,9 @@ def _intent(rng: random.Random, world: World, agent: str) -> Intent:
             "agent_id": rng.choice(AGENTS),
             "job_hash": rng.choice(["", "0" * 64, intent.job_hash]),
             "tenant": rng.choice(["other", TENANT]),
-            "payload": rng.choice([seal(b"{", bytes(16)), msgspec.structs.replace(intent.payload, algorithm="x")]),
+            "payload": rng.choice(
+                [wrap_unencrypted(b"{", bytes(16)), msgspec.structs.replace(intent.payload, algorithm="x")]
+            ),
             "job_id": rng.choice(["", "job-1", "job-2", "j" * 2_000]),
         }
         chosen = rng.sample(sorted(changes), rng.choice([1, 1, 2]))
@@ -201,7 +203,7 @@ def _intent(rng: random.Random, world: World, agent: str) -> Intent:
             salt = agent_key(agent).salt(intent.job_id)
             content = rng.choice(PAYLOADS)
             hashed = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, salt)
-            intent = msgspec.structs.replace(intent, payload=seal(content, salt), job_hash=hashed)
+            intent = msgspec.structs.replace(intent, payload=wrap_unencrypted(content, salt), job_hash=hashed)
     return intent
 
 
@@ -238,7 +240,7 @@ def _send(rng: random.Random, world: World) -> tuple[Record, bool]:
 
 def _may_run(world: World, intent: Intent) -> bool:
     """Return whether the active policy allows this intent without approval, judged independently of the gate."""
-    content, salt = unseal(intent.payload)
+    content, salt = unwrap_unencrypted(intent.payload)
     policy = compile_bundle(parse_bundle(FILES))
     payload = parse_strict(content)
     subject = build_subject(
@@ -299,7 +301,7 @@ def _one_tenant(rng: random.Random, count: int) -> Counter[str]:
         answered.add((cause.partition, cause.offset))
         ended[getattr(answer, "code", type(answer).__name__)] += 1
         if isinstance(answer, DeadLetter):
-            assert unseal(answer.value)[0] == sent[cause.partition, cause.offset][0].value
+            assert unwrap_unencrypted(answer.value)[0] == sent[cause.partition, cause.offset][0].value
         if isinstance(answer, Decision) and answer.decision in GRANTING:
             record, whole = sent[cause.partition, cause.offset]
             assert whole, record

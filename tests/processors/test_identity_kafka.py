@@ -33,7 +33,7 @@ from sluicegate.infra.supervisor import Supervisor
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.schemas.events import Verdict
-from sluicegate.schemas.payload import unseal
+from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.streams.contract.topics import APPLICATIONS, get_topic_spec, list_topic_names
 from sluicegate.streams.contract.topics import TOPICS as TABLE
 from sluicegate.streams.kafka.client import Publisher
@@ -266,7 +266,7 @@ def test_an_incident_says_who_it_was(attack_results: AttackResults) -> None:
 def test_the_dead_letters_hold_the_bytes(attack_results: AttackResults) -> None:
     """What could not be read is kept whole."""
     letters = attack_results.world.events("DeadLetter", reason="malformed")
-    kept = [unseal(event.value)[0] for event in letters if event.message != "made up"]
+    kept = [unwrap_unencrypted(event.value)[0] for event in letters if event.message != "made up"]
     assert set(kept) == {attacks.GARBAGE}
 
 

@@ -28,7 +28,7 @@ from sluicegate.schemas.events import (
     TimerRequest,
     Withdrawal,
 )
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 
 FREEZE = """
 rules:
@@ -101,8 +101,11 @@ def test_the_limit_of_the_whole_intent_is_exact(more: int, codes: list[str]) -> 
     world = World(None, payload_bytes_max=100)
     bare = world.intent("j1", "job.crm.read")
     wide, capacity = INTENT_OVERHEAD_BYTES_MAX // 2, 100 + INTENT_OVERHEAD_BYTES_MAX + more
-    besides = len(CODEC.encode(msgspec.structs.replace(bare, context=seal(bytes(wide), bytes(SALT_BYTES))))) - wide
-    intent = msgspec.structs.replace(bare, context=seal(bytes(capacity - besides), bytes(SALT_BYTES)))
+    besides = (
+        len(CODEC.encode(msgspec.structs.replace(bare, context=wrap_unencrypted(bytes(wide), bytes(SALT_BYTES)))))
+        - wide
+    )
+    intent = msgspec.structs.replace(bare, context=wrap_unencrypted(bytes(capacity - besides), bytes(SALT_BYTES)))
     assert len(CODEC.encode(intent)) == 100 + INTENT_OVERHEAD_BYTES_MAX + more
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()

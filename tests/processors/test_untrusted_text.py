@@ -16,7 +16,7 @@ from sluicegate.clients.handler.call import Call
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import EVENT_TYPES, Ask, Ended, Intent, Refused
-from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal, unseal
+from sluicegate.schemas.payload import SALT_BYTES, job_hash, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.testing import Gate
@@ -36,7 +36,7 @@ def test_what_an_agent_asks_is_in_its_encrypted_context(ask: Any, context: Any) 
     assert intent.ask is not None
     assert (intent.ask.reason, intent.ask.timeout_sec) == ("", None if ask is WORDS else 60)
     assert intent.context is not None
-    actual = json.loads(unseal(intent.context)[0])
+    actual = json.loads(unwrap_unencrypted(intent.context)[0])
     assert actual == {"asks": WORDS} | ({} if context is None else {"context": context})
 
 
@@ -92,7 +92,7 @@ def doubled() -> Gate:
     salt, content = bytes(SALT_BYTES), json.dumps({LIE: 1})[:-1].encode() + f', "{LIE}": 2}}'.encode()
     intent = build_intent(signer, "default", "agent", "1", "job.risky", {}, payload_bytes_max=1_000, job_id="j")
     digest = job_hash(content, "job.risky", "agent", [], salt)
-    sent = msgspec.structs.replace(intent, payload=seal(content, salt), job_hash=digest)
+    sent = msgspec.structs.replace(intent, payload=wrap_unencrypted(content, salt), job_hash=digest)
     gate._tenant.signed(signer, "job.intents", "agent", sent)
     gate.run()
     assert [event.code for event in gate.events(Refused)] == ["malformed"]

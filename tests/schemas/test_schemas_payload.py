@@ -13,7 +13,15 @@ import pytest
 from growth import scales_linearly
 
 from sluicegate.schemas.errors import BadPayload, SealingError
-from sluicegate.schemas.payload import DEPTH_MAX, SALT_BYTES, job_hash, join_framed, parse_strict, seal, unseal
+from sluicegate.schemas.payload import (
+    DEPTH_MAX,
+    SALT_BYTES,
+    job_hash,
+    join_framed,
+    parse_strict,
+    unwrap_unencrypted,
+    wrap_unencrypted,
+)
 
 SALT = bytes(range(SALT_BYTES))
 JOB: dict[str, Any] = {
@@ -177,22 +185,22 @@ def test_hostile_bytes_raise_bad_payload_and_nothing_else() -> None:
 def test_the_envelope_gives_back_exactly_what_was_sealed() -> None:
     """Content and salt, byte for byte, also when the content is empty or no text."""
     for content in (b"", b"{}", bytes(range(256))):
-        assert unseal(seal(content, SALT)) == (content, SALT)
+        assert unwrap_unencrypted(wrap_unencrypted(content, SALT)) == (content, SALT)
 
 
 @pytest.mark.parametrize("salt", [b"", b"short", bytes(SALT_BYTES + 1)])
 def test_a_salt_of_another_length_is_refused(salt: bytes) -> None:
     """The salt has a fixed length, so that every reader finds the start of the content."""
     with pytest.raises(SealingError):
-        seal(b"{}", salt)
+        wrap_unencrypted(b"{}", salt)
 
 
 def test_an_envelope_that_cannot_be_opened_here_says_so() -> None:
     """An unknown algorithm is named; a content shorter than its salt is refused."""
     with pytest.raises(SealingError, match="`aes-256-gcm`"):
-        unseal(msgspec.structs.replace(seal(b"{}", SALT), algorithm="aes-256-gcm"))
+        unwrap_unencrypted(msgspec.structs.replace(wrap_unencrypted(b"{}", SALT), algorithm="aes-256-gcm"))
     with pytest.raises(SealingError):
-        unseal(msgspec.structs.replace(seal(b"{}", SALT), content=SALT[:-1]))
+        unwrap_unencrypted(msgspec.structs.replace(wrap_unencrypted(b"{}", SALT), content=SALT[:-1]))
 
 
 @pytest.mark.parametrize(

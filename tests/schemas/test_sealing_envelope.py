@@ -19,7 +19,7 @@ from sluicegate.schemas.key_ids import (
     request_digits,
     to_month,
 )
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import OVERHEAD_BYTES, LeafKeyring, NoKeyring, open_with, seal_with
 
@@ -108,7 +108,7 @@ def test_another_key_opens_nothing() -> None:
 
 def test_a_keyring_opens_what_was_not_encrypted_too() -> None:
     """A log that began without encryption stays readable; without a key store nothing else is."""
-    assert OneKey().open(seal(CONTENT, SALT)) == (CONTENT, SALT)
+    assert OneKey().open(wrap_unencrypted(CONTENT, SALT)) == (CONTENT, SALT)
     assert NoKeyring().open(NoKeyring().seal(CONTENT, SALT, KEY_ID)) == (CONTENT, SALT)
     with pytest.raises(SealingError, match="AES-256-GCM"):
         NoKeyring().open(seal_with(LEAF, CONTENT, SALT, KEY_ID))

@@ -22,7 +22,7 @@ from sluicegate.schemas.events import (
     Result,
     VerdictAccepted,
 )
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.streams.keys.identity import HmacKey
 
 SIGNER = HmacKey("agent/a", b"k" * 32)
@@ -106,7 +106,7 @@ def result(content: bytes | None = b'{"rows":3}', *, succeeded: bool = True, saf
         rule="none",
         original_fields_redacted=0,
         policy_snapshot="v1:abcdef",
-        output=None if content is None else seal(content, b"s" * 16),
+        output=None if content is None else wrap_unencrypted(content, b"s" * 16),
         output_hash="o",
         result_hash="r",
         worker_id="default.1",
@@ -146,7 +146,7 @@ def approval_request(request_id: str = "r1", queue: str = "ops", payload: bytes 
         agent_id="a",
         agent_version="1",
         topic="job.deploy.prod",
-        payload=seal(payload, b"s" * 16),
+        payload=wrap_unencrypted(payload, b"s" * 16),
         job_hash=hashlib.sha256(payload).hexdigest(),
         reason="prod needs a person",
         policy_snapshot="v1:abcdef",

@@ -30,7 +30,7 @@ from sluicegate.schemas.events import (
     Verdict,
     Withdrawal,
 )
-from sluicegate.schemas.payload import SALT_BYTES, job_hash, seal
+from sluicegate.schemas.payload import SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, HmacKey, Signer
 from sluicegate.streams.settings import Settings
@@ -228,7 +228,7 @@ def _by_hand(world: World) -> tuple[Started, Output]:
     output = Output(
         **ids,
         succeeded=True,
-        output=seal(content, bytes(SALT_BYTES)),
+        output=wrap_unencrypted(content, bytes(SALT_BYTES)),
         output_hash=hashlib.sha256(content).hexdigest(),
         output_size_bytes=len(content),
     )
@@ -303,7 +303,7 @@ def attack_grants(world: World) -> None:
         signs = (by_worker, journaled(event.job_id, code, "grant"), VERIFY)
         world.attack("admin", topic, kind, what, world.plain(key or event.job_id, event), *signs)
 
-    altered = changed(grant, payload=seal(b'{"everyone":true}', bytes(SALT_BYTES)))
+    altered = changed(grant, payload=wrap_unencrypted(b'{"everyone":true}', bytes(SALT_BYTES)))
     attack("forged", "altered", altered, "grant_unsigned")
     attack("forged", "the same terms, unsigned", grant, "grant_unsigned")
     reply = (("code", "grant_repeated"), ("job_id", grant.job_id))
@@ -319,7 +319,7 @@ def attack_grants(world: World) -> None:
             "job_id": job_id,
             "grant_id": f"grant-{job_id}",
             "agent_id": "researcher",
-            "payload": seal(content, salt),
+            "payload": wrap_unencrypted(content, salt),
             "job_hash": job_hash(content, grant.topic, "researcher", grant.risk_tags, salt),
             "granted_seq": 1,
             **overrides,
@@ -448,7 +448,7 @@ def attack_remaining_topics(world: World) -> None:
         reason="malformed",
         message="made up",
         key=b"nobody",
-        value=seal(b"x", bytes(SALT_BYTES)),
+        value=wrap_unencrypted(b"x", bytes(SALT_BYTES)),
         headers={},
         appended_at_ms=1,
     )

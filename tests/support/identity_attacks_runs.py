@@ -7,7 +7,7 @@ from identity_attacks import GARBAGE, SignedRecordAttacks
 from identity_world import VERIFY, World, dead_lettered, noted, refused
 
 from sluicegate.schemas.events import Event, RunCommand, RunEnded, TimerFired, Trigger
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.keys.folder import load_agent_signer
 
 UNKNOWN = "nobody.waits.for.this"
@@ -19,7 +19,7 @@ def attack_workflow_topics(world: World) -> None:
     deployer, researcher = load_agent_signer(settings, "deployer"), load_agent_signer(settings, "researcher")
 
     def trigger(number: int) -> tuple[str, Event]:
-        payload = seal(b'{"n":1}', bytes(SALT_BYTES))
+        payload = wrap_unencrypted(b'{"n":1}', bytes(SALT_BYTES))
         run_id = f"run-{number}"
         event = Trigger(run_id=run_id, trigger=UNKNOWN, agent_id="deployer", payload=payload, tenant=settings.tenant)
         return run_id, event

@@ -35,7 +35,7 @@ from sluicegate.schemas.events import (
     VerdictAccepted,
 )
 from sluicegate.schemas.ids import token_sha256
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
@@ -114,7 +114,7 @@ class FoldedDesk:
             "agent_version": "1.4",
             "topic": "job.deploy.web",
             "risk_tags": ["prod", "write"],
-            "payload": seal(content, b"s" * 16),
+            "payload": wrap_unencrypted(content, b"s" * 16),
             "job_hash": "h" * 64,
             "rules": [RuleRef(layer="change-control", id="hold-production-changes", content_hash="c", decision="DENY")],
             "reason": "A change to production waits for a second pair of eyes",

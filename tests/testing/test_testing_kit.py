@@ -14,7 +14,7 @@ from sluicegate.clients.handler.call import Call
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Breached, GrantRefused, Progressed
-from sluicegate.schemas.payload import unseal
+from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.topics import list_topic_names
 from sluicegate.streams.keys.identity import Ed25519Verifier
@@ -166,7 +166,7 @@ def test_a_coroutine_is_awaited(gate: Gate) -> None:
 
     gate.handles("job.crm.read")(read)
     assert submit(gate, "job.crm.read", {}).result == len("job.crm.read")
-    assert [event.note and unseal(event.note)[0] for event in gate.events(Progressed)] == [b"half of it"]
+    assert [event.note and unwrap_unencrypted(event.note)[0] for event in gate.events(Progressed)] == [b"half of it"]
 
 
 def test_a_constraint_that_nobody_enforces_is_refused() -> None:

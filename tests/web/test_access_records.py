@@ -24,7 +24,7 @@ from sluicegate.cli.main import run
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event, Handled, Verdict, VerdictAccepted
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.settings import Settings
 from sluicegate.web.review.payloads import split_into_fields
@@ -48,7 +48,7 @@ class DeskChannels(FoldedDesk):
         return Reviewer(Settings(sealing="none"), person, signer=SIGNERS[person], view=cast(Any, self))
 
     def open(self, request_id: str, **payload: Any) -> None:
-        sealed = seal(json.dumps({"text": f"payload-of-{request_id}", **payload}).encode(), bytes(16))
+        sealed = wrap_unencrypted(json.dumps({"text": f"payload-of-{request_id}", **payload}).encode(), bytes(16))
         self.apply(msgspec.structs.replace(self.world.open_request(request_id), payload=sealed))
         self.refresh()
 

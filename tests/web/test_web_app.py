@@ -14,7 +14,7 @@ from starlette.testclient import TestClient
 from web_world import WebUi, policy
 
 from sluicegate.clients.desk.request import VerdictAnswer
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.records import Permit, Sealed
 from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
@@ -260,7 +260,7 @@ def test_what_agents_write_changes_nothing_of_the_page(web_ui: WebUi) -> None:
         topic=HOSTILE,
         reason=HOSTILE,
         risk_tags=[HOSTILE],
-        context=seal(json.dumps(HOSTILE).encode(), b"s" * 16),
+        context=wrap_unencrypted(json.dumps(HOSTILE).encode(), b"s" * 16),
     )
     browser = web_ui.browser("ken")
     for path in ("/", "/requests/r1"):

@@ -22,7 +22,7 @@ from bench.page.history import DAY_MS, History, generate_history
 from sluicegate.clients.auditor import Table
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, Event, Permit, SecondReviewDrawn
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.web.index.projections import TOPICS
 
@@ -77,7 +77,7 @@ def payments() -> World:
     pay("waiting", "ask")
     for job_id, asked, given in (("lowered", 9_000, b'{"amount":10}'), ("raised", 10, b'{"amount":9000}')):
         pay(job_id, "ask", asked)
-        world.decide(job_id, "approve", edits=seal(given, bytes(16)), edited=["amount"])
+        world.decide(job_id, "approve", edits=wrap_unencrypted(given, bytes(16)), edited=["amount"])
     pay("person", "ask", agent="other")
     world.decide("person", "deny", "mia", reason="about the other agent")
     pay("person", "ask")

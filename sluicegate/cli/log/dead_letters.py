@@ -111,9 +111,9 @@ def _find_dead_letter(out: Output, position: str) -> DeadLetter:
 
 
 def _unseal_value(dead_letter: DeadLetter) -> bytes:
-    from sluicegate.schemas.payload import unseal
+    from sluicegate.schemas.payload import unwrap_unencrypted
 
-    return unseal(dead_letter.value)[0]
+    return unwrap_unencrypted(dead_letter.value)[0]
 
 
 def _format_cause(dead_letter: DeadLetter) -> str:

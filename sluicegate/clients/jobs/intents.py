@@ -15,7 +15,7 @@ from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Answer, Ask, Intent, Sealed
 from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, seal
+from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.streams.keys.identity import Signer
 
@@ -98,7 +98,7 @@ def build_intent(
         agent_version=agent_version,
         topic=topic,
         risk_tags=list(risk_tags),
-        payload=seal(b"", bytes(SALT_BYTES)),
+        payload=wrap_unencrypted(b"", bytes(SALT_BYTES)),
         job_hash=job_hash(content, topic, agent_id, risk_tags, salt),
         confidence=confidence,
         parents=list(parents),

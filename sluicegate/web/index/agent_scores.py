@@ -90,7 +90,7 @@ def load_agent_score(
         successes=row["successes"],
         errors=row["errors"],
         labelled_correct=row["labelled_correct"],
-        level_errors=row["labelled_wrong"],
+        level_errors=row["level_errors"],
         drift=row["drift"],
     )
     terms.forget(score, now_ms * 1_000, terms.slice_micros)  # the gate does that only at the agent's next input

@@ -25,7 +25,7 @@ _TABLES: Final = """
 CREATE TABLE agent_topics (agent, topic, tags, level, seq, control_offset, PRIMARY KEY (agent, topic)) WITHOUT ROWID;
 CREATE TABLE agent_levels (agent, domain, number, at_ms, control_offset, change, level, level_before, version,
     reason, job_id, request_id, person, PRIMARY KEY (agent, domain, number)) WITHOUT ROWID;
-CREATE TABLE agent_scores (agent, domain, successes, errors, labelled_correct, labelled_wrong, drift, level_asked_for,
+CREATE TABLE agent_scores (agent, domain, successes, errors, labelled_correct, level_errors, drift, level_asked_for,
     request_id, PRIMARY KEY (agent, domain)) WITHOUT ROWID;
 CREATE TABLE agent_slices (agent, domain, start_us, successes, errors,
     PRIMARY KEY (agent, domain, start_us)) WITHOUT ROWID;
@@ -42,7 +42,7 @@ def _store_score(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
     if (score := event.score) is None:
         return
     key = (event.agent_id, score.domain)
-    counts = (score.successes, score.errors, score.labelled_correct, score.labelled_wrong, score.drift)
+    counts = (score.successes, score.errors, score.labelled_correct, score.level_errors, score.drift)
     sign_off = (score.level_asked_for, score.request_id)
     db.execute("REPLACE INTO agent_scores VALUES (?,?,?,?,?,?,?,?,?)", (*key, *counts, *sign_off))
     for part in score.changed_slices:

@@ -27,7 +27,7 @@ _CHANGES: Final = {
     "promoted": (N_("Promoted from level {before} to {level}"), "good"),
     "demoted": (N_("Demoted from level {before} to {level}"), "bad"),
     "set": (N_("Moved from level {before} to {level}"), "accent"),
-    "anew": (N_("A new version starts at level {level}"), ""),
+    "version_reset": (N_("A new version starts at level {level}"), ""),
 }
 _INCIDENT_HEADINGS: Final = {"incident": N_("Incident"), "breach": N_("A job broke its limits")}
 

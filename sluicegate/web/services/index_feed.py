@@ -75,13 +75,13 @@ class IndexSink:
         self._index.apply([event for event, _ in events], offsets)
         self._index.mark_alive()
 
-    def maintain(self, now_ms: int, current_at_ms: int) -> None:
+    def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """As `Sink.maintain`."""
-        if current_at_ms != self._current_at_ms:
-            self._current_at_ms = current_at_ms
-            self._index.mark_alive(current_at_ms)
+        if caught_up_at_ms != self._current_at_ms:
+            self._current_at_ms = caught_up_at_ms
+            self._index.mark_alive(caught_up_at_ms)
         if self._index.damaged:
-            raise Unavailable(f"`{self._index.path}` is damaged; it is made again")
+            raise Unavailable(f"`{self._index.path}` is corrupt and will be rebuilt")
         if now_ms >= self._expire_at_ms and not delete_expired(self._index, now_ms - self._retention_ms):
             # While the index is rebuilt from an old log, new rows may already be expired.
             self._expire_at_ms = now_ms + (10_000 if self._index.progress.catching_up else EXPIRE_EVERY_MS)

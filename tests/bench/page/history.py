@@ -10,7 +10,7 @@ from itertools import count
 from typing import Any, Final
 
 from sluicegate.schemas import events as e
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
@@ -143,7 +143,7 @@ class History:
         self, job: dict[str, Any], at_ms: int, waited_ms: int, scenario: str, person: str
     ) -> Iterator[e.Event]:
         job = {**job, "queue": "ops-approvers", "tier": "high", "expires_at_ms": at_ms + DAY_MS // 6}
-        payload = seal(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
+        payload = wrap_unencrypted(json.dumps({"id": job["job_id"]}).encode(), b"s" * 16)
         sender = {"origin": "gate", "reply_key": job["agent_id"], "desk": "desk"}
         yield self._event(e.ApprovalRequest, at_ms, job, **sender, payload=payload, created_at_ms=at_ms)
         yield self._event(e.RequestOpened, at_ms, job)

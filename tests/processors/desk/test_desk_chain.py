@@ -17,7 +17,7 @@ from sluicegate.cli.approvals.request import print_request
 from sluicegate.cli.output import Output
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.events import ApprovalRequest, RequestOpened
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.records import RuleRef
 from sluicegate.schemas.sealing import NoKeyring
 
@@ -47,7 +47,11 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
 
 def asked(web_ui: WebUi, context: Any, **overrides: Any) -> Request:
     """A request with this context, as its reviewer gets it."""
-    values = {"agent_id": "workflow/refund", "context": seal(json.dumps(context).encode(), b"s" * 16), **overrides}
+    values = {
+        "agent_id": "workflow/refund",
+        "context": wrap_unencrypted(json.dumps(context).encode(), b"s" * 16),
+        **overrides,
+    }
     request = web_ui.desk.find(web_ui.desk.ask("r1", **values), lambda _: NoKeyring())
     assert request is not None
     return request

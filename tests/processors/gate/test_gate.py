@@ -22,7 +22,7 @@ from sluicegate.schemas.events import (
     Repeated,
     Result,
 )
-from sluicegate.schemas.payload import job_hash, seal
+from sluicegate.schemas.payload import job_hash, wrap_unencrypted
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.identity import Ed25519Signer, HmacKey
 
@@ -217,7 +217,7 @@ def test_a_payload_must_be_strict_json(world: World, payload: bytes) -> None:
 def test_a_hash_that_does_not_fit_is_refused(world: World) -> None:
     """The hash binds payload, topic, agent, tags and salt."""
     intent = world.intent("j1", "job.crm.read")
-    intent.payload = seal(b'{"n":2}', agent_key("deployer").salt("j1"))
+    intent.payload = wrap_unencrypted(b'{"n":2}', agent_key("deployer").salt("j1"))
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
     assert refusal(world).code == "hash_mismatch"

@@ -10,7 +10,7 @@ import yaml
 from world import World, policy_files
 
 from sluicegate.schemas.events import Closed, Decision, Granted, Refused, Resolution, VerdictAccepted
-from sluicegate.schemas.payload import job_hash, seal, unseal
+from sluicegate.schemas.payload import job_hash, unwrap_unencrypted, wrap_unencrypted
 
 RULES = {
     "rules": [
@@ -48,12 +48,12 @@ def world() -> World:
 
 
 def approve(world: World, values: dict[str, Any], **changes: Any) -> None:
-    sealed = seal(json.dumps(values).encode(), bytes(16))
+    sealed = wrap_unencrypted(json.dumps(values).encode(), bytes(16))
     world.decide("j1", "approve", **{"edits": sealed, "edited": sorted(values), **changes})
 
 
 def payload_of(world: World) -> Any:
-    return json.loads(unseal(world.grants("j1")[-1].payload)[0])
+    return json.loads(unwrap_unencrypted(world.grants("j1")[-1].payload)[0])
 
 
 def test_an_edited_payload_is_what_is_granted(world: World) -> None:
@@ -62,7 +62,7 @@ def test_an_edited_payload_is_what_is_granted(world: World) -> None:
     approve(world, {"amount": 40, "lines[0].note": "checked"})
     assert payload_of(world) == {**PAYLOAD, "amount": 40, "lines": [{"note": "checked"}]}
     grant, granted = world.grants("j1")[-1], world.last("job.decisions", Granted)
-    content, salt = unseal(grant.payload)
+    content, salt = unwrap_unencrypted(grant.payload)
     assert grant.job_hash == job_hash(content, grant.topic, grant.agent_id, grant.risk_tags, salt)
     submitted = world.events("job.decisions", Decision)[0].job_hash
     assert grant.submitted_hash == granted.submitted_hash == submitted != grant.job_hash

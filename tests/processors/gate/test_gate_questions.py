@@ -30,7 +30,7 @@ from sluicegate.schemas.events import (
     SecondReviewDrawn,
 )
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, seal
+from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, wrap_unencrypted
 
 
 @pytest.fixture
@@ -62,7 +62,7 @@ def answer(world: World, question: Question, signer: Any = None, **changes: Any)
         agent_id="deployer",
         request_id=question.request_id,
         question_id=question.question_id,
-        answer=seal(b'"it is a holiday"', bytes(SALT_BYTES)),
+        answer=wrap_unencrypted(b'"it is a holiday"', bytes(SALT_BYTES)),
     )
     answer = msgspec.structs.replace(answer, **changes)
     world.signed(signer or agent_key("deployer"), "job.intents", "deployer", answer)
@@ -103,7 +103,7 @@ def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> N
         ({"agent_id": "other"}, "agent_mismatch"),
         ({"signer": agent_key("other")}, "agent_mismatch"),
         ({"signer": PEOPLE["ken"]}, "agent_mismatch"),
-        ({"answer": seal(bytes(ANSWER_BYTES_MAX), bytes(SALT_BYTES))}, "answer_bytes_max"),
+        ({"answer": wrap_unencrypted(bytes(ANSWER_BYTES_MAX), bytes(SALT_BYTES))}, "answer_bytes_max"),
     ],
 )
 def test_an_answer_is_refused_by_its_code(world: World, changes: Any, code: str) -> None:

@@ -273,7 +273,7 @@ def test_a_new_version_of_an_agent_starts_anew(world: World) -> None:
     world.activate(files(**{"agents.yaml": yaml.safe_dump(agents)}))
     world.submit("j", "job.crm.read")
     assert decided(world) == ("REQUIRE_APPROVAL", 0)
-    assert changes(world)[-1] == ("anew", 1, 0)
+    assert changes(world)[-1] == ("version_reset", 1, 0)
     assert world.verify().clean
 
 

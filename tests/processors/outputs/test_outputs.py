@@ -18,7 +18,7 @@ from sluicegate.schemas.events import (
     Result,
     TimerRequest,
 )
-from sluicegate.schemas.payload import SALT_BYTES, seal
+from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.step_settings import StepSettings
 
 
@@ -172,7 +172,7 @@ def test_heartbeats_renew_the_lease(world: World) -> None:
         world.write_unsigned(
             "job.starts",
             grant.agent_id,
-            Progressed(**ids(grant), worker_id="w1", note=seal(b"half", bytes(SALT_BYTES))),
+            Progressed(**ids(grant), worker_id="w1", note=wrap_unencrypted(b"half", bytes(SALT_BYTES))),
         )
         world.run()
     assert world.events("job.results", AttemptEnded) == []

@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     ViewAccepted,
     Viewed,
 )
-from sluicegate.schemas.payload import unseal
+from sluicegate.schemas.payload import unwrap_unencrypted
 
 SSN = "536-90-4399"
 PAGED = {"customer": {"name": "Ann", "ssn": SSN}, "internal_notes": "called twice", "total": 12.5}
@@ -57,7 +57,7 @@ def result(world: World) -> Result:
 
 def opened(result: Result) -> Any:
     assert result.output is not None
-    return json.loads(unseal(result.output)[0])
+    return json.loads(unwrap_unencrypted(result.output)[0])
 
 
 def decide(world: World, choice: str | None, word: Any = "approve", **changes: Any) -> None:
@@ -119,7 +119,7 @@ def test_a_suspicious_output_is_held_and_people_are_asked(world: World) -> None:
         "outputs",
         ["release", "release_redacted", "destroy"],
     )
-    shown = unseal(request.payload)[0].decode()
+    shown = unwrap_unencrypted(request.payload)[0].decode()
     assert "ghp_" not in shown
     assert SSN not in shown
     assert {detail.action for detail in held.redaction_details} == {"held"}

@@ -11,7 +11,7 @@ from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import Grant, Quarantined, Refused, Result
 from sluicegate.schemas.key_ids import parse_key_id
-from sluicegate.schemas.payload import seal
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 
@@ -79,14 +79,14 @@ def test_what_is_not_sealed_is_refused_where_sealing_is_wanted(world: World) -> 
     """An agent cannot choose to leave its payload in the clear; nor can a worker its output."""
     grant = ran(world, {"ok": True})
     intent = world.intent("j2", "job.crm.list")
-    intent.payload = seal(b'{"n":1}', agent_key("deployer").salt("j2"))
+    intent.payload = wrap_unencrypted(b'{"n":1}', agent_key("deployer").salt("j2"))
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
     assert world.last("job.decisions", Refused).code == "unsealed"
     world.submit("j3", "job.crm.list")
     third = world.grants("j3")[-1]
     world.start(third)
-    world.finish(third, b"{}", output=seal(b"{}", bytes(16)))
+    world.finish(third, b"{}", output=wrap_unencrypted(b"{}", bytes(16)))
     assert world.last("job.results", Refused).code == "malformed"
     assert grant.payload.algorithm == AES_256_GCM
 
