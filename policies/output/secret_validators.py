@@ -33,6 +33,7 @@ _REFERENCE: Final = re.compile(
     rb"[a-z_-]+/[0-9]{8}/[\w-]+/[\w-]+/(?:aws|goog)4_request,?|"  # its scope, with words in place of a key
     rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?[0-9][0-9.x*]{0,12}(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"  # versions
     rb"workspace:[*^~]|"
+    rb"(?:required|nullable|sometimes|string|bail)(?:\|[a-z_]+(?::[^|]*)?)+|"  # rules of validation, as in Laravel
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
     rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
@@ -86,7 +87,7 @@ NON_SECRET_WORDS: Final = frozenset(
     b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
     b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
     b"rotated valid incorrect wrong forgotten protected encrypted sealed private public admin internal yes no and is "
-    b"was has will must for the with not are passed passwort kennwort senha wachtwoord".split()
+    b"was has will must for the with not are passed hashed text passwort kennwort senha wachtwoord".split()
 )
 
 

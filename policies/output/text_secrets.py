@@ -88,13 +88,18 @@ _COMMANDS: Final = tuple(
 )
 _ANY_COMMAND: Final = re2.compile(b"|".join(pattern.pattern for pattern in _COMMANDS))
 _KEY_NAME: Final = rb"(?:\w[\w.:-]{0,60})?(?:%b)[\w.-]{0,40}" % _HINT
+_CONVERSIONS: Final = rb"\[\]byte|bytes|String::from|new String|Buffer\.from|(?:pydantic\.)?Field"
+"""Calls whose first argument is the value itself. In other calls it is more often a label or a key to look up."""
 _KEYED_ASSIGNMENT: Final = re2.compile(
     # A name without quotes in brackets is a variable, but in a shell, which has no space before `=`.
     rb"(?i)(?:(?:\[ ?[\"':]|\{[\"']?)(%b)[\"']? ?[\]}]\]? *(?:(?:\|\||\?\?)?=|<-) *|\[(%b)\]=|"
     rb"\b(?:set|put)\w{0,24}\((?:[\w.]{1,40}, )?[\"':](%b)[\"']?,"
-    rb"(?:\r?\n(?:[\w./ :-]{0,200}[0-9](?:[\t:]|\x{2192})|\+)?)?[ \t]{0,40})[bur@]?[\"']" % ((_KEY_NAME,) * 3)
+    rb"(?:\r?\n(?:[\w./ :-]{0,200}[0-9](?:[\t:]|\x{2192})|\+)?)?[ \t]{0,40}|"
+    rb"\b(%b)(?:: ?[\w.\[\]| ]{1,40}?)? ?:?= ?(?:(?:%b)\(|[\w.]{1,40}\(default=)|"
+    rb"\([\"'](?:--)?(%b)[\"'],[^()\n\x00]{0,80}?default ?= ?)[bur@]?[\"']"
+    % (*[_KEY_NAME] * 4, _CONVERSIONS, _KEY_NAME)
 )
-"""A subscript or a setter up to the quote of its value: `environ["NAME"] = "`, `setenv("NAME", "`."""
+"""A subscript, setter, conversion or default, up to the quote of its value: `environ["NAME"] = "`, `name = bytes("`."""
 _MESSAGES: Final = re.compile(rb"(?i)(?:err|error|message|msg|label|hint|title|placeholder)s?\W{1,5}\Z")
 _SETTINGS: Final = re.compile(rb"(?i)env|conf|setting|propert")
 _TOKEN: Final = re.compile(rb"[\w+/.~-]+")
@@ -230,9 +235,9 @@ def _find_in_settings(data: bytes) -> Iterator[Span]:
 
 
 def _find_in_keyed_assignments(data: bytes) -> Iterator[Span]:
-    """Find a quoted secret that is stored under its name by a subscript or a setter."""
+    """Find a quoted secret that is stored under its name by a subscript, a setter, a conversion or a default."""
     for match in _KEYED_ASSIGNMENT.finditer(data):
-        name_start, name_end = max(match.span(group) for group in (1, 2, 3))
+        name_start, name_end = max(match.span(group) for group in range(1, _KEYED_ASSIGNMENT.groups + 1))
         name = data[name_start:name_end].decode("utf-8", "replace")
         validator = naming.choose_record_validator(name)
         first = max(0, match.start() - RECEIVER_BYTES)

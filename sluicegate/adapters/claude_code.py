@@ -97,6 +97,7 @@ def _install(args: argparse.Namespace) -> str:
         lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
     if os.environ.get("SLUICEGATE_CA_FILE"):
         lines.append("Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS")
+    lines.append("its notes about changed files pass no review; CLAUDE_CODE_DISABLE_ATTACHMENTS=1 turns them off")
     lines.append("check `claude --version`: before 2.1.295 it runs every call while the agent API is away")
     return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
 

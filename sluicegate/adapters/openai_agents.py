@@ -34,6 +34,8 @@ Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
 _ENCLOSING_CALL: Final[ContextVar[_GatedInvoker | None]] = make_inherited_variable("enclosing_call")
 _TEXT_KEY: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
+_HANDOFF_GATES: Final[dict[int, Sluicegate]] = {}
+"""The gate of each live agent, by its id, that a gated agent hands off to. A chat's next turn may start with it."""
 _Invoker = sdk._FailureHandlingFunctionToolInvoker
 
 
@@ -56,7 +58,8 @@ class Sluicegate(ToolGate[State, State]):
         """Return a gated copy of a tool, or of an agent with its tools and the agents that it hands off to or runs.
 
         Args:
-            what: The tool or the agent. It is not changed.
+            what: The tool or the agent. It is not changed. An agent that it hands off to is gated from now on, also if
+                a run starts with it.
 
         Returns:
             A gated copy.
@@ -126,21 +129,29 @@ class _Copier(NamedTuple):
     def _copy_agent(self, agent: Agent[Any]) -> Agent[Any]:
         if id(agent) not in self.copies:
             gated: Any = copy.copy(agent)
-            gated.tools, gated.handoffs = list(agent.tools), list(agent.handoffs)
+            gated.tools, gated.handoffs, gated._original = list(agent.tools), list(agent.handoffs), agent
             # Store the copier in a subclass, because `clone` keeps only the class and the fields.
             gated.__class__ = type(type(agent).__name__, (_GatedAgent, type(agent)), {"copier": self})
             self.copies[id(agent)] = agent, gated
             gated.gate_parts(self)
         return self.copies[id(agent)][1]
 
+    def copy_target(self, target: Any) -> Any:
+        """Copy what an agent hands off to, and note that the original needs this gate, too."""
+        if self.parks and isinstance(target, Agent) and not isinstance(target, _GatedAgent):
+            if id(target) not in _HANDOFF_GATES:
+                weakref.finalize(target, _HANDOFF_GATES.pop, id(target), None)
+            _HANDOFF_GATES[id(target)] = self.gate
+        return self.copy_part(target)
+
     def _copy_handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
         async def hand_off(context: Any, arguments: str) -> Any:
-            return self.fork().copy_part(await handoff.on_invoke_handoff(context, arguments))
+            return self.fork().copy_target(await handoff.on_invoke_handoff(context, arguments))
 
         gated = copy.copy(handoff)
         vars(gated).update(on_invoke_handoff=hand_off, _is_gated=True)
         if handoff._agent_ref and (target := handoff._agent_ref()):  # a saved run finds its agent by this
-            gated._agent_ref = weakref.ref(self.copy_part(target))
+            gated._agent_ref = weakref.ref(self.copy_target(target))
         return gated
 
     def _copy_tool(self, original: FunctionTool) -> FunctionTool:
@@ -158,11 +169,18 @@ class _GatedAgent(Agent[Any]):
 
     copier: ClassVar[_Copier]
 
+    def __eq__(self, other: object) -> bool:
+        """Compare as the original does, so that `result.last_agent == agent` holds. A clone has no original."""
+        mine, theirs = (getattr(agent, "_original", agent) for agent in (self, other))
+        return mine is theirs or (mine is not self and mine == theirs)
+
+    __hash__ = Agent.__hash__
+
     def gate_parts(self, copier: _Copier | None = None) -> None:
         copier = copier or self.copier.fork()
-        for name in ("tools", "handoffs"):
+        for name, copy_part in (("tools", copier.copy_part), ("handoffs", copier.copy_target)):
             parts = getattr(self, name)
-            gated = [copier.copy_part(part) for part in parts]
+            gated = list(map(copy_part, parts))
             if any(new is not old for new, old in zip(gated, parts, strict=True)):
                 setattr(self, name, gated)
 
@@ -179,7 +197,7 @@ class _GatedAgent(Agent[Any]):
 
 
 def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
-    """Return the agent with which a run starts: inside a gated tool, a gated copy."""
+    """Return the agent with which a run starts: a gated copy inside a gated tool, or for a handoff's target."""
     if isinstance(agent, _GatedAgent):
         agent.gate_parts()  # before the SDK notes its tools, which must not change under concurrent runs
     elif (invoker := _ENCLOSING_CALL.get()) is not None:
@@ -194,6 +212,10 @@ def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
         except BadInput as error:
             LOGGER.warning("`%s` cannot delegate: %s", invoker.name, error)  # the SDK hides the errors of tools
             raise
+    elif (gate := _HANDOFF_GATES.get(id(agent))) is not None:
+        if isinstance(run_input, RunState) and not isinstance(run_input._current_agent, _GatedAgent):
+            raise BadInput(f"a gated agent hands off to `{agent.name}`; load this state with `gate.gated(agent)`")
+        agent = gate.gated(agent)
     return agent
 
 

@@ -194,11 +194,12 @@ def run_in_thread(inner: Any) -> Any:
 @pytest.mark.parametrize("ungated", [[], ["list"]])
 @pytest.mark.parametrize("nest", [as_tool, run_in_tool, run_in_thread, hand_off])
 def test_the_tools_of_an_inner_agent_are_gated(api_tenant: ApiTenant, nest: Any, ungated: list[str]) -> None:
-    """Also if the tool or handoff that reaches it is in `ungated`. The inner agent itself is not modified."""
+    """Also if the tool or handoff that reaches it is in `ungated`. Only a handoff's target stays gated on its own."""
     gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", DENIED), ("read", "ran")):
         inner = make_agent(lambda: "ran", name)
-        assert (run(gate.gated(nest(inner))).final_output, run(inner).final_output) == (expected, "ran")
+        on_its_own = DENIED if nest is hand_off else "ran"
+    assert (run(gate.gated(nest(inner))).final_output, run(inner).final_output) == (expected, on_its_own)
 
 
 @pytest.mark.parametrize("nest", [as_tool, hand_off])
@@ -337,3 +338,15 @@ def test_a_tool_that_a_tool_invokes_or_runs_in_a_thread_is_gated(gate: Sluicegat
         return [await loop.run_in_executor(None, run, make_agent(tool)) for tool in tools][-1].final_output
 
     assert (run(gate.gated(make_agent(outer, "list"))).final_output, ran) == (DENIED, ["read", "read"])
+
+
+@pytest.mark.parametrize("to_handoff", [lambda agent: agent, handoff])
+def test_a_chat_stays_gated_after_a_handoff(api_tenant: ApiTenant, to_handoff: Any) -> None:
+    """An application finds its own agent by `last_agent`, and starts the next turn with that."""
+    ran: list[bool] = []
+    second = make_agent(lambda: ran.append(True), "delete")
+    second.name = "second"
+    first = Agent("first", model=Caller("transfer_to_second", "{}"), handoffs=[to_handoff(second)])
+    last_agent = run(Sluicegate("order", url=api_tenant.url, token=api_tenant.token).gated(first)).last_agent
+    assert (last_agent == second, second == last_agent, last_agent == first) == (True, True, False)
+    assert (run(second).final_output, ran) == (DENIED, [])
