@@ -198,8 +198,8 @@ def test_the_tools_of_an_inner_agent_are_gated(api_tenant: ApiTenant, nest: Any,
     gate = Sluicegate("plain", ungated=ungated, url=api_tenant.url, token=api_tenant.token)
     for name, expected in (("delete", DENIED), ("read", "ran")):
         inner = make_agent(lambda: "ran", name)
-        on_its_own = DENIED if nest is hand_off else "ran"
-    assert (run(gate.gated(nest(inner))).final_output, run(inner).final_output) == (expected, on_its_own)
+        on_its_own = expected if nest is hand_off else "ran"
+        assert (run(gate.gated(nest(inner))).final_output, run(inner).final_output) == (expected, on_its_own)
 
 
 @pytest.mark.parametrize("nest", [as_tool, hand_off])
