@@ -168,8 +168,8 @@ def test_only_a_new_agent_gets_a_token(workspace: PolicyWorkspace) -> None:
     """A draft into another new folder does not revoke the first token. All pages of tools are read."""
     assert run(["policy", "draft", "--json", "--", sys.executable, mcp_lenient_server.__file__, "got"]) == 0
     first = json.loads(workspace.capsys.readouterr().out)
-    assert {"job.careless.read", "job.careless.pay"} < first["added"].keys()
-    assert first["client"]["mcpServers"]["careless"]["env"]["SLUICEGATE_TOKEN"] == first["token"]
+    assert {"job.lenient.read", "job.lenient.pay"} < first["added"].keys()
+    assert first["client"]["mcpServers"]["lenient"]["env"]["SLUICEGATE_TOKEN"] == first["token"]
     assert parse_bundle(read_folder(Path("policies"))).warnings == ()
     file = workspace.write("tools.json", {"tools": [reader("read")]})
     assert "token" not in workspace.json("draft", "--tools", file, "--name", "x", "--policies", "q")[0]
