@@ -16,9 +16,9 @@ def test_typescript_makes_the_same_topics() -> None:
     """One policy serves both languages."""
     names = [*NOT_ASCII, "Get.File", "_a", "", "a\0é-ß b"]
     (function,) = re.findall(
-        r"^function topicWord.*?^}",
+        r"^function toTopicSegment.*?^}",
         (ROOT / "sluicegate/adapters/typescript/ai.js").read_text(),
         re.MULTILINE | re.DOTALL,
     )
-    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(topicWord)))"
+    script = f"{function}; console.log(JSON.stringify({json.dumps(names)}.map(toTopicSegment)))"
     assert json.loads(subprocess.check_output(["node", "-e", script])) == list(map(to_topic_segment, names))
