@@ -51,10 +51,7 @@ class DiffContext(msgspec.Struct, frozen=True):
 
 
 def build_widenings(**by_kind: Sequence[str]) -> Widenings:
-    """Build a table of `Widenings` from patterns of key paths, by kind. Earlier patterns win.
-
-    The kind says which change of the key makes a policy more permissive, such as a `lower` value or a `gained` entry.
-    """
+    """Build a table of `Widenings` from patterns of key paths, by kind. Earlier patterns win."""
     return [(Glob(path), kind) for kind, paths in by_kind.items() for path in paths]  # type: ignore[misc]
 
 

@@ -172,11 +172,14 @@ def _find_in_rows(names: list[str], rows: list[Any], path: Path, first: int) -> 
 
 def _find_in_text(text: str, depth: int) -> Iterator[Span]:
     """Yield the character spans of the secrets in a text that is JSON, or has lines that are."""
-    spans = list(_find_in_json(text, depth)) if _JSON_START.match(text) else []
-    yield from spans
-    for line in _JSON_LINE.finditer(text) if '{"' in text and not spans else ():
-        if line.span(1) != (0, len(text)):
-            yield from ((line.start(1) + start, line.start(1) + end) for start, end in _find_in_json(line[1], depth))
+    if _JSON_START.match(text) and (spans := list(_find_in_json(text, depth))):
+        yield from spans
+    elif '{"' in text:
+        whole_length = len(text.strip())
+        for line in _JSON_LINE.finditer(text):
+            if len(line[1]) < whole_length:  # else it was parsed above
+                offset = line.start(1)
+                yield from ((offset + start, offset + end) for start, end in _find_in_json(line[1], depth))
 
 
 def _find_in_json(text: str, depth: int) -> Iterator[Span]:

@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from sluicegate.policies.documents.definition import ExpressionError
@@ -247,7 +247,6 @@ def naive(tree: Any) -> Any:
     return OPERATORS[sign](left, right) if len(kinds) == 1 and kinds <= set(allowed) else UNDEFINED
 
 
-@settings(deadline=None)  # the first expression of a process waits for the grammar
 @given(TREES)
 def test_every_expression_agrees_with_a_naive_evaluator(tree: Any) -> None:
     """Both give the same value, or both give none."""
@@ -259,7 +258,6 @@ def test_every_expression_agrees_with_a_naive_evaluator(tree: Any) -> None:
     assert actual is wanted if wanted is UNDEFINED else actual == wanted
 
 
-@settings(deadline=None)
 @given(st.text(alphabet="resultand or[]().'\"<=>!+-*/0123#_\n", max_size=60))
 def test_any_text_is_an_expression_or_refused(text: str) -> None:
     """Parsing raises only `WhenError`, with a column within the text or just after it."""
@@ -306,7 +304,6 @@ LIMITS: Final = st.tuples(
 )
 
 
-@settings(deadline=None)
 @given(st.lists(st.lists(LIMITS, min_size=1, max_size=2), min_size=1, max_size=3))
 def test_no_gap_is_overlooked(branches: list[list[tuple[str, str, int]]]) -> None:
     """Trying every multiple of 0.5 finds the same gaps as `find_coverage_gaps`."""

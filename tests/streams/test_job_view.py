@@ -88,7 +88,7 @@ def check(world: World, rng: random.Random) -> None:
     assert getattr(first, "seq", 0) == job.submission_seq
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60)
 @given(
     st.sampled_from(["job.deploy.prod", "job.crm.read", "job.own.read"]),
     st.booleans(),

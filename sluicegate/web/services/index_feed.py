@@ -64,7 +64,7 @@ class IndexSink:
 
     def __init__(self, index: Index, retention_ms: int) -> None:
         self._index, self._retention_ms = index, retention_ms
-        self._current_at_ms = self._expire_at_ms = 0
+        self._caught_up_at_ms = self._expire_at_ms = 0
 
     def resume(self, source: Source) -> Offsets:
         """As `Sink.resume`."""
@@ -77,8 +77,8 @@ class IndexSink:
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """As `Sink.maintain`."""
-        if caught_up_at_ms != self._current_at_ms:
-            self._current_at_ms = caught_up_at_ms
+        if caught_up_at_ms != self._caught_up_at_ms:
+            self._caught_up_at_ms = caught_up_at_ms
             self._index.mark_alive(caught_up_at_ms)
         if self._index.damaged:
             raise Unavailable(f"`{self._index.path}` is corrupt and will be rebuilt")
