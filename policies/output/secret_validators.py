@@ -31,16 +31,17 @@ _REFERENCE: Final = re.compile(
     rb"\$[a-z_]+(?:/[\w.-]+)+\.[a-z]{2,4}#?|"  # a file below a variable, and the start of a comment
     rb"AWS4-HMAC-SHA256|"  # a scheme of authorization
     rb"[a-z_-]+/[0-9]{8}/[\w-]+/[\w-]+/(?:aws|goog)4_request,?|"  # its scope, with words in place of a key
-    rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?[0-9][0-9.x*]{0,12}(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"  # versions
+    rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?(?:[0-9]{1,3}|[0-9]{1,4}\.[0-9.x*]{1,12})"  # a range of versions
+    rb"(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"
     rb"workspace:[*^~]|"
     rb"(?:required|nullable|sometimes|string|bail)(?:\|[a-z_]+(?::[^|]*)?)+|"  # rules of validation, as in Laravel
     rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
-    rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|[~^][0-9.]+|sha[0-9]+[-:].*|"  # a version, a hash
+    rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
     rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
 )
 _REGULAR_EXPRESSION: Final = re.compile(
-    rb"\[[^\[\]]{0,40}(?:a-[fz]|A-[FZ]|0-9)[^\[\]]{0,40}\]|\A\^?\(\?[:=!i]|"
+    rb"\[[^\[\]]{0,40}(?:a-[fz]|A-[FZ]|0-9)[^\[\]]{0,40}\](?![A-Za-z0-9])|\A\^?\(\?[:=!i]|"
     rb"\A\^\\+[dws][+*{]|\\\(\w+\\+\||\\\.\w+\\+\."
 )
 """Parts of a regular expression that are too long to occur in a generated password by chance."""

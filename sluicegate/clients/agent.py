@@ -207,6 +207,8 @@ class Agent(SigningClient):
     def find(self, job_id: str) -> Pending:
         """Wait for the latest job with an id. Slower than `resume`: it searches the log backwards for the job.
 
+        It finds a job that had an event within the idempotency window, 30 days by default. A handle works for ever.
+
         Args:
             job_id: The id of a job of this agent.
 

@@ -214,6 +214,7 @@ def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
     job, agent = escape_line(handle.job_id), escape_line(handle.agent_id)
     out.say(f"no such job, or not judged yet: {job} of agent {agent}")
     out.suggest("check the job's id, the agent, and that `sluicegate up` is running")
+    out.suggest(f"for a job older than the idempotency window: sluicegate audit job {job}")
     raise typer.Exit(output.UNDECIDED)
 
 

@@ -15,6 +15,7 @@ from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, Closed, Event, Result, SubmissionEvent
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DECISIONS, RESULTS
@@ -177,6 +178,8 @@ class AgentEventReader:
 def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
     """Find where the latest job with an id begins in the log; at the end if there is none yet.
 
+    A job whose last event is older than the idempotency window is not found, so an old log costs no more time.
+
     Raises:
         SluicegateError: LoginRefused, NotPermitted or Unavailable.
     """
@@ -187,7 +190,8 @@ def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
             tail.fetch_offset_range(*topic_partition)[1] for topic_partition in (results, decisions)
         )
         first: Record | None = None
-        for record, event in _search_decisions(tail, codec, agent_id, job_id):
+        oldest_ms = wall_clock.now_ms() - settings.idempotency_window_sec * 1000 - CLOCK_SKEW_MS_MAX
+        for record, event in _search_decisions(tail, codec, agent_id, job_id, oldest_ms):
             first = record
             if isinstance(event, SubmissionEvent) and event.seq == event.submission_seq:
                 break
@@ -198,12 +202,17 @@ def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
     return Handle(agent_id=agent_id, job_id=job_id, decisions_from=decisions_from, results_from=results_from)
 
 
-def _search_decisions(tail: Tail, codec: Codec, agent_id: str, job_id: str) -> Iterator[tuple[Record, Event]]:
-    """Yield the gate's events about a job id, the newest first."""
+def _search_decisions(
+    tail: Tail, codec: Codec, agent_id: str, job_id: str, oldest_ms: int
+) -> Iterator[tuple[Record, Event]]:
+    """Yield the gate's events about a job id, the newest first; none if the newest is older than ``oldest_ms``."""
     key, encoded_id = agent_id.encode(), job_id.encode(errors="replace")
     (topic_partition,) = tail.list_partitions((DECISIONS,), key)
     for record in chain.from_iterable(tail.read_backwards(topic_partition)):
+        if record.timestamp_ms < oldest_ms:
+            return
         # Searching the raw bytes is much faster than decoding.
         event = codec.decode_or_none(record.value) if record.key == key and encoded_id in record.value else None
         if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):
+            oldest_ms = 0  # the job's first event may be older
             yield record, event
