@@ -184,9 +184,20 @@ containers:
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(PODMAN_PACKAGES) >/dev/null; } || \
 		{ echo 'the test of the image needs Docker, or root and: apt-get install $(PODMAN_PACKAGES)' >&2; exit 1; }
 
+# Each of these needs both cores: beside another test, three brokers fall behind their load.
+ALONE_TESTS := tests/infra/test_failures.py tests/web/browser
+
+.PHONY: campaign-parallel campaign-alone campaign-containers
 campaign: $(DEV_STAMP) containers faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
-	$(TESTS) tests --campaign --ignore=$(CONTAINER_TESTS) --ignore=tests/web/browser $(TEST_FLAGS)
-	$(BIN)/python -m pytest --campaign tests/web/browser
+	$(MAKE) --keep-going campaign-parallel campaign-alone campaign-containers
+
+campaign-parallel:
+	$(TESTS) tests --campaign $(addprefix --ignore=,$(CONTAINER_TESTS) $(ALONE_TESTS)) $(TEST_FLAGS)
+
+campaign-alone:
+	$(BIN)/python -m pytest --campaign $(ALONE_TESTS)
+
+campaign-containers:
 	$(WITH_CONTAINERS) $(BIN)/python -m pytest --campaign $(CONTAINER_TESTS)
 
 .PHONY: opentofu release released-schemas

@@ -93,6 +93,9 @@ class ApprovalRequest(Event, kw_only=True):
     on_behalf_of: Annotated[str | None, "the person for whom the agent acts; may not approve"] = None
     correlation_id: CorrelationId | None = None
     facts: Annotated[list[Fact], "the facts that the decision used"] = []
+    effects: Annotated[
+        Sealed | None, "JSON list of what the gate has read in the arguments, and of unknown targets; encrypted"
+    ] = None
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None

@@ -96,6 +96,9 @@ class Intent(Event, kw_only=True):
         int, "when the agent API started or last failed this agent, ms since the epoch; else 0"
     ] = 0
     tool_hash: Annotated[str | None, "SHA-256 in hex of the tool's definition as its server lists it now"] = None
+    session: Annotated[
+        Sealed | None, "JSON with the user's request, the workspace and the working folder, encrypted; a claim"
+    ] = None
 
 
 class Withdrawal(Event, kw_only=True):

@@ -25,6 +25,8 @@ ANSWER_BYTES_MAX: Final = 16_384
 """Maximum size of an agent's answer to a question, encrypted."""
 NONE: Final = "none"
 """The algorithm of envelopes whose content is not encrypted."""
+SUMMARY: Final = re.compile(r"\[([a-z]+/[\w.+-]+), \d+ bytes, sha256 [0-9a-f]{64}\]")
+"""How a string begins that the log has in place of a large or binary one."""
 
 
 _LENGTHS: Final = tuple(size.to_bytes(4, "big") for size in range(2_048))

@@ -194,9 +194,11 @@ class RuleRef(msgspec.Struct, kw_only=True):
 class Fact(msgspec.Struct, kw_only=True):
     """One fact that the decision used."""
 
-    name: Annotated[str, "name of the fact, with its unit last"]
+    name: Annotated[str, "name of the fact, with its unit last; or a condition on a text, which is left out if false"]
     value: Annotated[float | None, "its value; 1 and 0 for true and false; null if absent or unreadable"] = None
-    source: Annotated[str, "`claimed`, `payload` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`"]
+    source: Annotated[
+        str, "`claimed`, `payload`, `condition` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`"
+    ]
 
 
 class Share(msgspec.Struct, kw_only=True):

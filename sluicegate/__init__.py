@@ -1,6 +1,6 @@
 """Human oversight of AI agents: a gate outside the model, on Kafka.
 
-`gated` needs only the light install. The other names need the extra `kafka`.
+`gated` and `conversation` need only the light install. The other names need the extra `kafka`.
 
 Example:
     ```python
@@ -17,8 +17,20 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from sluicegate.adapters.conversations import conversation
     from sluicegate.adapters.function import gated
-    from sluicegate.clients import Agent, AsyncAgent, AsyncReviewer, Call, Monitor, Reviewer, Settings, Stopped, Worker
+    from sluicegate.clients import (
+        Agent,
+        AsyncAgent,
+        AsyncReviewer,
+        Call,
+        Monitor,
+        Reviewer,
+        Session,
+        Settings,
+        Stopped,
+        Worker,
+    )
 
 __all__ = [
     "Agent",
@@ -27,12 +39,14 @@ __all__ = [
     "Call",
     "Monitor",
     "Reviewer",
+    "Session",
     "Settings",
     "Stopped",
     "Worker",
+    "conversation",
     "gated",
 ]
-_LIGHT_NAMES: Final = ("gated",)
+_LIGHT_NAMES: Final = ("conversation", "gated")
 
 
 def __getattr__(name: str) -> Any:

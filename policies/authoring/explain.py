@@ -14,9 +14,12 @@ import msgspec
 import rfc8785
 
 from sluicegate.policies.authoring.request import RequestPreview, preview_request
+from sluicegate.policies.calls.effects import describe_effect, get_rank
+from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.documents.models import Rule
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, FactTest, compile_fact_tests
@@ -32,7 +35,7 @@ from sluicegate.schemas.records import DecisionKind, RuleError
 _APPROVE: Final = RANKS["REQUIRE_APPROVAL"]
 _CONSTRAIN: Final = RANKS["ALLOW_WITH_CONSTRAINTS"]
 
-FactSource = Literal["given", "claimed", "payload", "computed"]
+FactSource = Literal["given", "claimed", "payload", "computed", "condition"]
 
 
 class DecidingRule(msgspec.Struct, frozen=True):
@@ -102,6 +105,8 @@ class Explanation(JudgementView, frozen=True, kw_only=True):
     level: int
     agent_class: str
     risk_tags: tuple[str, ...]
+    effects: tuple[str, ...]
+    """What the gate has read in the arguments, in words, the most serious first."""
     facts: tuple[FactView, ...]
     observed: JudgementView | None
     request: RequestPreview | None
@@ -135,6 +140,7 @@ def explain(
         level=subject.level,
         agent_class=subject.agent_class,
         risk_tags=subject.risk_tags,
+        effects=tuple(dict.fromkeys(map(describe_effect, sorted(subject.effects, key=get_rank)))),
         facts=tuple(
             FactView(name, subject.facts[name], _get_fact_source(policy, name, overrides))
             for name in sorted(subject.facts)
@@ -163,6 +169,11 @@ def collect_notes(
         notes.append(f"the payload does not match the topic's schema, so the gate would refuse it: {fault}")
     if level is not None and bundle.autonomy is None:
         notes.append("the bundle has no autonomy document, so a level changes nothing")
+    action = policy.get_action(intent.topic)
+    if action.workspace == ADAPTER and action.effects and intent.session.workspace is None:
+        notes.append("the intent has no `session: { workspace: ... }`, so no path counts as inside the workspace")
+    if intent.session.request and not action.request_from:
+        notes.append("the action has no `request_from`, so the user's request makes no target known")
     used_facts = {*policy.used_facts, *(window.fact for window in policy.windows)}
     for name in sorted(set(overrides) - used_facts):
         similar = find_nearest(name, used_facts, cutoff=0.8)
@@ -200,6 +211,8 @@ def _get_fact_source(policy: CompiledPolicy, name: str, overrides: Mapping[str, 
         return "given"
     if name == CONFIDENCE:
         return "claimed"
+    if is_condition_name(name):
+        return "condition"
     return "computed" if name in {*COMPUTED_FACTS, *policy.between} or parse_window(name) is not None else "payload"
 
 
@@ -321,8 +334,12 @@ def _trace_fact_test(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal[
     """Evaluate one fact comparison and return its outcome with an explanation."""
     name = test.fact
     if name not in facts:
-        return "failed", f"the fact {name} is not declared for this topic"
+        return "failed", f"the fact {test.condition.fact if test.condition else name} is not declared for this topic"
     value: FactValue = facts[name]
+    if test.condition is not None and value is None:
+        return "unknown", f"`{name}` cannot be decided: the value is absent, unreadable, or fits only loosely"
+    if test.condition is not None:
+        return ("holds", f"`{name}` holds") if value else ("failed", f"`{name}` does not hold")
     if value is None:
         return "unknown", f"{name} is absent"
     if test.operator == "is":

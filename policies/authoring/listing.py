@@ -15,6 +15,7 @@ import msgspec
 from sluicegate.policies.documents.models import ActionEntry
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.rules.conditions import AGENT_FACTS
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, MATCH_FIELDS, FactTest, compile_fact_tests
 from sluicegate.policies.rules.shadow import find_shadowed_rules
@@ -99,7 +100,9 @@ def _get_topics(rule: ListedRule) -> list[str]:
 def _find_undeclared_fact(rule: ListedRule, bundle: Bundle) -> DeadRuleCause | None:
     for test in rule.tests:
         window = parse_window(test.fact)
-        fact = test.fact if window is None else window.fact
+        fact = test.condition.fact if test.condition else test.fact if window is None else window.fact
+        if test.condition is not None and fact in AGENT_FACTS:
+            continue
         if fact in _ALWAYS_DECLARED or fact in bundle.settings.between or test.fact in bundle.settings.between:
             continue
         declaring = (topic for entry in bundle.actions.actions if fact in entry.facts for topic in entry.topics)

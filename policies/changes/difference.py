@@ -15,9 +15,11 @@ from pydantic import BaseModel
 from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.policies.changes.formatting import canonicalize, clip, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, Widenings, build_widenings, diff_values
+from sluicegate.policies.changes.lists import diff_lists
 from sluicegate.policies.changes.rules import RuleDefaults, RuleList, can_list_widen, diff_rules
 from sluicegate.policies.changes.settings import diff_settings, make_mode_change
 from sluicegate.policies.documents import models as docs
+from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.people.terms import AUDITOR
@@ -58,6 +60,18 @@ _CONTRACT: Final = build_widenings(
     any=["routes", "routing*"],
 )
 _WORKFLOW: Final = build_widenings(none=["version", "steps.*.reason"])
+_PROGRAMS: Final = build_widenings(
+    none=["version", "programs.*.examples*"],
+    lost=[
+        "files.secret",
+        "files.gate_settings",
+        "files.protected",
+        "files.data",
+        "variables.secret",
+        "variables.reserved",
+    ],
+    gained=["files.*", "variables.*"],
+)
 _HARMLESS: Final = build_widenings(none=["*"])
 
 
@@ -119,7 +133,8 @@ def _make_document_key(kind: type[BaseModel] | None, file: str) -> tuple[str, st
         return "contract", ""
     if stem in docs.KINDS_BY_NAME:
         return stem, ""
-    return ("workflow" if kind is WorkflowDocument else "other"), file
+    names: dict[object, str] = {WorkflowDocument: "workflow", ListsDocument: "lists", ProgramsDocument: "programs"}
+    return names.get(kind, "other"), file
 
 
 _Side = tuple[Json, Bundle]
@@ -131,6 +146,13 @@ def _diff_document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Cha
     elif kind == "actions":
         yield from diff_actions(ACTIONS, old[0], new[0], _iter_all_rules(new[1]))
         yield from diff_values(DiffContext("actions", REST, _HARMLESS), *_omit_keys("actions", old[0], new[0]))
+    elif kind == "lists":
+        yield from diff_lists(ACTIONS, old[0].get("lists", {}), new[0].get("lists", {}), old[1], new[1])
+        yield from diff_values(DiffContext(quote_value(name), REST, _HARMLESS), *_omit_keys("lists", old[0], new[0]))
+    elif kind == "programs":
+        yield from diff_values(
+            DiffContext(quote_value(name), ACTIONS, _PROGRAMS), *map(_index_programs, (old[0], new[0]))
+        )
     elif kind == "agents":
         yield from _diff_entries(
             "agent", AGENTS, _AGENT, _index_by_id(old[0].get("agents")), _index_by_id(new[0].get("agents"))
@@ -154,6 +176,12 @@ def _diff_document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Cha
             f"workflow {quote_value(name)}" if kind == "workflow" else quote_value(name) if kind == "other" else kind
         )
         yield from diff_values(DiffContext(subject, section, table), old[0], new[0])
+
+
+def _index_programs(document: Json) -> Json:
+    """Return a table of programs with an id for each entry, so that entries are compared one by one."""
+    entries = [{**entry, "id": ", ".join(entry["commands"])} for entry in document.get("programs", ())]
+    return {**document, "programs": entries} if document else document
 
 
 def _diff_oidc(old: Json, new: Json) -> Iterator[Change]:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import rfc8785
 
+from sluicegate.policies.rules.conditions import parse_condition
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
 
 VALUE_CHARS_MAX: Final = 80
@@ -84,6 +85,8 @@ def describe_match(match: Mapping[str, Any]) -> str:
 
 
 def _describe_fact_test(key: str, value: Any) -> str:
+    if (condition := parse_condition(key, value)) is not None:
+        return f"`{_escape_unprintable(condition.name)}`"
     fact, operator = split_key(key)
     return (
         f"{quote_value(fact)} is {quote_value(value)}"

@@ -21,7 +21,7 @@ from sluicegate.policies.changes.formatting import (
     describe_value_change,
     quote_value,
 )
-from sluicegate.policies.changes.keys import ABSENT, Change, pair_entries
+from sluicegate.policies.changes.keys import ABSENT, Change, DiffContext, diff_values, pair_entries
 from sluicegate.policies.documents.models import REQUEST_KEYS
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.constraints import Constraints, ConstraintType, find_loosened_constraints
@@ -277,6 +277,10 @@ def _diff_match_key(name: str, before: _Side, after: _Side) -> Iterator[tuple[st
         description = f"no longer requires {quote_value(name)} {quote_value(old_value)}"
     elif name in MATCH_FIELDS:
         description = f"{quote_value(name)} {describe_list_change(old_value, new_value)}"
+    elif isinstance(old_value, Mapping) and isinstance(new_value, Mapping):
+        description = "; ".join(
+            change.text for change in diff_values(DiffContext(quote_value(name), 0), old_value, new_value)
+        )
     else:
         description = f"{quote_value(name)} {describe_value_change(old_value, new_value)}"
     effects = {

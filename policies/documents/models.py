@@ -12,6 +12,14 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import BaseModel, Field, model_validator
 
+from sluicegate.policies.documents.calls import (
+    ADAPTER,
+    EffectEntry,
+    ListsDocument,
+    ProgramsDocument,
+    TargetKind,
+    Workspace,
+)
 from sluicegate.policies.documents.criteria import PromotionCriteria, Trigger
 from sluicegate.policies.documents.desk import (
     APPROVALS_MAX,
@@ -44,6 +52,7 @@ from sluicegate.policies.parsing.fields import (
     Stakes,
     Tag,
     Text,
+    TextKind,
     TitleText,
     Version,
 )
@@ -228,12 +237,18 @@ class BundleDocument(StrictModel):
     break_glass: BreakGlass | None = None
     between: Annotated[dict[FactName, Hours], Field(max_length=HOURS_MAX)] = {}
     """Facts that are true during these hours."""
+    front_ends: dict[Name, PublicKey] = {}
+    """Programs that sign what a user has asked for, with their Ed25519 keys. An action names them in `request_from`."""
 
 
 class FactEntry(StrictModel):
     """The path of a fact in the payload, and its valid range. A plain string is shorthand for the path."""
 
     path: ManyPath
+    kind: TextKind | None = None
+    """What the value is, if it is no number and not true or false."""
+    optional: bool = False
+    """With a `kind`: whether a call may leave it out. It then has no entries; otherwise it is missing."""
     of_many: Literal["sum", "max", "min"] | None = None
     """How the values are aggregated if the path has `[*]`."""
     min: float | None = 0
@@ -249,9 +264,19 @@ class FactEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_aggregate(self) -> Self:
-        if (ALL_ENTRIES in compile_path(self.path)) != (self.of_many is not None):
+        numeric_keys = sorted(self.model_fields_set & {"of_many", "min", "max"})
+        if self.kind is not None and numeric_keys:
+            raise InvalidValue(f"`{numeric_keys[0]}` is for numbers, and this fact has a `kind`", "remove one of them")
+        if self.kind is None and self.optional:
+            raise InvalidValue("only a fact with a `kind` can be `optional`", "add `kind`, or remove `optional`")
+        if self.kind is None and (ALL_ENTRIES in compile_path(self.path)) != (self.of_many is not None):
             raise InvalidValue("a path with `[*]` and `of_many` belong together", "write both, or neither")
         return self
+
+    @property
+    def has_many(self) -> bool:
+        """Whether it is a list of texts. One text can hold several addresses."""
+        return self.kind == "email" or (self.kind is not None and ALL_ENTRIES in compile_path(self.path))
 
 
 class ActionEntry(StrictModel):
@@ -279,6 +304,23 @@ class ActionEntry(StrictModel):
     """The approved definition of the MCP tool, as a JSON string. A call with another definition needs approval."""
     retry_identity: Paths | None = None
     target: Path | None = None
+    effects: dict[ManyPath, EffectEntry] = {}
+    """Arguments that the gate reads, to add risk tags for what they would do."""
+    targets: dict[ManyPath, TargetKind] = {}
+    """Arguments that say whom or what the call reaches. One that is not known adds the tag `unknown_target`."""
+    known_targets: list[Name] = []
+    """The names of lists whose entries are known targets."""
+    request_from: list[Name] | None = None
+    """Whose word counts for what the user has asked: names of `front_ends`, or `adapter`. By default nobody's."""
+    workspace: Workspace | None = None
+    """The folder that counts as inside, or `adapter` for the one that the adapter was set up with."""
+
+    @model_validator(mode="after")
+    def _check_workspace(self) -> Self:
+        if self.workspace == ADAPTER and self.run_by != "agent":
+            message = "an agent could name any workspace for a job that a worker runs"
+            raise InvalidValue(message, "write the worker's folder, or add `run_by: agent` to this entry")
+        return self
 
     @model_validator(mode="after")
     def _check_runner(self) -> Self:
@@ -389,6 +431,8 @@ KINDS_BY_KEYS: Final[tuple[tuple[tuple[str, ...], type[BaseModel]], ...]] = (
     (("approval_queue_policy",), ContractDocument),
     (("trigger", "steps"), WorkflowDocument),
     (("output_safety_decision",), OutputResultDocument),
+    (("programs",), ProgramsDocument),
+    (("lists",), ListsDocument),
 )
 
 

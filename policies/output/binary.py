@@ -12,13 +12,13 @@ from typing import Final
 
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import CREDENTIAL, scan
+from sluicegate.schemas.payload import SUMMARY
 
 UNKNOWN_MEDIA_TYPE: Final = "application/octet-stream"
 UNKNOWN_BYTES_MIN: Final = 16_384
 """Shorter content of no known type may be a key. It stays in the document, where review looks at it."""
 UNKNOWN_DISTINCT_CHARS_MIN: Final = 48
 """With fewer distinct characters, a long text such as hex is base64 only by chance."""
-SUMMARY: Final = re.compile(r"\[([a-z]+/[\w.+-]+), \d+ bytes, sha256 [0-9a-f]{64}\]")
 _SIGNATURES: Final = {
     "image/png": rb"\x89PNG\r\n\x1a\n",
     "image/jpeg": rb"\xff\xd8\xff",

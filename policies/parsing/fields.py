@@ -83,6 +83,7 @@ Paths = Annotated[list[Path], Field(min_length=1)]
 TitleText = Annotated[str, AfterValidator(_check_title)]
 Stakes = Annotated[list[Path], Field(min_length=1, max_length=STAKES_MAX)]
 Tags = Annotated[list[Tag], Field(min_length=1)]
+TextKind = Literal["text", "path", "url", "email"]
 Mode = Literal["enforce", "observe"]
 Confidence = Annotated[float, Field(ge=0, le=1)]
 

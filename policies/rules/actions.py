@@ -10,10 +10,11 @@ from typing import Any, Final, TypeVar
 import msgspec
 import rfc8785
 
+from sluicegate.policies.documents.calls import ADAPTER, EffectEntry, TargetKind
 from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.parsing.titles import TitleTemplate
-from sluicegate.policies.rules.declared import DeclaredFact, compile_fact
+from sluicegate.policies.rules.declared import DeclaredFact, TextFact, compile_fact
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.schemas.ids import AGENT_POOL
@@ -44,6 +45,12 @@ class Action(msgspec.Struct, frozen=True):
     retry_safe: bool = False
     category: str | None = None
     facts: Mapping[str, DeclaredFact] = {}
+    text_facts: Mapping[str, TextFact] = {}
+    effects: tuple[tuple[PathSteps, EffectEntry], ...] = ()
+    targets: tuple[tuple[PathSteps, TargetKind], ...] = ()
+    known_targets: tuple[str, ...] = ()
+    request_from: tuple[str, ...] = ()
+    workspace: str | None = None
     window_groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
@@ -64,6 +71,11 @@ class Action(msgspec.Struct, frozen=True):
     """Whether a layer in observe mode lists the topic in `observed_topics`."""
     observed_fields: frozenset[str] = frozenset()
     """The `OBSERVABLE_FIELDS` that are only recorded. A field whose entry also covers unobserved topics is enforced."""
+
+    @property
+    def reads_arguments(self) -> bool:
+        """Whether the gate derives tags from its effects or targets."""
+        return bool(self.effects or self.targets)
 
     def find_schema_violation(self, payload: Any) -> str | None:
         """Return where the payload violates the topic's schema, or None."""
@@ -116,7 +128,7 @@ class Actions:
 
     def _build_action(self, topic: str) -> Action:
         matching = [entry for globs, entry in self._entries if any(glob.matches(topic) for glob in globs)]
-        facts: dict[str, DeclaredFact] = {}
+        facts: dict[str, DeclaredFact | TextFact] = {}
         groups: dict[str, str] = {}
         for entry in reversed(matching):
             if entry.is_only_title:  # a title-only entry must not remove its topics from a shared count
@@ -125,7 +137,7 @@ class Actions:
             facts.update({name: compile_fact(fact) for name, fact in entry.facts.items()})
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
         schema = _get_first_value(matching, "payload_schema")
-        target = _get_first_value(matching, "target")
+        target, workspace = _get_first_value(matching, "target"), _get_first_value(matching, "workspace")
         pool = _get_first_value(matching, "effective_pool") or DEFAULT_POOL
         tags = {tag for entry in matching for tag in entry.risk_tags}
         failures_count, is_observed = _get_first_value(matching, "failures_count"), self._are_observed(topic)
@@ -140,7 +152,13 @@ class Actions:
             pool=pool,
             retry_safe=_get_first_value(matching, "retry") == "safe",
             category=_get_first_value(matching, "category"),
-            facts=facts,
+            facts={name: fact for name, fact in facts.items() if isinstance(fact, DeclaredFact)},
+            text_facts={name: fact for name, fact in facts.items() if isinstance(fact, TextFact)},
+            effects=_collect_by_path([entry.effects for entry in matching]),
+            targets=_collect_by_path([entry.targets for entry in matching]),
+            known_targets=tuple(sorted({name for entry in matching for name in entry.known_targets})),
+            request_from=tuple(_get_first_value(matching, "request_from") or ()),
+            workspace=None if workspace == ADAPTER and pool != AGENT_POOL else workspace,
             window_groups=groups,
             reversible=_get_first_value(matching, "reversible"),
             audience=_get_first_value(matching, "audience") or ("agent" if pool == AGENT_POOL else None),
@@ -156,6 +174,12 @@ class Actions:
 def hash_topic_group(topics: Sequence[str]) -> str:
     """Return the id of the group whose topics share time windows: 12 hex digits of the topics' SHA-256."""
     return hashlib.sha256(rfc8785.dumps(sorted(topics))).hexdigest()[:12]
+
+
+def _collect_by_path(mappings: Sequence[Mapping[str, T]]) -> tuple[tuple[PathSteps, T], ...]:
+    """Merge mappings by payload path; the first that has a path wins. The order of keys in a file must not matter."""
+    merged = {path: value for mapping in reversed(mappings) for path, value in mapping.items()}
+    return tuple((compile_path(path), merged[path]) for path in sorted(merged))
 
 
 def _get_first_value(entries: Sequence[ActionEntry], field: str) -> Any:

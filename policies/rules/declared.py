@@ -7,23 +7,29 @@ otherwise a refund of minus 5 million would pass as a small one.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from sluicegate.policies.rules.conditions import TextValue, normalize_entries
 from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.rules.windows import SUM_MAX
-from sluicegate.schemas.paths import compile_path, read_all, read_path
+from sluicegate.schemas.paths import ALL_ENTRIES, compile_path, read_all, read_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from sluicegate.policies.documents.models import FactEntry
+    from sluicegate.policies.parsing.fields import TextKind
 
 PathSteps = tuple[str | int, ...]
 _AGGREGATES: Final[Mapping[str, Callable[[list[Any]], Any]]] = {"sum": sum, "max": max, "min": min}
 _VALUE_MAX: Final = float(SUM_MAX)
+UNREADABLE: Final = object()
+"""Stands for a part of a payload that has another shape than its path expects."""
+ENTRIES_MAX: Final = 1_000
+"""How many entries a text fact may have. With more it is unreadable."""
 
 
 class DeclaredFact(msgspec.Struct, frozen=True):
@@ -40,10 +46,8 @@ class DeclaredFact(msgspec.Struct, frozen=True):
 
         One invalid value makes the whole aggregate invalid, so a negative amount cannot offset a large one.
         """
-        for steps, expected in self.only_if:
-            actual = read_path(payload, steps)
-            if actual.__class__ is not expected.__class__ or actual != expected:
-                return None
+        if not _has_values(payload, self.only_if):
+            return None
         if self.of_many is None:
             return self._validate(read_path(payload, self.steps))
         actual = [self._validate(value) for value in read_all(payload, self.steps)]
@@ -64,7 +68,52 @@ class DeclaredFact(msgspec.Struct, frozen=True):
         return max(-_VALUE_MAX, min(value, _VALUE_MAX))
 
 
-def compile_fact(entry: FactEntry) -> DeclaredFact:
+class TextFact(msgspec.Struct, frozen=True):
+    """A compiled fact of kind `text`, `path`, `url` or `email`."""
+
+    steps: PathSteps
+    kind: TextKind
+    is_optional: bool = False
+    only_if: tuple[tuple[PathSteps, Any], ...] = ()
+
+    def extract(self, payload: Any, cwd: str | None, home: str) -> TextValue:
+        """Return the fact's entries in normal form. Relative paths are resolved against ``cwd``."""
+        values = [value for _, value in iter_values(payload, self.steps)]
+        if len(values) > ENTRIES_MAX or not _has_values(payload, self.only_if):
+            values = [UNREADABLE]
+        entries = [entry for value in values for entry in normalize_entries(self.kind, value, cwd, home)]
+        return TextValue(self.kind, tuple(entries) if len(entries) <= ENTRIES_MAX else (None,), self.is_optional, home)
+
+
+def _has_values(payload: Any, required: tuple[tuple[PathSteps, Any], ...]) -> bool:
+    actual = [(read_path(payload, steps), expected) for steps, expected in required]
+    return all(value.__class__ is expected.__class__ and value == expected for value, expected in actual)
+
+
+def iter_values(value: Any, steps: PathSteps, path: PathSteps = ()) -> Iterator[tuple[PathSteps, Any]]:
+    """Yield the values at a path, each with its own path. A list at the end is entered.
+
+    An absent key and null yield nothing. A wrong shape on the way yields `UNREADABLE`.
+    """
+    if value is None:
+        return
+    step = steps[0] if steps else ALL_ENTRIES
+    if step == ALL_ENTRIES and isinstance(value, list):
+        for index, entry in enumerate(value):
+            yield from iter_values(entry, steps[1:], (*path, index)) if steps[1:] else [((*path, index), entry)]
+    elif step == ALL_ENTRIES and len(steps) <= 1:
+        yield path, value
+    elif isinstance(step, int) and isinstance(value, list):
+        yield from iter_values(value[step] if step < len(value) else None, steps[1:], (*path, step))
+    elif isinstance(value, dict) and step != ALL_ENTRIES and not isinstance(step, int):
+        yield from iter_values(value.get(step), steps[1:], (*path, step))
+    else:
+        yield path, UNREADABLE
+
+
+def compile_fact(entry: FactEntry) -> DeclaredFact | TextFact:
     """Compile an entry of `facts` in `actions.yaml`."""
     conditions = tuple((compile_path(path), expected) for path, expected in sorted(entry.only_if.items()))
+    if entry.kind is not None:
+        return TextFact(compile_path(entry.path), entry.kind, entry.optional, conditions)
     return DeclaredFact(compile_path(entry.path), entry.of_many, entry.min, entry.max, conditions)

@@ -24,6 +24,7 @@ import msgspec
 
 from sluicegate.policies.rules.constraints import Constraints, ConstraintType, merge_all
 from sluicegate.policies.rules.facts import FactTest
+from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
 
 FactValue = float | bool | None
@@ -48,7 +49,7 @@ class Subject(msgspec.Struct, frozen=True):
 
     ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied, and so is one
     with a redaction mark (``has_redaction_mark``). ``changed_tool`` is the hash of the tool's definition if that is
-    not the recorded one.
+    not the recorded one. ``effects`` explain the tags that the gate has derived from the arguments.
     """
 
     topic: str
@@ -60,6 +61,7 @@ class Subject(msgspec.Struct, frozen=True):
     fault: str | None = None
     has_redaction_mark: bool = False
     changed_tool: str | None = None
+    effects: tuple[Effect, ...] = ()
 
 
 class Judgement(msgspec.Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""Facts in rules: `<fact>_above` and `<fact>_below` with a number, or `<fact>` with true or false."""
+"""Facts in rules: `<fact>_above` and `<fact>_below` with a number, or `<fact>` with a boolean or a condition."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from sluicegate.policies.rules.conditions import Condition, parse_condition
 from sluicegate.policies.rules.windows import COUNT, parse_window, suggest_window_fix
 from sluicegate.schemas.files.faults import find_nearest, suggest
 
@@ -47,6 +48,8 @@ class FactTest(msgspec.Struct, frozen=True):
     fact: str
     operator: Operator
     threshold: float
+    condition: Condition | None = None
+    """For a condition on a text. ``fact`` is then the condition's name, and must be true."""
 
 
 def split_key(key: str) -> tuple[str, Operator]:
@@ -60,7 +63,12 @@ def split_key(key: str) -> tuple[str, Operator]:
 
 def compile_fact_tests(fact_tests: Mapping[str, Any]) -> tuple[FactTest, ...]:
     """Return the comparisons of a valid match, sorted by key."""
-    return tuple(FactTest(*split_key(key), value) for key, value in sorted(fact_tests.items()))
+    return tuple(
+        FactTest(*split_key(key), value)
+        if (condition := parse_condition(key, value)) is None
+        else FactTest(condition.name, "is", True, condition)
+        for key, value in sorted(fact_tests.items())
+    )
 
 
 def is_known_fact(fact: str, declared: Iterable[str]) -> bool:

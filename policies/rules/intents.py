@@ -50,6 +50,14 @@ TopicName = Annotated[str, AfterValidator(lambda text: _check_spelling(_check_na
 IntentTags = Annotated[list[str], AfterValidator(_check_tags)]
 
 
+class SessionDocument(StrictModel):
+    """What an adapter would report. The request counts as if it came from whom the action believes."""
+
+    request: str = ""
+    workspace: str | None = None
+    cwd: str | None = None
+
+
 class IntentDocument(StrictModel):
     """An intent before it is submitted. ``payload`` is the job's JSON; ``confidence`` is 0 to 1."""
 
@@ -59,6 +67,7 @@ class IntentDocument(StrictModel):
     risk_tags: IntentTags = Field(default=[])
     payload: dict[str, Any] = Field(default={})
     confidence: Confidence | None = None
+    session: SessionDocument = SessionDocument()
 
 
 def read_intent(file: str, text: str) -> IntentDocument:

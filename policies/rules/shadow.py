@@ -23,6 +23,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.rules.conditions import Condition, parse_condition
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
 from sluicegate.schemas.files.source import Source
 
@@ -36,7 +37,7 @@ _Interval = tuple[float, float]
 
 
 class _MatchSpace(msgspec.Struct, frozen=True):
-    """What a rule can match: topic patterns, conditions on tags, and intervals and flags of facts."""
+    """What a rule can match: topic patterns, conditions on tags, and intervals, flags and conditions of facts."""
 
     patterns: frozenset[str]
     any_tags: frozenset[str]
@@ -44,10 +45,11 @@ class _MatchSpace(msgspec.Struct, frozen=True):
     only_tags: frozenset[str] | None
     intervals: Mapping[str, _Interval]
     flags: Mapping[str, bool]
+    conditions: Mapping[str, Condition]
 
     def list_facts(self) -> tuple[str, ...]:
         """Return the facts that it compares."""
-        return tuple(sorted({*self.intervals, *self.flags}))
+        return tuple(sorted({*self.intervals, *self.flags, *self.conditions}))
 
     def iter_minimal_tag_sets(self) -> Iterator[frozenset[str]]:
         """Yield the smallest sets of tags that it matches."""
@@ -145,7 +147,11 @@ def _parse_match(match: Any) -> _MatchSpace | None:
         return None
     bands, flags = _parse_fact_tests(match)
     test_count = sum(1 for key in match if key not in MATCH_FIELDS)
-    parsed_count = len(flags) + sum(math.isfinite(low) + math.isfinite(high) for low, high in bands.values())
+    parsed = {key: parse_condition(key, value) for key, value in match.items() if key not in MATCH_FIELDS}
+    conditions = {key: condition for key, condition in parsed.items() if condition is not None}
+    parsed_count = (
+        len(conditions) + len(flags) + sum(math.isfinite(low) + math.isfinite(high) for low, high in bands.values())
+    )
     if test_count != parsed_count or any(high <= low for low, high in bands.values()):
         return None
     return _MatchSpace(
@@ -155,6 +161,7 @@ def _parse_match(match: Any) -> _MatchSpace | None:
         only_tags=sets.get("risk_tags_only"),
         intervals=bands,
         flags=flags,
+        conditions=conditions,
     )
 
 
@@ -172,7 +179,9 @@ class _RuleGroup:
         self._space = space
         self._literals = frozenset(pattern for pattern in space.patterns if "*" not in pattern)
         self._globs = [Glob(pattern) for pattern in sorted(space.patterns - self._literals)]
-        self._interval_fact = next(iter(space.intervals)) if len(space.intervals) == 1 and not space.flags else None
+        self._interval_fact = (
+            next(iter(space.intervals)) if len(space.intervals) == 1 and not (space.flags or space.conditions) else None
+        )
         self._members: list[tuple[int, _MatchSpace]] = []
         # For each fact, the ranges not contained in another, sorted by lower bound and so also by upper bound.
         self._lows: list[float] = []
@@ -225,6 +234,9 @@ def _is_implied_by(wide: _MatchSpace, narrow: _MatchSpace) -> bool:
         band = narrow.intervals.get(fact)
         if band is None or low > band[0] or high < band[1]:
             return False
+    for fact, condition in wide.conditions.items():
+        if fact not in narrow.conditions or not narrow.conditions[fact].implies(condition):
+            return False
     return all(narrow.flags.get(fact) is expected for fact, expected in wide.flags.items())
 
 
@@ -250,7 +262,15 @@ class _EarlierRules:
     def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no earlier rule covers."""
         facts = space.list_facts()
-        static = (space.patterns, space.any_tags, space.all_tags, space.only_tags, facts, frozenset(space.flags))
+        static = (
+            space.patterns,
+            space.any_tags,
+            space.all_tags,
+            space.only_tags,
+            facts,
+            frozenset(space.flags),
+            frozenset(space.conditions),
+        )
         group = self._groups.get(static)
         if group is None:
             group = self._groups[static] = _RuleGroup(space)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, cached_property, lru_cache
@@ -10,6 +11,8 @@ from typing import Any, Final
 import msgspec
 import rfc8785
 
+from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.targets import TargetList
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import WebHostEntry
@@ -21,6 +24,7 @@ from sluicegate.policies.people.requests import RequestPolicy
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.actions import DEFAULT_POOL, Action, Actions, put_in_cache
 from sluicegate.policies.rules.anomaly import Sketch, read_baseline
+from sluicegate.policies.rules.conditions import AGENT_FACTS, CompiledCondition
 from sluicegate.policies.rules.constraints import (
     Constraints,
     ConstraintType,
@@ -144,6 +148,13 @@ class CompiledPolicy:
         self._baseline: Mapping[str, Sketch] = (
             {} if bundle.baseline is None else read_baseline(bundle.baseline.model_dump(exclude={"version"}))
         )
+        self.knowledge = Knowledge(bundle.programs)
+        """What is known about programs and files."""
+        self.front_end_keys = {name: base64.b64decode(key) for name, key in settings.front_ends.items()}
+        self._lists = bundle.lists
+        self._conditions = _compile_conditions(bundle)
+        self._conditions_cache: dict[str, list[CompiledCondition]] = {}
+        self._target_lists: dict[tuple[str, ...], TargetList] = {}
         self._output_document = bundle.output_policy
         self._judgement_cache: dict[_CacheKey, Judgement] = {}
         self._residue_cache: dict[_CacheKey, _Residues] = {}
@@ -182,6 +193,26 @@ class CompiledPolicy:
     def get_action(self, topic: str) -> Action:
         """Return the action of a topic, or the defaults when `actions.yaml` has none."""
         return self._actions.for_topic(topic)
+
+    def get_conditions(self, topic: str) -> list[CompiledCondition]:
+        """Return the conditions on text that a match may need on a topic, and whose facts the topic has."""
+        if (cached := self._conditions_cache.get(topic)) is not None or not self._conditions:
+            return cached or []
+        facts = {*AGENT_FACTS, *self.get_action(topic).text_facts}
+        needed = [
+            compiled
+            for compiled, matches in self._conditions
+            if compiled.condition.fact in facts and any(match.matches_topic(topic) for match in matches)
+        ]
+        return put_in_cache(self._conditions_cache, topic, needed, RULE_CACHE_SIZE)
+
+    def get_target_list(self, action: Action) -> TargetList:
+        """Return the targets that an action's lists make known."""
+        names = action.known_targets
+        if (cached := self._target_lists.get(names)) is not None:
+            return cached
+        listed = TargetList(entry for name in names for entry in self._lists[name])
+        return put_in_cache(self._target_lists, names, listed, RULE_CACHE_SIZE)
 
     def review_output(self, content: bytes, topic: str, tenant: str) -> Review:
         """Review the JSON output of a job as if review were enforced. Raises nothing."""
@@ -400,6 +431,17 @@ class CompiledPolicy:
         ref = _make_built_in_rule(DEFAULT_LAYER, DEFAULT_LAYER, decision, "no rule matches")
         constraints = self._default_constraints if decision == "ALLOW_WITH_CONSTRAINTS" else {}
         return ResidualRule(ref, RANKS[decision], (), constraints)
+
+
+def _compile_conditions(bundle: Bundle) -> list[tuple[CompiledCondition, list[StaticMatch]]]:
+    """Compile each different condition once, with the matches that have it. They are sorted by name."""
+    by_name: dict[str, tuple[CompiledCondition, list[StaticMatch]]] = {}
+    for match, _ in bundle.iter_matches():
+        for test in compile_fact_tests(match.get_fact_tests()):
+            if test.condition is not None:
+                entry = by_name.setdefault(test.fact, (CompiledCondition(test.condition, bundle.lists), []))
+                entry[1].append(StaticMatch.from_document(match))
+    return [by_name[name] for name in sorted(by_name)]
 
 
 def _is_cross_agent_fact(fact: str) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import copy
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from importlib import resources
@@ -18,12 +18,15 @@ from typing import Any, Final, Generic, TypeVar
 import rfc8785
 from pydantic import BaseModel
 
+from sluicegate.policies.calls.checks import check_calls
 from sluicegate.policies.documents import models as docs
+from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.models import detect_source_kind, parse_model
 from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
+from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.snapshot.references import check_references
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
@@ -72,7 +75,17 @@ class Bundle:
     baseline: docs.BaselineDocument | None
     output_policy: OutputPolicyDocument | None
     workflows: Mapping[str, WorkflowDocument]
+    lists: Mapping[str, Sequence[str]]
+    programs: Sequence[ProgramsDocument]
     warnings: tuple[Fault, ...]
+
+    def iter_matches(self) -> Iterator[tuple[Match, str | None]]:
+        """Yield the match of every rule with its decision, and those of audits and routes with None."""
+        levels = () if self.autonomy is None else self.autonomy.document.autonomy_levels.values()
+        for rules in (*(layer.document.rules for layer in self.layers.values()), *(level.rules for level in levels)):
+            yield from ((rule.match, rule.decision) for rule in rules)
+        yield from ((entry.match, None) for entry in (self.audit.document.audit.mandatory if self.audit else ()))
+        yield from ((route.match, None) for route in (self.contract.routes if self.contract else ()))
 
 
 def read_folder(path: str | Path) -> dict[str, str]:
@@ -141,10 +154,26 @@ def _build_bundle(sources: list[Source]) -> Bundle:
     # If the file that declares names is broken, the names in other files cannot be checked.
     broken = {docs.get_file_stem(file) for file, model in models.items() if model is None}
     known_facts = None if broken & {"actions", "bundle"} else facts
-    vocabulary = Vocabulary(None if "bundle" in broken else types, known_facts, frozenset(settings.between))
+    lists = {
+        name: entries
+        for named in _find_documents(models, ListsDocument)
+        for name, entries in named.document.lists.items()
+    }
+    has_broken_lists = any(
+        models[source.file] is None and detect_source_kind(source) in (ListsDocument, None) for source in sources
+    )
+    vocabulary = Vocabulary(
+        None if "bundle" in broken else types,
+        known_facts,
+        frozenset(settings.between),
+        [(name, fact) for entry in actions.actions for name, fact in entry.facts.items()],
+        None if has_broken_lists else lists,
+        set(),
+    )
     for source in sources:
         check_semantics(source, detect_source_kind(source), vocabulary)
     check_references(sources, models)
+    check_calls(sources, models)
     check_unknown_names(sources, models)
     faults += [fault for source in sources for fault in source.faults]
     if any(fault.severity == "error" for fault in faults):
@@ -169,6 +198,8 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         baseline=_find_document(models, docs.BaselineDocument),
         output_policy=_find_document(models, OutputPolicyDocument),
         workflows={named.document.name: named.document for named in _find_documents(models, WorkflowDocument)},
+        lists=lists,
+        programs=[named.document for named in _find_documents(models, ProgramsDocument)],
         warnings=tuple(sorted(faults)),
     )
 

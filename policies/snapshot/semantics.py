@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel
@@ -19,6 +19,7 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.output.faults import check_output_policy
 from sluicegate.policies.people.terms import EVIDENCE_NAMES
 from sluicegate.policies.rules.anomaly import FORMAT_VERSION, read_baseline
+from sluicegate.policies.rules.conditions import AGENT_FACTS, CONDITIONS_MAX, Lists, find_condition_problems
 from sluicegate.policies.rules.constraints import (
     BUILT_IN_CONSTRAINTS,
     MERGES_BY_KIND,
@@ -26,6 +27,7 @@ from sluicegate.policies.rules.constraints import (
     find_constraint_problem,
 )
 from sluicegate.policies.rules.facts import (
+    BUILT_IN_FACTS,
     MATCH_FIELDS,
     find_empty_range,
     find_fact_name_problem,
@@ -35,6 +37,7 @@ from sluicegate.policies.rules.facts import (
 )
 from sluicegate.policies.rules.schema_keywords import find_schema_problems
 from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules, report_covered, report_empty
+from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.workflows.checks import check_workflow
 from sluicegate.schemas.files.faults import find_nearest, suggest
 from sluicegate.schemas.files.names import LEVEL
@@ -52,8 +55,13 @@ class Vocabulary(NamedTuple):
 
     types: Mapping[str, ConstraintType] | None
     facts: frozenset[str] | None
-    hours: frozenset[str] = frozenset()
+    hours: frozenset[str]
     """The facts that are true between some hours."""
+    declarations: Sequence[tuple[str, docs.FactEntry]]
+    """Each fact of each action."""
+    lists: Lists | None
+    conditions: set[str]
+    """The conditions on text that were met so far, to count them."""
 
 
 def check_semantics(source: Source, kind: type[BaseModel] | None, vocabulary: Vocabulary) -> None:
@@ -205,12 +213,15 @@ def _check_actions(source: Source, actions: Any) -> None:
         entry_path: Path = ("actions", index)
         for name, fact in as_mapping(entry.get("facts")).items():
             problem = find_fact_name_problem(name)
+            if as_mapping(fact).get("kind") is not None and name in (*AGENT_FACTS, *BUILT_IN_FACTS):
+                problem = f"`{name}` is built in, so it cannot be a text from the payload"
             if problem is not None:
                 source.add_fault((*entry_path, "facts", name), problem, "choose another name", at_key=True)
             path = fact if isinstance(fact, str) else as_mapping(fact).get("path")
             if isinstance(path, str) and _LIST_INDEX.search(path):
                 message = f"`{path}` reads one entry of a list, so no rule sees what an agent puts into the others"
                 fix = f'write `{{ path: "{_LIST_INDEX.sub(ALL_ENTRIES, path)}", of_many: sum }}`, or `max`'
+                fix = f"write `{_LIST_INDEX.sub(ALL_ENTRIES, path)}`" if "kind" in as_mapping(fact) else fix
                 source.add_fault((*entry_path, "facts", name), message, fix, severity="warning")
         schema = entry.get("payload_schema")
         for schema_path, message, fix in find_schema_problems(schema) if isinstance(schema, dict) else ():
@@ -227,16 +238,41 @@ def _check_match(source: Source, path: Path, match: Any, vocabulary: Vocabulary)
     tests = {key: value for key, value in match.items() if key not in MATCH_FIELDS}
     if vocabulary.facts is not None:
         for key, value in tests.items():
-            _check_fact(source, (*path, key), key, value, vocabulary)
+            check = _check_condition if isinstance(value, dict) else _check_fact
+            check(source, (*path, key), key, value, vocabulary)
     empty = find_empty_range(tests)
     if empty is not None:
         message = f"no value of `{empty}` is above `{tests[empty + '_above']}` and below `{tests[empty + '_below']}`"
         source.add_fault((*path, f"{empty}_above"), message, "change the thresholds")
 
 
+def _check_condition(source: Source, path: Path, key: str, value: Any, vocabulary: Vocabulary) -> None:
+    entries = [entry for name, entry in vocabulary.declarations if name == key and entry.kind is not None]
+    kinds = sorted({entry.kind for entry in entries if entry.kind is not None})
+    if not entries and key not in AGENT_FACTS:
+        texts = {*AGENT_FACTS, *(name for name, entry in vocabulary.declarations if entry.kind is not None)}
+        similar = find_nearest(key, texts)
+        fix = f"declare it in actions.yaml, like `{key}: {{ path: {key}, kind: text }}`"
+        source.add_fault(
+            path, f"`{key}` is not a text fact", fix if similar is None else f"did you mean `{similar}`?", at_key=True
+        )
+        return
+    has_many = any(entry.has_many for entry in entries)
+    for place, message, fix in find_condition_problems(key, value, kinds or ["text"], has_many, vocabulary.lists):
+        source.add_fault((*path, *place), message, fix, at_key=True)
+    vocabulary.conditions.add(f"{key} {value}")
+    if len(vocabulary.conditions) == CONDITIONS_MAX + 1:
+        message = f"the policy has more than {CONDITIONS_MAX} different conditions on text"
+        source.add_fault(path, message, "put the values of similar rules into one list", at_key=True)
+
+
 def _check_fact(source: Source, path: Path, key: str, value: Any, vocabulary: Vocabulary) -> None:
     declared, fact = vocabulary.facts or frozenset(), split_key(key)[0]
     problem = find_key_problem(key, value, declared)
+    base = fact if (window := parse_window(fact)) is None else window.fact
+    kinds = {entry.kind for name, entry in vocabulary.declarations if name == base}
+    if (kinds and None not in kinds) or (not kinds and key in AGENT_FACTS and not isinstance(value, bool)):
+        problem = f"`{base}` is a text fact", f"write a condition, like `{base}: {{ one_of: [a, b] }}`", True
     if fact in vocabulary.hours and not (key == fact and isinstance(value, bool)):
         problem = f"`{fact}` is true or false", f"write `{fact}: true`", True
     if problem is not None:

@@ -9,17 +9,31 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
+from sluicegate.policies.calls.arguments import read_arguments
+from sluicegate.policies.calls.effects import collect_tags
+from sluicegate.policies.calls.files import Place, make_place
+from sluicegate.policies.calls.targets import KnownTargets, open_signed_request
+from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.output.review import find_phrase_tags
+from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE
 from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE, from_millionths, to_millionths
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.session import Session
 
 if TYPE_CHECKING:
     from sluicegate.policies.rules.actions import Action
     from sluicegate.policies.rules.intents import IntentDocument
     from sluicegate.policies.snapshot.compile import CompiledPolicy
+    from sluicegate.schemas.effects import Effect
+    from sluicegate.schemas.events import Intent
+
+NO_SESSION: Final = Session()
 
 
 def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[str, ...]:
@@ -30,6 +44,37 @@ def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[
 def extract_declared_facts(action: Action, payload: Any) -> dict[str, FactValue]:
     """Return the declared facts in this payload."""
     return {name: fact.extract(payload) for name, fact in action.facts.items()}
+
+
+def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_ms: int) -> Session:
+    """Return a session whose ``request`` has only the words that count for the intent's action."""
+    sources = policy.get_action(intent.topic).request_from
+    keys = [policy.front_end_keys[name] for name in sources if name != ADAPTER]
+    texts = [claimed.request] if ADAPTER in sources else []
+    if keys and claimed.signed_request:
+        texts.append(open_signed_request(claimed.signed_request, keys, intent.agent_id, intent.correlation_id, at_ms))
+    return msgspec.structs.replace(claimed, request="\n".join(texts), signed_request="")
+
+
+def find_place(action: Action, session: Session) -> Place:
+    """Return where a call runs. Only an agent that runs a call itself can say in which folder."""
+    workspace = session.workspace if action.workspace == ADAPTER else action.workspace
+    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None)
+
+
+def evaluate_conditions(
+    policy: CompiledPolicy, topic: str, agent_id: str, payload: Any, session: Session
+) -> dict[str, FactValue]:
+    """Return for each condition on text that a topic needs whether it holds, by its name."""
+    if not (conditions := policy.get_conditions(topic)):
+        return {}
+    action, agent = policy.get_action(topic), policy.get_agent(agent_id)
+    identity = (agent_id, policy.get_agent_class(agent_id), None if agent is None else agent.owner)
+    values = {name: TextValue("text", (text,)) for name, text in zip(AGENT_FACTS, identity, strict=True)}
+    place = find_place(action, session)
+    for name in {compiled.condition.fact for compiled in conditions} - values.keys():
+        values[name] = action.text_facts[name].extract(payload, place.cwd, place.home)
+    return {compiled.name: compiled.evaluate(values[compiled.condition.fact]) for compiled in conditions}
 
 
 def compute_window_share(fact: str, facts: Mapping[str, FactValue]) -> int | None:
@@ -70,8 +115,11 @@ def build_subject(
     declared: Mapping[str, FactValue] | None = None,
     computed: Mapping[str, FactValue] | None = None,
     overrides: Mapping[str, FactValue] | None = None,
+    session: Session = NO_SESSION,
 ) -> Subject:
-    """Build the subject of an intent. ``declared`` are its declared facts, by default read from the payload.
+    """Build the subject of an intent. ``declared`` are its declared facts and conditions, by default from the payload.
+
+    The request in ``session`` counts if anybody's word does; the gate first passes it through `accept_session`.
 
     ``computed`` are facts from the log. Missing ones are those of a first intent, and time windows then have only this
     intent. ``overrides`` replaces any fact, and declares it. ``level`` is by default the agent's own.
@@ -82,6 +130,7 @@ def build_subject(
         **dict.fromkeys(policy.between),  # time-of-day facts are unknown until a time is supplied
         **COMPUTED_FACTS,
         **(extract_declared_facts(action, payload) if declared is None else declared),
+        **(evaluate_conditions(policy, topic, agent_id, payload, session) if declared is None else {}),
     }
     if policy.has_confidence(agent_class):
         facts[CONFIDENCE] = confidence
@@ -94,6 +143,11 @@ def build_subject(
     tags = merge_tags(action, risk_tags)
     if action.phrases:
         tags = tuple(sorted({*tags, *find_phrase_tags(payload, policy.output_policy)}))
+    effects: tuple[Effect, ...] = ()
+    if action.reads_arguments:
+        known = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
+        effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), known)
+        tags = tuple(sorted({*tags, *collect_tags(effects)}))
     return Subject(
         topic=topic,
         risk_tags=tags,
@@ -102,6 +156,7 @@ def build_subject(
         facts=facts,
         level=level if level is not None else initial_level or 0,
         fault=action.find_schema_violation(payload),
+        effects=effects,
     )
 
 
@@ -124,6 +179,7 @@ def build_subject_from_file(
         level=level,
         computed=computed,
         overrides=overrides,
+        session=Session(**intent.session.model_dump()),
     )
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
+from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
@@ -159,6 +160,8 @@ def _collect_declared_names(names: dict[str, set[str]], models: Mapping[str, Bas
     topics = {topic for entry in actions if not entry.is_only_title for topic in entry.topics}
     workflows = {f"{WORKFLOW}{model.name}" for model in models.values() if isinstance(model, WorkflowDocument)}
     names = {"skill": set(), **names, "topic": topics, "workflow": workflows}
+    if any(entry.effects or entry.targets for entry in actions):
+        names["tag"] |= TAGS
     if "agent" in names:
         names["agent"] |= workflows
     undeclared = () if topics else ("topic", "tag", "category", "pool")

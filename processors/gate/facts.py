@@ -19,22 +19,30 @@ import msgspec
 from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, compute_bins
+from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.features import Observation, hash_shape, hash_target
 from sluicegate.policies.rules.windows import COUNT, Slices, Window, add_to_window, get_oldest_slice, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import (
+    NO_SESSION,
+    accept_session,
     build_subject,
     compute_window_share,
     compute_window_value,
+    evaluate_conditions,
     extract_declared_facts,
 )
 from sluicegate.processors.gate.cross_agent import collect_cross_agent_facts
 from sluicegate.processors.gate.state import FactFields, GateContext, GateState, Profile, RetryCounter
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Fact, Intent
 from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.paths import MISSING, read_path
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.session import Session
 
 WINDOWS_MAX: Final = 64
 """How many windows an agent's state holds. Beyond that, windows of one length are merged, which can overcount."""
@@ -79,6 +87,8 @@ class AgentHistory(msgspec.Struct, frozen=True):
     store: EntryStore
     level: int | None = None
     """The agent's level; None for its initial one."""
+    session: Session = NO_SESSION
+    """What counts of the current intent's session."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -98,6 +108,10 @@ class AgentHistory(msgspec.Struct, frozen=True):
     def extract_declared_facts(self, action: Action, payload: Any) -> dict[str, FactValue]:
         """Return the facts that the topic declares."""
         return extract_declared_facts(action, payload)
+
+    def evaluate_conditions(self, intent: Intent, payload: Any) -> dict[str, FactValue]:
+        """Return whether each condition on text holds."""
+        return evaluate_conditions(self.policy, intent.topic, intent.agent_id, payload, self.session)
 
     def hash_shape_and_target(self, action: Action, payload: Any) -> tuple[int, int | None]:
         """Return hashes of the payload's shape and of its target (None if there is none)."""
@@ -136,6 +150,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
             level=self.level,
             declared=declared,
             computed=computed,
+            session=self.session,
         )
         action = self.policy.get_action(intent.topic)
         # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
@@ -183,7 +198,7 @@ def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payloa
     computed.update(
         {name: hours.contains(history.at_ms) for name, hours in policy.between.items() if name in used_facts}
     )
-    subject = history.build_subject(intent, payload, declared, computed)
+    subject = history.build_subject(intent, payload, declared | history.evaluate_conditions(intent, payload), computed)
     return ComputedFacts(
         subject, _to_recorded_facts(subject.facts, action, computed, sources), job.features, history.level
     )
@@ -225,9 +240,23 @@ def open_payload(ctx: GateContext, intent: Intent) -> Any:
     return json.loads(ctx.control.keys.open(intent.payload)[0])
 
 
-def get_history(ctx: GateContext, level: int | None = None) -> AgentHistory:
+def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: int) -> Session:
+    """Return what counts of an intent's session. One that cannot be read says nothing. Raises KeyErased."""
+    action = policy.get_action(intent.topic)
+    if intent.session is None or not (action.reads_arguments or action.text_facts):
+        return NO_SESSION
+    try:
+        claimed = from_json(keys.open(intent.session)[0], Session)
+    except KeyErased:
+        raise
+    except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return NO_SESSION
+    return accept_session(policy, intent, claimed, at_ms)
+
+
+def get_history(ctx: GateContext, level: int | None = None, session: Session = NO_SESSION) -> AgentHistory:
     """Return the history of the current agent."""
-    return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level)
+    return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, session)
 
 
 def _profile_entry_name(topic: str) -> str:
@@ -332,6 +361,8 @@ def _to_recorded_facts(
             source = "payload"
         elif name == "confidence":
             source = "claimed"
+        elif is_condition_name(name) and value is not False:
+            source = "condition"
         else:
             continue
         recorded.append(Fact(name=name, value=None if value is None else float(value), source=source))

@@ -16,7 +16,7 @@ from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate import audits, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
-from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_history, open_payload
+from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_history, open_payload, open_session
 from sluicegate.processors.gate.permits import use_permit
 from sluicegate.processors.gate.requests import ASK_LAYER, open_request, request_break_glass_review
 from sluicegate.processors.gate.state import (
@@ -51,9 +51,10 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
     break_glass: BreakGlass | None = None
 
 
-def find_paused_scope(ctx: GateContext, intent: Intent) -> str | None:
-    """Return the first paused scope that covers a job, or None."""
-    return ctx.control.state.find_pause(intent.agent_id, intent.topic, judged_tags(ctx, intent), intent.job_id)
+def find_paused_scope(ctx: GateContext, intent: Intent, job: Job) -> str | None:
+    """Return the first paused scope that covers a job, or None. Tags from its payload count once it was judged."""
+    tags = {*job.tags, *judged_tags(ctx, intent)}
+    return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
 
 
 def close_if_revoked(ctx: GateContext, intent: Intent, job: Job) -> bool:
@@ -99,6 +100,9 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
     computed, judgement = ctx.control.read_sealed(evaluate_policy, ctx, intent, job, payload)
     job.cross_agent_answer = None
     job.tags, job.domain = list(computed.subject.risk_tags), trust.get_counted_domain(ctx, intent.topic)
+    if (scope := find_paused_scope(ctx, intent, job)) is not None:
+        hold_job(ctx, intent, job, scope)
+        return
     job.routing_facts = ctx.control.policy.requests.select_routing_facts(computed.subject.facts)
     judgement, rules = add_requested_approval(intent, judgement)
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
@@ -119,7 +123,8 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
 
 def evaluate_policy(ctx: GateContext, intent: Intent, job: Job, payload: Any) -> tuple[ComputedFacts, Judgement]:
     """Collect the facts of an intent and evaluate the active policy on them."""
-    computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic)), intent, job, payload)
+    session = open_session(ctx.control.policy, ctx.control.keys, intent, ctx.at_ms)
+    computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic), session), intent, job, payload)
     return computed, ctx.control.policy.judge(computed.subject)
 
 
@@ -161,6 +166,7 @@ def _request_approval(
         ceiling=to_canonical_json(judgement.constraints),
         facts=computed.facts,
         all_evaluated=not judgement.errors,
+        effects=computed.subject.effects,
     )
     return _ApprovalPath(judgement, request_id)
 
@@ -285,7 +291,7 @@ def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
     """
     if close_if_revoked(ctx, intent, job):
         return
-    scope = find_paused_scope(ctx, intent)
+    scope = find_paused_scope(ctx, intent, job)
     break_glass_expired = 0 < job.break_glass_until_ms <= ctx.at_ms
     if scope is not None:
         hold_job(ctx, intent, job, scope)

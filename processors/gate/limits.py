@@ -92,8 +92,10 @@ def open_and_check_payload(intent: Intent, control: Control) -> tuple[Any, Fault
 
 
 def _check_envelopes(intent: Intent, control: Control) -> Fault | None:
-    """Return the first fault in the envelopes of payload and context, or None."""
-    envelopes = (intent.payload, intent.context)
+    """Return the first fault in the envelopes of payload, context and session, or None."""
+    if intent.session is not None and intent.session.key_id != intent.payload.key_id:
+        return "malformed", "the session must be encrypted with the payload's key, so that both are erased together"
+    envelopes = (intent.payload, intent.context, intent.session)
     faults = (
         check_envelope(sealed, intent.agent_id, intent.job_id, control) for sealed in envelopes if sealed is not None
     )

@@ -6,15 +6,21 @@ desk follows the policy under which it was asked, not a later one.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
+from sluicegate.policies.calls.effects import select_shown
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.state import GateContext, Job, unmark_in_flight
-from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef
+from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
 from sluicegate.schemas.ids import WORKFLOW, derive_id
+from sluicegate.schemas.payload import SALT_BYTES
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.scopes import BreakGlass
@@ -38,6 +44,7 @@ def open_request(
     ceiling: str,
     facts: list[Fact],
     all_evaluated: bool = True,
+    effects: Sequence[Effect] = (),
 ) -> str:
     """Open an approval request and return its id; the job waits for its resolution.
 
@@ -51,12 +58,20 @@ def open_request(
         timeout_sec = max(1, min(timeout_sec, intent.ask.timeout_sec))
     unmark_in_flight(ctx, job)
     request = build_job_request(ctx, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
+    if kind == "intent" and ctx.control.policy.get_action(intent.topic).reads_arguments:
+        request.effects = ctx.control.read_sealed(seal_effects, ctx, intent, request.request_id, effects)
     ctx.state.open_requests += 1
     job.request_id = request.request_id
     job.phase = "asked"
     job.questions = []
     send_request(ctx, request)
     return request.request_id
+
+
+def seal_effects(ctx: GateContext, intent: Intent, request_id: str, effects: Sequence[Effect]) -> Sealed | None:
+    """Return the effects that reviewers should see, encrypted with the job's key. Raises KeyErased."""
+    content = msgspec.json.encode(select_shown(effects))
+    return ctx.control.keys.seal(content, bytes(SALT_BYTES), intent.payload.key_id, request_id) if effects else None
 
 
 def _get_terms(

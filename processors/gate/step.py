@@ -138,7 +138,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
         constraints=intent.constraints,
     )
     set_title(ctx, intent, job, payload)
-    scope = find_paused_scope(ctx, intent)
+    scope = find_paused_scope(ctx, intent, job)
     if scope is not None:
         hold_job(ctx, intent, job, scope)
         return
@@ -430,7 +430,7 @@ def _resume_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
     if close_if_revoked(ctx, intent, job):
         return
-    scope = find_paused_scope(ctx, intent)
+    scope = find_paused_scope(ctx, intent, job)
     if scope is not None:
         hold_job(ctx, intent, job, scope)
     elif job.permitted:

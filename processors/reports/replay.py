@@ -16,10 +16,11 @@ import msgspec
 import rfc8785
 
 from sluicegate.policies.authoring.recorded import RecordedIntent
-from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.processors.gate.facts import AgentHistory, collect_facts, remember_marks, update_baseline
+from sluicegate.policies.snapshot.subject import NO_SESSION
+from sluicegate.processors.gate.facts import AgentHistory, collect_facts, open_session, remember_marks, update_baseline
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.state import FactFields, GateState
 from sluicegate.processors.gate.step import CLEAN_DECISIONS
@@ -50,6 +51,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.session import Session
 from sluicegate.streams.contract.engine import Record
 
 REQUIRED_TOPICS: Final = (
@@ -83,9 +85,11 @@ class _AgentHistory:
         self.entries: dict[str, Any] = {}
         self.jobs: dict[str, FactFields] = {}
 
-    def advance_to(self, policy: CompiledPolicy, at_ms: int, level: int | None = None) -> AgentHistory:
+    def advance_to(
+        self, policy: CompiledPolicy, at_ms: int, level: int | None = None, session: Session = NO_SESSION
+    ) -> AgentHistory:
         self.state.at_ms = max(self.state.at_ms, at_ms)
-        return AgentHistory(policy, self.state, self.state.at_ms, self, level)
+        return AgentHistory(policy, self.state, self.state.at_ms, self, level, session)
 
     def get(self, name: str, cls: type[S]) -> S | None:
         """Return an entry, as the gate's state does."""
@@ -108,8 +112,9 @@ class LevelOverride(msgspec.Struct, frozen=True):
 class PolicyReplay:
     """One policy, applied to the past of many agents."""
 
-    def __init__(self, policy: CompiledPolicy) -> None:
-        self.policy = policy
+    def __init__(self, policy: CompiledPolicy, keys: Keyring | None = None) -> None:
+        """``keys`` decrypts the sessions of intents."""
+        self.policy, self._keys = policy, NoKeyring() if keys is None else keys
         self._agents: defaultdict[str, _AgentHistory] = defaultdict(_AgentHistory)
 
     def judge(
@@ -129,9 +134,9 @@ class PolicyReplay:
         policy = self.policy
         if policy.agents and policy.get_agent(intent.agent_id) is None:
             return _NOT_ENROLLED
-        agent = _AgentHistory() if at_ms is None else self._agents[intent.agent_id]
-        job = agent.jobs.setdefault(intent.job_id, FactFields())
-        subject = collect_facts(agent.advance_to(policy, at_ms or 0, level), intent, job, payload).subject
+        subject = self.build_subject(
+            intent, payload, at_ms, open_session(policy, self._keys, intent, at_ms or 0), level
+        )
         names = policy.get_cross_agent_facts(intent.topic) & subject.facts.keys()
         shared_facts = {
             fact.name: bool(fact.value) if fact.name == DONE_BEFORE else fact.value
@@ -142,6 +147,14 @@ class PolicyReplay:
             msgspec.structs.replace(subject, facts={**subject.facts, **shared_facts}) if shared_facts else subject
         )
 
+    def build_subject(
+        self, intent: Intent, payload: Any, at_ms: int | None, session: Session, level: int | None = None
+    ) -> Subject:
+        """Return an intent as the gate would judge it, and add it to its agent's past."""
+        agent = _AgentHistory() if at_ms is None else self._agents[intent.agent_id]
+        job = agent.jobs.setdefault(intent.job_id, FactFields())
+        return collect_facts(agent.advance_to(self.policy, at_ms or 0, level, session), intent, job, payload).subject
+
     def learn(self, result: Result, at_ms: int) -> None:
         """Learn from a finished job, as the gate did."""
         agent = self._agents[result.agent_id]
@@ -151,6 +164,12 @@ class PolicyReplay:
             past = agent.advance_to(self.policy, at_ms)
             update_baseline(past, result.topic, job, clean=clean, succeeded=result.succeeded)
             remember_marks(past, result.mark_contexts)
+
+    def learn_outcome(self, intent: Intent, at_ms: int, *, clean: bool, succeeded: bool) -> None:
+        """Learn from a job that was judged here and has no recorded result."""
+        agent = self._agents[intent.agent_id]
+        past = agent.advance_to(self.policy, at_ms)
+        update_baseline(past, intent.topic, agent.jobs[intent.job_id], clean=clean, succeeded=succeeded)
 
     def forget(self, agent_id: str, job_id: str) -> None:
         """Forget a job that has ended, so that its id can be used again."""
@@ -178,7 +197,7 @@ def compute_log_impact(
     judged: list[JudgedIntent] = []
     for key, events in log.journals:
         if override is None or key == override.agent_id.encode():
-            judged += _AgentJournalPass(log, PolicyReplay(policy), skipped, since_ms, override).run(events)
+            judged += _AgentJournalPass(log, PolicyReplay(policy, keys), skipped, since_ms, override).run(events)
     return build_impact_report(judged, policy, skipped)
 
 

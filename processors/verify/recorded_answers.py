@@ -16,17 +16,20 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 import msgspec
 
+from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.documents.definition import Branch, ExpressionError, Step
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.evaluate import FactValue, Judgement, Subject
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, PAYLOAD_SCHEMA, REDACTION_MARK, SCHEMA_REASON_PREFIX
+from sluicegate.policies.snapshot.subject import NO_SESSION, merge_tags
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
 from sluicegate.policies.workflows.steps import NameResolver
 from sluicegate.processors.base.context import ERASED_REASON
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate import cross_agent, edits, facts, judge, limits, permits, titles, trust
+from sluicegate.processors.gate.requests import seal_effects
 from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, FactFields, GateContext, Job
 from sluicegate.processors.outputs import content_review, review
 from sluicegate.processors.outputs.content_review import UNREADABLE, ReviewedOutput, get_quarantine_key_id, request_id
@@ -35,6 +38,7 @@ from sluicegate.processors.workflows import effects
 from sluicegate.processors.workflows import step as runs
 from sluicegate.processors.workflows.state import LoadedRun, RunContext
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.sealing import AES_256_GCM, OVERHEAD_BYTES
@@ -139,6 +143,7 @@ class RecordedAnswers:
             limits.open_and_check_payload: self._check_payload,
             facts.open_payload: self._open_payload,
             titles.sealed_title: self._seal_title,
+            seal_effects: self._seal_effects,
             judge.evaluate_policy: self._evaluate,
             cross_agent.build_comparison: self._get_comparison,
             permits.has_same_structure: self._has_same_structure,
@@ -184,11 +189,28 @@ class RecordedAnswers:
             titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
             return next((_with_key_id(event.title, intent.payload.key_id) for event in titled), None)
 
+    def _seal_effects(
+        self, ctx: GateContext, intent: ev.Intent, request_id: str, effects: Sequence[Effect]
+    ) -> ev.Sealed | None:
+        """Return the effects for reviewers; the recorded ones if the payload is erased. No decision depends on them."""
+        if not self.judged_by_facts:
+            return seal_effects(ctx, intent, request_id, effects)
+        request = self._requests.get(request_id)
+        return None if request is None else _with_key_id(request.effects, intent.payload.key_id)
+
+    def list_paused_tags(self) -> list[str]:
+        """Return the tags for whose pause the job was held."""
+        return [
+            event.scope.removeprefix("tag:") for event in self._iter_events(ev.Held) if event.scope.startswith("tag:")
+        ]
+
     def _evaluate(
         self, ctx: GateContext, intent: ev.Intent, job: Job, payload: Any
     ) -> tuple[facts.ComputedFacts, Judgement]:
         level = trust.get_level(ctx, intent.topic)
-        past = _ErasedHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, answers=self)
+        policy, keys = ctx.control.policy, ctx.control.keys
+        session = NO_SESSION if payload is ERASED_PAYLOAD else facts.open_session(policy, keys, intent, ctx.at_ms)
+        past = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, answers=self)
         computed = facts.collect_facts(past, intent, job, payload)
         if self.judged_by_facts and self.decision is None and judge.is_at_request_limit(ctx, job):
             self.used_recorded = True
@@ -356,6 +378,15 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         recorded, booleans = self.answers.facts, self.answers.booleans
         return {name: recorded[name] == 1 if name in booleans else recorded.get(name) for name in action.facts}
 
+    def evaluate_conditions(self, intent: ev.Intent, payload: Any) -> dict[str, FactValue]:
+        if payload is not ERASED_PAYLOAD:
+            return super().evaluate_conditions(intent, payload)
+        recorded = {
+            compiled.name: self.answers.facts.get(compiled.name, 0)
+            for compiled in self.policy.get_conditions(intent.topic)
+        }
+        return {name: None if value is None else value == 1 for name, value in recorded.items()}
+
     def hash_shape_and_target(self, action: Action, payload: Any) -> tuple[int, int | None]:
         if payload is not ERASED_PAYLOAD:
             return super().hash_shape_and_target(action, payload)
@@ -381,12 +412,21 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         decision = self.answers.decision
         if payload is not ERASED_PAYLOAD:
             return base
-        classes = self.policy.output_policy.phrase_classes if self.policy.get_action(intent.topic).phrases else ()
-        tags = set() if decision is None else {tag for tag in decision.risk_tags if tag in classes}
+        action = self.policy.get_action(intent.topic)
+        derivable = {
+            *(self.policy.output_policy.phrase_classes if action.phrases else ()),
+            *(TAGS if action.reads_arguments else ()),
+        }
+        tags = derivable.intersection(
+            [*(() if decision is None else decision.risk_tags), *self.answers.list_paused_tags()]
+        )
         reasons = {} if decision is None else _collect_check_reasons(decision)
         fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
-        has_redaction_mark, risk_tags = REDACTION_MARK in reasons, tuple(sorted({*base.risk_tags, *tags}))
-        self.answers.used_recorded = self.answers.used_recorded or bool(tags) or fault is not None or has_redaction_mark
+        has_redaction_mark, risk_tags = (
+            REDACTION_MARK in reasons,
+            tuple(sorted({*merge_tags(action, intent.risk_tags), *tags})),
+        )
+        self.answers.used_recorded |= action.reads_arguments or bool(tags) or fault is not None or has_redaction_mark
         return msgspec.structs.replace(base, fault=fault, has_redaction_mark=has_redaction_mark, risk_tags=risk_tags)
 
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.schemas import former_names
 
 if TYPE_CHECKING:
     from sluicegate.adapters.client import AsyncClient, Client, Failed, Status, constraints
+    from sluicegate.adapters.conversations import conversation
     from sluicegate.adapters.function import gated
 
-__all__ = ["AsyncClient", "Client", "Failed", "Status", "constraints", "gated"]
+__all__ = ["AsyncClient", "Client", "Failed", "Status", "constraints", "conversation", "gated"]
+_MODULES: Final = {"conversation": "conversations", "gated": "function"}
 
 
 def __getattr__(name: str) -> Any:
@@ -19,4 +21,4 @@ def __getattr__(name: str) -> Any:
     name = former_names.ADAPTERS.get(name, name)
     if name not in __all__:
         raise AttributeError(name)
-    return getattr(import_module(f"sluicegate.adapters.{'function' if name == 'gated' else 'client'}"), name)
+    return getattr(import_module(f"sluicegate.adapters.{_MODULES.get(name, 'client')}"), name)

@@ -9,35 +9,23 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import quote
 
 from sluicegate.adapters.client import WAIT_SEC, Client
-from sluicegate.adapters.drafting import READS_WEB, RUNS_COMMAND, Effect, Guess
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.atomic import write_atomically
-from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.files.claude_code import SERVER
 
-SERVER: Final = "claude"
 PATH: Final = "/v1/hooks/claude-code/"
 EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPromptSubmit Stop SessionEnd".split()
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
-_EFFECTS: Final[tuple[tuple[Effect, str, str], ...]] = (
-    ("read", "It only reads", "Read Glob Grep ToolSearch ListAgents"),
-    ("read", "It only keeps the list of tasks", "TodoWrite TaskCreate TaskGet TaskList TaskUpdate"),
-    ("read", "It only talks to the user", "AskUserQuestion EnterPlanMode ExitPlanMode ReportFindings"),
-    ("write", "It changes a file", "Edit Write NotebookEdit"),
-    ("write", RUNS_COMMAND, "Bash PowerShell Monitor"),
-    ("write", READS_WEB, "WebFetch WebSearch"),
-    ("write", "It can start work that the hooks do not see", "Agent Skill Workflow"),
-)
-TOOLS: Final = tuple(
-    Guess(tool_topic(SERVER, name), effect, reason, {}) for effect, reason, names in _EFFECTS for name in names.split()
-)
-"""Claude Code's own tools, for `sluicegate policy draft`. They have no schemas, which change with its versions."""
 
 
-def build_hook(url: str, event: str, wait_sec: float, enforces: Sequence[str]) -> dict[str, Any]:
+def build_hook(
+    url: str, event: str, wait_sec: float, enforces: Sequence[str], workspace: Path | None = None
+) -> dict[str, Any]:
     """Build one hook entry. Claude Code expands the variables at each call, so the token is not stored in a file."""
     return {
         "type": "http",
@@ -47,6 +35,7 @@ def build_hook(url: str, event: str, wait_sec: float, enforces: Sequence[str]) -
             "Sluicegate-Defer": "$SLUICEGATE_DEFER $CLAUDE_CODE_ENTRYPOINT",
             "Sluicegate-Wait-Sec": f"{wait_sec:g}",
             "Sluicegate-Enforces": " ".join(enforces),
+            **({} if workspace is None else {"Sluicegate-Workspace": quote(os.fsencode(workspace))}),
         },
         "allowedEnvVars": ["SLUICEGATE_TOKEN", "SLUICEGATE_DEFER", "CLAUDE_CODE_ENTRYPOINT"],
         "timeout": TIMEOUT_SEC,
@@ -83,14 +72,25 @@ def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     write_atomically(file, content.encode(), mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
 
 
+def _find_workspace(settings: Path) -> Path | None:
+    """Return the project that a settings file belongs to; None for the user's own settings and any other file."""
+    folder = settings.absolute().parent
+    project = folder.parent.resolve()
+    return project if folder.name == ".claude" and project != Path.home().resolve() else None
+
+
 def _install(args: argparse.Namespace) -> str:
     if not 0 <= args.wait <= WAIT_SEC_MAX:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {WAIT_SEC_MAX} seconds")
     with Client(retry_sec=2) as api:
         catalog = api.tools()  # hooks with a wrong URL or token would block all work
     actions = (*catalog["tools"], *catalog["patterns"])
-    write_hooks(args.settings, {event: build_hook(api.url, event, args.wait, args.enforces) for event in EVENTS})
+    workspace = _find_workspace(args.settings)
+    write_hooks(
+        args.settings, {event: build_hook(api.url, event, args.wait, args.enforces, workspace) for event in EVENTS}
+    )
     lines = [f"wrote the hooks to {args.settings}; Claude Code is agent `{catalog['agent_id']}`"]
+    lines.append(f"its workspace is {workspace or 'the folder in which you start it'}")
     if not any(action["topic"].startswith(f"job.{SERVER}.") and action["run_by"] == "agent" for action in actions):
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
     if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):

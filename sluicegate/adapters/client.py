@@ -18,6 +18,7 @@ import httpcore2
 
 from sluicegate.adapters.async_pool import AsyncPool
 from sluicegate.adapters.connection import Exchange, RetryableResponse, make_connection
+from sluicegate.adapters.conversations import add_conversation
 from sluicegate.adapters.lifecycle import (
     RELAYED_TRACEPARENT,
     Lifecycle,
@@ -56,6 +57,7 @@ class JobOptions(TypedDict, total=False):
         on_behalf_of: The user for whom the agent acts.
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
+        session: `request`, `signed_request`, `workspace` and `cwd`. `conversation` sets it for many calls.
     """
 
     question: str | None
@@ -66,6 +68,7 @@ class JobOptions(TypedDict, total=False):
     on_behalf_of: str | None
     payload_types: Any
     tool_definition: dict[str, Any] | None
+    session: dict[str, str] | None
 
 
 def new_id() -> str:
@@ -150,9 +153,8 @@ class _Operations(ABC, Generic[Answer, Output]):
         connection = self._connection
         if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
             connection = connection._replace(headers=connection.headers | {"traceparent": traceparent})
-        return Exchange(
-            request.method, request.path, request.params, connection, self._retry_sec * request.retry_factor
-        )
+        params = add_conversation(request.params) if request.path == "/v1/jobs" else request.params
+        return Exchange(request.method, request.path, params, connection, self._retry_sec * request.retry_factor)
 
     def call(
         self,

@@ -1,4 +1,4 @@
-"""Draft the texts of a first policy from tool definitions, as in MCP's `tools/list`. Pure.
+"""Draft the texts of a first policy from guesses about tools. Pure.
 
 A server's claims are untrusted. Its text appears only as quoted values, never in a comment or a reason, which people
 would trust as Sluicegate's own. `sluicegate/admin/draft_folder.py` puts these texts into a folder.
@@ -8,112 +8,46 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
-from sluicegate.schemas.files.names import is_result_tool, tool_topic
+from sluicegate.adapters.guessing import Guess, can_fail_by_input, get_hints
+from sluicegate.schemas.files.names import is_result_tool
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
-READS_WEB: Final = "Its arguments go to the outside"
-RUNS_COMMAND: Final = "It runs a command, which could do anything"
-_DELETES: Final = frozenset(
-    "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
-    "wipe".split()
+_REASONS_BY_TAGS: Final = (
+    ("gate_settings", "It changes the gate's own settings"),
+    ("delete", "It deletes or overwrites what may not come back"),
+    ("secrets", "It touches secrets"),
+    ("unknown_target", "It reaches a target that no list has and the user did not name"),
+    ("protected", "It changes what other programs will run or check"),
+    ("write_outside", "It writes outside the workspace"),
+    ("database_write", "It changes a database"),
+    ("operate", "It changes a running system"),
+    ("send", "It sends data to the outside"),
+    ("publish", "It publishes"),
+    ("install", "It installs software"),
+    ("unknown", "The gate cannot tell what it does"),
+    ("run_code", "It runs the project's code"),
+    ("clean_up", "It deletes files"),
 )
-_WRITES: Final = frozenset(
-    "add append apply approve bash buy cancel charge checkout close copy create deploy disable edit enable eval exec "
-    "execute grant insert install invite kick mkdir modify move overwrite pay publish push put rename replace restart "
-    "save send set shell shutdown start stop submit update upload upsert write".split()
-)
-_ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".split())
-"""These count as writes, unless the name begins with a read verb, as `get_commit` does."""
-_READS: Final = frozenset("describe find get list read search show view".split())
-_PROGRAMS: Final = frozenset("cmd command script sql".split())
-_LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
-_SHELLS: Final = frozenset(
-    "bash build cmd command compile eval exec lint powershell pytest python sh shell terminal test tests zsh".split()
-)
-_SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
-_HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint")
-_TAGS: Final = {"read": "[read]", "write": "[write]", "delete": "[delete, write]"}
-
-Effect = Literal["read", "write", "delete"]
+"""Why a call waits whose tool could run with other arguments. The first tag that it has decides."""
+_LIMITS_OF_READING: Final = """\
+#
+# Reading a call stops accidents and plain attacks. It does not stop an agent that writes a script and then runs it, or
+# runs tests that it has changed: that needs a sandbox, or a worker that runs the command for it.
+"""
 
 
-class Guess(NamedTuple):
-    """What a tool seems to do, and why we think so. Only `read` runs without a person."""
-
-    topic: str
-    effect: Effect
-    reason: str
-    tool: Mapping[str, Any]
-
-
-def guess_effects(server: str, tools: Iterable[Mapping[str, Any] | Guess]) -> list[Guess]:
-    """Return one guess per topic. A tool has a `name`, and may have `description`, `inputSchema`, `annotations`."""
-    by_topic: dict[str, Guess] = {}
-    for tool in tools:
-        if isinstance(tool, Guess):  # a built-in entry
-            by_topic[tool.topic] = tool
-            continue
-        topic = tool_topic(server, tool["name"])
-        shared = Guess(topic, "delete", "Several tools have this topic", {})
-        by_topic[topic] = shared if topic in by_topic else Guess(topic, *_guess_effect(tool), tool)
-    return list(by_topic.values())
-
-
-def _get_object(mapping: Mapping[str, Any], name: str) -> Mapping[str, Any]:
-    return value if isinstance(value := mapping.get(name), dict) else {}
-
-
-def _get_hints(tool: Mapping[str, Any]) -> dict[str, bool]:
-    tool_hints = _get_object(tool, "annotations")
-    return {name: tool_hints[name] for name in _HINTS if isinstance(tool_hints.get(name), bool)}
-
-
-def _split_name(name: str) -> list[str]:
-    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
-
-
-def _guess_effect(tool: Mapping[str, Any]) -> tuple[Effect, str]:
-    hints, name = _get_hints(tool), tool["name"]
-    words = _split_name(name)
-    writes = _WRITES if _READS.intersection(words[:2]) and "and" not in words else _WRITES | _ALSO_NOUNS
-    prefix = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
-    if matched := _DELETES.intersection(words):
-        return "delete", f"{prefix} name says `{min(matched)}`"
-    if hints.get("destructiveHint"):
-        return "delete", "The server says that it can destroy data"
-    if matched := writes.intersection(words):
-        return "write", f"{prefix} name says `{min(matched)}`"
-    if matched := _PROGRAMS.intersection(_get_object(_get_object(tool, "inputSchema"), "properties")):
-        return "write", f"{prefix} argument `{min(matched)}` could do anything"
-    if not name.isascii():
-        return "write", f"{prefix} name has unusual letters"
-    if is_result_tool(name):
-        return "read", "The proxy's own tool, which a hook may see"
-    if not hints.get("readOnlyHint"):
-        return "write", "The server does not say that it only reads"
-    if hints.get("openWorldHint"):
-        return "write", f"{prefix} arguments go to the outside"
-    return "read", "The server says that it only reads"
-
-
-def _can_fail_by_input(guess: Guess) -> bool:
-    """Check whether a tool runs code or seems to read. A wrong guess permits no call, so its name is enough."""
-    if guess.reason == READS_WEB:
-        return True
-    words = _split_name(guess.tool.get("name", ""))
-    arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
-    runs_code = guess.reason == RUNS_COMMAND or _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
-    looks_up = _get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
-    return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))
+def to_list_name(server: str) -> str:
+    """Return the name of the list of a server's known targets."""
+    return f"{server[:80].strip('_-')}-targets".lstrip("-")
 
 
 def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
     """Render the tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
-    claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in _get_hints(guess.tool).items())
+    claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in get_hints(guess.tool).items())
     lines = [f"# The server claims: {claims or 'nothing'}."] if guess.tool else []
     lines.append(f'- topics: ["{guess.topic}"]')
     description, name = guess.tool.get("description"), guess.tool.get("name", "")
@@ -123,8 +57,13 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
         printable = "".join(char for char in " ".join(description.split()) if char.isprintable()).replace('"', "'")
         quoted = f'The server says: "{printable[:QUOTED_CHARS_MAX]}{"..." * (len(printable) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
-    lines.append(f"  risk_tags: {_TAGS[guess.effect]}")
-    if _can_fail_by_input(guess):
+    if guess.tags:
+        lines.append(f"  risk_tags: [{', '.join(guess.tags)}]")
+    mark = "  # a guess: check it" if guess.tool else ""
+    for key, arguments in (("effects", guess.effects), ("targets", guess.targets), ("facts", _declare_facts(guess))):
+        if arguments:
+            lines.append(f"  {key}: {_format_flow(arguments)}{mark}")
+    if can_fail_by_input(guess):
         lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
     if guess.effect == "delete":
         lines.append("  reversible: false")
@@ -135,6 +74,26 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _format_flow(value: Any) -> str:
+    """Format a value as YAML on one line, with quotes only where they may be needed."""
+    if isinstance(value, Mapping):
+        return f"{{ {', '.join(f'{_format_flow(key)}: {_format_flow(part)}' for key, part in value.items())} }}"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_format_flow, value))}]"
+    is_plain = isinstance(value, str) and re.fullmatch(
+        r"(?i)(?!(?:true|false|null|yes|no|on|off|y|n)\Z)[a-z]\w*", value, re.ASCII
+    )
+    return value if is_plain else json.dumps(value)
+
+
+def _to_fact_name(argument: str) -> str:
+    return f"argument_{re.sub(r'[^a-z0-9]', '_', argument.lower())[:40]}_value"
+
+
+def _declare_facts(guess: Guess) -> dict[str, Any]:
+    return {_to_fact_name(name): {"path": name, "kind": "text", "optional": True} for name in guess.limited}
+
+
 def render_server_action(server: str) -> str:
     """Render the `actions.yaml` entry for all tools of a server. Here and below, ``server`` is a `to_topic_segment`."""
     return f"""\
@@ -142,7 +101,52 @@ def render_server_action(server: str) -> str:
 - topics: ["job.{server}.*"]
   run_by: agent       # the tool runs on the agent's side, so the agent could walk around the gate
   audience: agent     # a model reads the output: it keeps addresses and accounts, and gets no keys or card numbers
+  workspace: adapter  # the folder that the hooks or the proxy were set up with; or write a folder here
+  request_from: [adapter]  # a target that the user's own words name is known; remove this to believe nobody
+  known_targets: [{to_list_name(server)}]
 """
+
+
+def render_targets(server: str) -> str:
+    """Render the document with the empty list of a server's known targets."""
+    return f"""\
+# What the tools of `{server}` may reach without a question. An entry is a host (docs.example.com), all hosts of a
+# domain ("*.example.com"), a URL with what lies below it, an address, all addresses of a domain ("@example.com"), or
+# a name or account. Data can leave in a URL, so list no host on which strangers can read requests.
+lists:
+  {to_list_name(server)}: []
+"""
+
+
+def _render_rule(guess: Guess, number: int) -> str:
+    match: dict[str, Any] = {"topics": [guess.topic]}
+    if guess.allowed_tags is not None:
+        match["risk_tags_only"] = guess.allowed_tags
+    for name, values in guess.limited.items():
+        match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
+    return f"""\
+  - id: "{_make_rule_id(guess.topic, number)}"
+    match: {_format_flow(match)}
+    decision: {"allow" if guess.can_run else "require_approval"}
+    reason: "{guess.reason}"
+
+"""
+
+
+def _render_reasons(server: str, guessed: Sequence[Guess]) -> str:
+    """Render the rules that say why a call waits, if some tools run only with some arguments."""
+    allowed = [{*guess.allowed_tags} for guess in guessed if guess.allowed_tags is not None]
+    rules = "".join(
+        f"""\
+  - id: tag.{tag}
+    match: {{ topics: ["job.{server}.*"], risk_tags: [{tag}] }}
+    decision: require_approval
+    reason: "{reason}"
+"""
+        for tag, reason in _REASONS_BY_TAGS
+        if tag not in ("run_code", "clean_up") or not any(tag in tags for tags in allowed)
+    )
+    return f"  # The gate adds these tags for what it reads in the arguments.\n{rules}\n" if allowed else ""
 
 
 def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> str:
@@ -150,20 +154,13 @@ def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> st
 
     Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode.
     """
-    rules = "".join(
-        f"""\
-  - id: "{_make_rule_id(guess.topic, number)}"
-    match: {{ topics: ["{guess.topic}"] }}
-    decision: {"allow" if guess.effect == "read" else "require_approval"}
-    reason: "{guess.reason}"
-
-"""
-        for number, guess in enumerate(sorted(guessed, key=lambda guess: guess.effect != "read"))
-    )
+    ordered = sorted(guessed, key=lambda guess: not guess.can_run)
+    rules = "".join(_render_rule(guess, number) for number, guess in enumerate(ordered))
+    has_shell = any(kind == "shell" for guess in guessed for kind in guess.effects.values())
     return f"""\
-# Which tools of `{server}` wait for a person. This is a draft from their names and from what the server claims, so
-# check each `allow`. A decision can also be `deny`. Edit freely: a later draft does not change this file.
-
+# Which calls of `{server}` wait for a person. This is a draft, so check each `allow`. A decision can also be `deny`.
+# Edit freely: a later draft does not change this file.
+{_LIMITS_OF_READING * has_shell}
 # `observe` only records what these rules would do. `sluicegate policy impact` counts that, and
 # `sluicegate policy enforce {server}` turns them on.
 mode: observe
@@ -171,12 +168,12 @@ mode: observe
 {"" if lets_run else "# "}observed_topics: ["job.{server}.*"]
 
 rules:
-{rules}\
+{rules}{_render_reasons(server, guessed)}\
   # The first rule that matches decides, so keep this one last.
   - id: other.tools
     match: {{ topics: ["job.{server}.*"] }}
     decision: require_approval
-    reason: "No rule names this tool yet"
+    reason: "No rule allows this call yet"
 """
 
 

@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.adapters import drafting
+from sluicegate.adapters.guessing import Guess, guess_effects
 from sluicegate.admin.agents_file import append_to_yaml_list
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.policies.authoring.foreign_schema import to_payload_schema
+from sluicegate.policies.parsing.normal_forms import normalize_host
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
@@ -34,7 +36,7 @@ class DraftResult:
     """The files, actions and rules that `write_draft` added, and what the user should be warned of."""
 
     files: list[str]
-    added: list[drafting.Guess]
+    added: list[Guess]
     differing: dict[str, list[str]]
     """By topic: the places where the server's definition is not the one in the folder, which stays as it is."""
     new_rules: bool
@@ -46,13 +48,14 @@ class DraftResult:
 
 
 def write_draft(
-    folder: Path, server: str, tools: Sequence[Mapping[str, Any] | drafting.Guess], agent: str
+    folder: Path, server: str, tools: Sequence[Mapping[str, Any] | Guess], agent: str, trusted_hosts: Sequence[str] = ()
 ) -> DraftResult:
     """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
 
-    Only a new folder gets ``agent``, and this user as its reviewer. Raises PolicyFaults or BadInput before it writes.
+    Only a new folder gets ``agent``, and this user as its reviewer. ``trusted_hosts`` join the server's known targets.
+    Raises PolicyFaults or BadInput before it writes.
     """
-    server, guessed = to_topic_segment(server), drafting.guess_effects(server, tools)
+    server, guessed = to_topic_segment(server), guess_effects(server, tools)
     in_use = folder.is_dir() and any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())
     before, person = read_folder(folder) if in_use else {}, _get_user_name()
     texts = dict(before or drafting.render_initial_files(agent, person))
@@ -67,6 +70,9 @@ def write_draft(
         _check_name_unused(bundle, server)
         blocks.append(drafting.render_server_action(server))
         texts[f"{server}.yaml"] = drafting.render_rules(server, guessed, lets_run=bundle.settings.default != "deny")
+        if drafting.to_list_name(server) not in bundle.lists:
+            texts[f"{drafting.to_list_name(server)}.yaml"] = drafting.render_targets(server)
+    _add_trusted_hosts(texts, drafting.to_list_name(server), trusted_hosts)
     if blocks:
         file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")
         texts[file] = append_to_yaml_list(
@@ -93,6 +99,25 @@ def write_draft(
     return DraftResult(sorted(changed), added, differing, is_first_draft, None if in_use else person, enforced)
 
 
+def _add_trusted_hosts(texts: dict[str, str], name: str, hosts: Sequence[str]) -> None:
+    """Add hosts to the list of this name, in the file of this name. Raises BadInput."""
+    file = f"{name}.yaml"
+    for host in hosts:
+        normal = normalize_host(host.removeprefix("*."))
+        if normal is None or "." not in normal:
+            raise BadInput(f"--trust-host `{host}` is not a host; write it like `docs.example.com` or `*.example.com`")
+        entry = "*." * host.startswith("*.") + normal
+        text = texts.get(file, "")
+        key = re.search(rf"(?m)^( +){re.escape(name)}:(?: *\[\])?( *#.*)?\n(?:\1( *)- )?", text)
+        if key is None:
+            raise BadInput(
+                f"`{file}` has no list `{name}` with one entry a line; add `{entry}` to your known targets by hand"
+            )
+        if entry not in parse_bundle({file: text}).lists.get(name, ()):
+            indent, line_end = key[1] + ("  " if key[3] is None else key[3]), text.index("\n", key.start())
+            texts[file] = f'{text[: key.start()]}{key[1]}{name}:{key[2] or ""}\n{indent}- "{entry}"{text[line_end:]}'
+
+
 def _describe_still_enforced(policy: CompiledPolicy, topics: str, agent: str) -> list[str]:
     if not policy.get_action(topics).is_observed:
         return ["`default: deny`, so the tools do not run until you enforce their rules, or turn on `observed_topics`"]
@@ -104,8 +129,11 @@ def _describe_still_enforced(policy: CompiledPolicy, topics: str, agent: str) ->
 def _check_name_unused(bundle: Bundle, server: str) -> None:
     """Raise BadInput if a file or topic already uses the server's name: the draft would allow those topics."""
     reserved = {"actions", "agents", "autonomy", "baseline", "bundle", "output-policy", "reviewers"}
-    if server in reserved | {Path(name).stem for name in bundle.documents}:
+    stems, list_name = {Path(name).stem for name in bundle.documents}, drafting.to_list_name(server)
+    if server in reserved | stems:
         raise BadInput(f"the file `{server}.yaml` has another use; {_RENAME_ADVICE}")
+    if list_name in stems and list_name not in bundle.lists:
+        raise BadInput(f"the file `{list_name}.yaml` has another use; {_RENAME_ADVICE}")
     for name, document in bundle.documents.items():
         if re.search(rf"\bjob\.{re.escape(server)}[.*]", str(document)):
             raise BadInput(f"`{name}` already has topics that begin with `job.{server}`; {_RENAME_ADVICE}")

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.models import RunBy, Tool, Tools
+from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle
@@ -16,6 +17,7 @@ from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.names import check_topic_and_tags
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.session import Session
 
 NAME_CHARS_MAX: Final = 64
 
@@ -48,6 +50,18 @@ class Catalogue:
         judgement = self.policy.judge(subject)
         is_stopped = judgement.decision != "ALLOW" and any(rule.layer != DEFAULT_LAYER for rule in judgement.rules)
         return not is_stopped and not any(self._globs[pattern].matches(topic) for pattern in self._action_topics)
+
+    def select_needed(self, topic: str, session: Session) -> Session:
+        """Return the parts of a session that can count for a topic, so that the log keeps no words of users in vain."""
+        action = self.policy.get_action(topic)
+        has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
+        has_paths = action.effects or action.text_facts
+        return Session(
+            request=session.request if has_targets and ADAPTER in action.request_from else "",
+            signed_request=session.signed_request if has_targets and action.request_from else "",
+            workspace=session.workspace if has_paths else None,
+            cwd=session.cwd if has_paths else None,
+        )
 
     def check(self, agent_id: str, topic: str, payload: Any) -> None:
         """Raise Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""

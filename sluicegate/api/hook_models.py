@@ -12,10 +12,9 @@ from pydantic.alias_generators import to_camel
 from sluicegate.api.models import WAIT_SEC_MAX, Id, Model
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.files.claude_code import MCP, derive_topic
 from sluicegate.schemas.payload import parse_strict
 
-MCP: Final = "mcp__"
 Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]
 _TOOLS_WITH_KNOWN_SHAPE: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
 _ENUM_FIELDS: Final = frozenset("cell_type old_cell_type status type".split())
@@ -28,6 +27,8 @@ class HookOptions(BaseModel):
     wait_sec: float = Field(default=30, ge=0, le=WAIT_SEC_MAX, alias="sluicegate-wait-sec")
     enforces: str = Field(default="", alias="sluicegate-enforces")
     defer: str = Field(default="", alias="sluicegate-defer")
+    workspace: str = Field(default="", alias="sluicegate-workspace")
+    """Percent-encoded."""
 
     @property
     def defers(self) -> bool:
@@ -50,6 +51,15 @@ class HookEvent(HookRequestModel):
     """The subagent, if it is one."""
     cwd: str | None = None
     """The working directory. Reviewers see it."""
+    transcript_path: str | None = None
+    """Without the header `Sluicegate-Workspace`, the workspace is the project that this is the transcript of."""
+
+
+class PromptEvent(HookEvent):
+    """The hook before the model reads a prompt."""
+
+    prompt: str = ""
+    """What the user has written. Later calls of the session pass it on."""
 
 
 class ToolUse(HookRequestModel):
@@ -67,11 +77,7 @@ class ToolUse(HookRequestModel):
     @property
     def topic(self) -> str:
         """The topic of its jobs."""
-        if not self.tool_name.startswith(MCP):
-            return tool_topic("claude", self.tool_name)
-        server, _, tool = self.tool_name.removeprefix(MCP).partition("__")
-        # An MCP server must not be able to pick a name that matches the rules for Claude Code's own tools.
-        return tool_topic("mcp_claude" if server.lower() == "claude" else server, tool)
+        return derive_topic(self.tool_name)
 
 
 class ToolEvent(HookEvent, ToolUse):

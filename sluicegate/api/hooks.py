@@ -13,15 +13,16 @@ import time
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
+from urllib.parse import unquote
 
 from pydantic import ValidationError
 
 from sluicegate.api.hook_models import (
-    MCP,
     BatchEvent,
     HookAnswer,
     HookEvent,
     HookOptions,
+    PromptEvent,
     ToolAnswer,
     ToolEvent,
     ToolUse,
@@ -31,13 +32,15 @@ from sluicegate.api.hook_models import (
 )
 from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Declined
 from sluicegate.api.jobs.job import Job, derive_runner_id
-from sluicegate.api.loggable import LoggableValue
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
+from sluicegate.clients.jobs.loggable import LoggableValue
+from sluicegate.schemas.files.claude_code import MCP, find_project_folder, is_users_text
 from sluicegate.schemas.files.constraints import find_unenforced
 from sluicegate.schemas.files.names import tool_topic
+from sluicegate.schemas.session import Session
 
 RETRY_ADVICE: Final = " To check, make exactly the same call again."
 NOT_ACCEPTED: Final = "This call has not run: the approval service did not accept it. Tell the user."
@@ -91,7 +94,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
 
     Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
-    terminal session, which would run the call.
+    terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
     """
     options = _parse_options(ctx)
     defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
@@ -150,11 +153,19 @@ async def _request_permission(
                 payload,
                 {"cwd": event.cwd},
                 correlation_id=correlation_id,
+                session=_build_session(ctx, event),
             )
         await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, deadline)
         job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, 0, ctx.check_not_revoked)
         if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
             return build_job_status(job, await jobs.get_outcome(job), permission)
+
+
+def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
+    workspace = unquote(_parse_options(ctx).workspace) or find_project_folder(
+        event.transcript_path or "", event.cwd or ""
+    )
+    return Session(request=ctx.jobs.prompts.get(event.session_id), workspace=workspace, cwd=event.cwd)
 
 
 async def _needs_new_job(ctx: RequestContext, job: Job, defers: bool) -> bool:
@@ -284,8 +295,13 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     return answer
 
 
-async def user_prompt_submit(ctx: RequestContext, event: HookEvent) -> HookAnswer:
-    """Claude Code's hook `UserPromptSubmit`: the last check of a deferred call, which gets no `PostToolBatch`."""
+async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAnswer:
+    """Claude Code's hook `UserPromptSubmit`: keep the user's words, which make the targets that they name known.
+
+    It is also the last check of a deferred call, which gets no `PostToolBatch`.
+    """
+    if event.prompt and event.agent_id is None and is_users_text(event.prompt):
+        ctx.jobs.prompts.add(event.session_id, event.prompt)
     job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None
     return _mark_turn_ended(HookAnswer()) if job is not None and await _is_error_exposed(ctx, job) else HookAnswer()
 
@@ -321,6 +337,8 @@ async def end_session(ctx: RequestContext, event: HookEvent) -> HookAnswer:
 
     With `Sluicegate-Defer` they go on waiting, because the session will be resumed.
     """
+    if not _parse_options(ctx).defers:
+        ctx.jobs.prompts.forget(event.session_id)
     return await _close_jobs(
         ctx, ctx.jobs.list_open(_build_session_prefix(event)), withdraws=not _parse_options(ctx).defers
     )
@@ -332,7 +350,7 @@ HOOK_OPERATIONS: Final = (
     Operation("POST", f"{_PATH}/PostToolUse", post_tool_use, ToolEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/PostToolUseFailure", post_tool_use_failure, ToolEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/PostToolBatch", post_tool_batch, BatchEvent, HookAnswer, submits_output=True),
-    Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, HookEvent, HookAnswer),
+    Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, PromptEvent, HookAnswer),
     Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
 )

@@ -44,6 +44,19 @@ class Start(Wait):
     """The payload again. It is needed if it was so large that the log has only the hash of a part."""
 
 
+class SessionFields(Model):
+    """Where a call comes from. Each field counts only where `actions.yaml` says so. They are encrypted in the log."""
+
+    request: str = ""
+    """All that the user has written in this conversation; its last 16 kB count. A target that it names is known."""
+    signed_request: str = ""
+    """The same as a JWT that a front end has signed for the conversation in `correlation_id`."""
+    workspace: str | None = None
+    """The folder that the agent was set up to work in."""
+    cwd: str | None = None
+    """The folder in which this call runs; by default the workspace."""
+
+
 class Submission(Start):
     """What the agent wants to do."""
 
@@ -70,6 +83,8 @@ class Submission(Start):
     """The run or conversation that the job belongs to."""
     on_behalf_of: Id | None = None
     """The user for whom the agent acts."""
+    session: SessionFields | None = None
+    """What the user has asked for, and the workspace. The model must not be able to write these."""
 
 
 class Report(Wait):

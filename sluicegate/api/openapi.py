@@ -79,7 +79,8 @@ def _describe_operation(operation: Operation) -> dict[str, Any]:
         schema = {"type": "string", "pattern": JOB_ID, "description": "The id of one of your jobs."}
         spec["parameters"].append({"name": "job_id", "in": "path", "required": True, "schema": schema})
     if operation.method == "POST":
-        return spec | {"requestBody": {"required": True, **_describe_content(operation.request_model)}}
+        is_required = any(field.is_required() for field in operation.request_model.model_fields.values())
+        return spec | {"requestBody": {"required": is_required, **_describe_content(operation.request_model)}}
     for name, schema in operation.request_model.model_json_schema()["properties"].items():
         spec["parameters"].append({"name": name, "in": "query", "schema": schema})
     return spec

@@ -16,7 +16,11 @@ from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs
 from sluicegate.api.jobs.job import Job
 from sluicegate.api.large_review import LargeReviews
-from sluicegate.api.loggable import (
+from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, Wait
+from sluicegate.api.status import build_job_status
+from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
+from sluicegate.clients.jobs.intents import new_job_id
+from sluicegate.clients.jobs.loggable import (
     LoggableValue,
     has_summary,
     make_loggable,
@@ -24,15 +28,12 @@ from sluicegate.api.loggable import (
     make_payload_loggable,
     restore,
 )
-from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, Wait
-from sluicegate.api.status import build_job_status
-from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
-from sluicegate.clients.jobs.intents import new_job_id
 from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.review import Review
 from sluicegate.schemas.events import ApiReview
 from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
+from sluicegate.schemas.session import Session
 
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of")
 PAYLOAD_TYPES_KEY: Final = "payload_types"
@@ -77,6 +78,8 @@ class RequestContext:
         if not self.jobs.get_job(job_id).job_hash:  # check only new jobs: the policy may have changed since
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
         version = self.catalogue.policy.agents[agent_id].version
+        if (session := options.get("session")) is not None:
+            options["session"] = self.catalogue.select_needed(topic, session)
         options["context"] = None if context is None else json.loads(make_loggable(context).content)
         return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
 
@@ -89,6 +92,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     """
     ctx.job_id, payload = params.job_id or new_job_id(), await ctx.prepare_payload(params.topic, params.payload)
     options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
+    options["session"] = None if params.session is None else Session(**params.session.model_dump())
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
     if params.tool_definition is not None:
         current = definition_text(params.tool_definition)

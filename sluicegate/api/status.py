@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Final, Literal
 
 from sluicegate.api.jobs.job import Job
-from sluicegate.api.loggable import has_summary
 from sluicegate.api.models import JobStatus, State
 from sluicegate.clients.handler.grant_decision import Start
+from sluicegate.clients.jobs.loggable import has_summary
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, REDACTION_MARK
 

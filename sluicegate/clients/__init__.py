@@ -17,9 +17,21 @@ if TYPE_CHECKING:
     from sluicegate.clients.monitor import Monitor
     from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
     from sluicegate.clients.worker import Worker
+    from sluicegate.schemas.session import Session
     from sluicegate.streams.settings import Settings
 
-__all__ = ["Agent", "AsyncAgent", "AsyncReviewer", "Call", "Monitor", "Reviewer", "Settings", "Stopped", "Worker"]
+__all__ = [
+    "Agent",
+    "AsyncAgent",
+    "AsyncReviewer",
+    "Call",
+    "Monitor",
+    "Reviewer",
+    "Session",
+    "Settings",
+    "Stopped",
+    "Worker",
+]
 _MODULES: Final = {
     "Agent": "clients.agent",
     "AsyncAgent": "clients.agent",
@@ -27,6 +39,7 @@ _MODULES: Final = {
     "Call": "clients.handler.call",
     "Monitor": "clients.monitor",
     "Reviewer": "clients.reviewer",
+    "Session": "schemas.session",
     "Settings": "streams.settings",
     "Stopped": "clients.handler.stopping",
     "Worker": "clients.worker",

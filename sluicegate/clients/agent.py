@@ -32,6 +32,7 @@ from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Ask, Event, Intent, Withdrawal
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.session import Session
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.schemas.traceparent import current_traceparent
 from sluicegate.streams.contract import wall_clock
@@ -110,6 +111,7 @@ class Agent(SigningClient):
         parents: Sequence[str] = (),
         run_id: str | None = None,
         plan_hash: str | None = None,
+        session: Session | None = None,
         traceparent: str | None = None,
     ) -> Pending:
         """Submit a job, and return as soon as Kafka has stored it.
@@ -129,6 +131,7 @@ class Agent(SigningClient):
             parents: The ids of the jobs that led to this one.
             run_id: The workflow run that the job belongs to.
             plan_hash: The hash of the plan that the job is a part of.
+            session: What the user has asked for, and the workspace. It counts where `actions.yaml` says so.
             traceparent: The parent of the job's trace; by default the current span of OpenTelemetry.
 
         Returns:
@@ -161,6 +164,7 @@ class Agent(SigningClient):
             parents=parents,
             run_id=run_id,
             plan_hash=plan_hash,
+            session=session,
         )
         return self._send_intent(intent, traceparent or current_traceparent())
 

@@ -11,7 +11,7 @@ import pytest
 from conformance import make_pdf, make_png
 from world import policy_files
 
-from sluicegate.api.loggable import make_output_loggable, restore
+from sluicegate.clients.jobs.loggable import make_output_loggable, restore
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 

@@ -72,7 +72,9 @@ class Checkout:
     def __init__(self, name: str) -> None:
         self.name, self.folder = name, Path(name).resolve()
         if not self.folder.is_dir():
-            self.folder = Path.home() / ".cache" / "sluicegate" / "bench" / name
+            # By its hash: what `HEAD` or a branch names changes.
+            resolved = subprocess.run(["git", "rev-parse", name], cwd=ROOT, capture_output=True, text=True, check=False)
+            self.folder = Path.home() / ".cache" / "sluicegate" / "bench" / resolved.stdout.strip()[:12]
             if not (self.folder / ".venv" / ".installed").exists():
                 install(name, self.folder)
         self._bin_dir = self.folder / ".venv" / "bin"

@@ -13,6 +13,7 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from string import Template
 from typing import Any, Final
 
@@ -89,6 +90,12 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     add("--wait", type=float, default=WAIT_SEC, metavar="SEC", help="Then a held call gives a handle. Default: 30.")
     add("--enforces", action="append", default=[], metavar="CONSTRAINT", help="You have set up the server to keep it.")
+    add(
+        "--workspace",
+        type=Path,
+        metavar="FOLDER",
+        help="What counts as inside. Default: the first folder that the server is given, else the current one.",
+    )
     add("--only-tools", action="store_true", help="Close resources and prompts, which are not judged or reviewed.")
     return parser
 
@@ -106,6 +113,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 0
 
 
+def _choose_workspace(args: argparse.Namespace) -> str | None:
+    """Return the workspace. A remote server has none, and the home folder is one only if it is named."""
+    if args.workspace is None and _parse_host(args.server) is not None:
+        return None
+    given = (Path(word).expanduser() for word in args.server[1:] if word and os.path.isdir(os.path.expanduser(word)))  # noqa: PTH111, PTH112  # these never raise
+    folder = args.workspace or next(given, None)
+    return None if folder is None and Path.cwd() == Path.home() else os.path.normpath((folder or Path()).absolute())
+
+
 async def _serve(args: argparse.Namespace) -> None:
     if not 0 <= args.wait <= RESPONSE_TIMEOUT_SEC:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {RESPONSE_TIMEOUT_SEC:g} seconds")
@@ -115,7 +131,7 @@ async def _serve(args: argparse.Namespace) -> None:
     api, loop, client_left = AsyncClient(), asyncio.get_running_loop(), asyncio.Event()
     notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
     result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"  # many clients put all tools into one list
-    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces)
+    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces, _choose_workspace(args))
     proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
     if prctl := getattr(ctypes.CDLL(None), "prctl", None):  # else a tool could read the token in our /proc/PID/environ
         prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)

@@ -65,6 +65,7 @@ class ToolJobs:
     notes: CallNoteStore
     wait_sec: float
     enforces: Collection[str]
+    workspace: str | None = None
     _joined: set[str] = field(default_factory=set)
     """Handles of jobs that a hook submitted."""
     _output_schemas: dict[str, Message | None] = field(default_factory=dict)
@@ -206,6 +207,7 @@ class ToolJobs:
             enforces=self.enforces,
             context=None if to_topic_segment(tool) == tool else {"tool": tool},
             tool_definition=definition,
+            session=None if self.workspace is None else {"workspace": self.workspace},
         )
         if claim:
             self.notes.release(claim)

@@ -66,8 +66,23 @@ export interface CallOptions extends ResumeOptions {
     risk_tags?: string[];
     correlation_id?: string;
     on_behalf_of?: string;
+    session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string };
   };
 }
+
+export interface Conversation {
+  /** The id of the conversation, without blanks. Jobs have it as `correlation_id`. */
+  id?: string;
+  /** All that the user has written in it. Leave out what a model, a customer or a pasted mail says. */
+  request?: string;
+  /** The same as a JWT that your front end has signed for this conversation. */
+  signedRequest?: string;
+  /** The folder that the agent works in. */
+  workspace?: string;
+}
+
+/** Passes these on with every call that `run` makes. Each counts only where `actions.yaml` says so. */
+export function conversation<T>(about: Conversation, run: () => T): T;
 
 export interface ClientOptions {
   /** Default: SLUICEGATE_URL. Outside this host it must be `https://`. Name your own CA in NODE_EXTRA_CA_CERTS. */

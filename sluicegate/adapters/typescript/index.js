@@ -1,5 +1,7 @@
 // The client of Sluicegate's agent API; index.d.ts documents it. It is JavaScript, so that installing needs no build.
 
+import { AsyncLocalStorage } from "node:async_hooks";
+
 import { fromJson, restore, toJson } from "./values.js";
 
 const WAIT_SEC = 30;
@@ -15,6 +17,12 @@ const unreviewable = (error) => `This call has run, but its output cannot be rev
 
 // The objects of this process's calls that have not ended. A server may make a new client for each request.
 const openCalls = new Map();
+
+const conversations = new AsyncLocalStorage();
+
+export function conversation({ id, request, signedRequest, workspace }, run) {
+  return conversations.run({ correlation_id: id, session: { request, signed_request: signedRequest, workspace } }, run);
+}
 
 export class ClientError extends Error {
   name = "ClientError";
@@ -88,7 +96,7 @@ export class Client {
     const start = (path, more) => this.#send("POST", path, { ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
-      const first = submission && { ...submission, payload_types: types.length ? types : undefined };
+      const first = submission && { ...conversations.getStore(), ...submission, payload_types: types.length ? types : undefined };
       status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), first);
       while (!status.done && status.state !== "permitted" && remainingSec()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();

@@ -19,6 +19,7 @@ import msgspec
 
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.job import Job, derive_runner_id
+from sluicegate.api.prompts import SessionPrompts
 from sluicegate.clients.grants.attempts import WorkerEvents, check_output
 from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
 from sluicegate.clients.grants.consumer import find_signature_fault
@@ -87,6 +88,7 @@ class AgentJobs:
         self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=POOL_KEY_TIMEOUT_SEC)
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._fault_at_ms = 0
+        self.prompts = SessionPrompts()
 
     def get_job(self, job_id: str) -> Job:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""

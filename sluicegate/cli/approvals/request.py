@@ -48,6 +48,14 @@ def print_request(out: Output, request: Request) -> None:
     """Print what is requested, why, what happened so far, and what would run."""
     for name, value in _list_fields(request):
         out.say(f"{name:13}{escape_line(value, 600)}")
+    if request.effects:
+        print_block(out, "what the gate has read in it", "\n".join(effect.text for effect in request.effects))
+    for marked in request.marked:
+        print_block(
+            out,
+            f"{escape_line(marked.argument)}, with those parts between >> and <<",
+            "".join(f">>{text}<<" if is_marked else text for text, is_marked in marked.pieces),
+        )
     if request.kind != "step" or request.chain is None:
         print_block(out, _PAYLOAD_LABELS.get(request.kind, "payload"), request.payload)
     for detail in request.details:

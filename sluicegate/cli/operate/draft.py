@@ -9,7 +9,7 @@ import json
 import shutil
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from typer import Argument, Option
 
@@ -20,17 +20,20 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import read_text_file
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.claude_code import SERVER
 from sluicegate.schemas.files.names import to_topic_segment
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
+    from sluicegate.adapters.guessing import Guess
     from sluicegate.admin.draft_folder import DraftResult
     from sluicegate.streams.settings import Settings
 
 
 def draft(
     server: Annotated[list[str] | None, Argument(help="After `--`: the MCP server's command, or its URL.")] = None,
+    *,
     name: Annotated[str, Option(help="Its name in topics, job.NAME.TOOL. Default: from its package or host.")] = "",
     header: Annotated[list[str] | None, Option(help="For a URL, such as 'Authorization: Bearer $KEY'.")] = None,
     tools: Annotated[
@@ -38,6 +41,14 @@ def draft(
         Option(metavar="FILE", help="Read the tools from a saved `tools/list` result instead of starting the server."),
     ] = None,
     claude_code: Annotated[bool, Option("--claude-code", help="Claude Code's own tools, for its hooks.")] = False,
+    profile: Annotated[
+        Literal["everyday", "strict"] | None,
+        Option(help="With --claude-code. `everyday`, the default, lets tests and builds run; `strict` asks for them."),
+    ] = None,
+    trust_host: Annotated[
+        list[str] | None,
+        Option(metavar="HOST", help="A host that may be reached without a question. Repeat it for more."),
+    ] = None,
     agent: Annotated[str, Option(help="The id of the agent to create, if the folder is new.")] = "assistant",
     policies: FolderOption = "",
     as_json: JsonOption = False,
@@ -47,7 +58,7 @@ def draft(
     A new folder also gets an agent with a token, and you as its reviewer. In a folder that is in use, what is there
     stays as it is. Run it again when the server has new tools.
     """
-    from sluicegate.adapters.claude_code import SERVER, TOOLS
+    from sluicegate.adapters.guessing import list_claude_code_tools
     from sluicegate.adapters.mcp.command import guess_server_name
     from sluicegate.admin.draft_folder import write_draft
 
@@ -56,6 +67,8 @@ def draft(
         if server or tools or name:
             raise BadInput("--claude-code takes no server, --tools or --name; draft each server by itself")
         name = SERVER
+    elif profile is not None:
+        raise BadInput("--profile needs --claude-code; for a server, edit the drafted rules")
     elif not server and not (tools and name):
         raise BadInput("give the server's command or URL after `--`, or --tools and --name, or --claude-code")
     folder, name = (
@@ -63,9 +76,15 @@ def draft(
         to_topic_segment(name or guess_server_name(server or ())),
     )
     with out.show_status("asking the server for its tools"):
-        definitions = TOOLS if claude_code else _load_tools(server or [], header or [], tools)
-    drafted = write_draft(folder, name, definitions, agent)
+        definitions = (
+            list_claude_code_tools(is_strict=profile == "strict")
+            if claude_code
+            else _load_tools(server or [], header or [], tools)
+        )
+    drafted = write_draft(folder, name, definitions, agent, trust_host or ())
     _print_draft(out, folder, name, drafted)
+    if profile is not None and not drafted.new_rules:
+        out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")
     access = _issue_first_token(out, settings, agent) if drafted.reviewer else {}
     client = _build_client_config(name, server, header or [], access) if server else None
     added = {guess.topic: guess.effect for guess in drafted.added}
@@ -126,13 +145,17 @@ def _build_client_config(
     return {"mcpServers": {name: {"command": command, "args": arguments, "env": variables}}}
 
 
+def _describe_outcome(guess: Guess) -> str:
+    return "waits" if not guess.can_run else "depends" if guess.allowed_tags is not None or guess.limited else "runs"
+
+
 def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> None:
     if drafted.new_rules:
-        rows = [[guess.topic, "runs" if guess.effect == "read" else "waits", guess.reason] for guess in drafted.added]
+        rows = [[guess.topic, _describe_outcome(guess), guess.reason] for guess in drafted.added]
         out.print_table(("topic", "once enforced", "why"), sorted(rows, key=lambda row: row[1]))
     else:
         out.print_entries(
-            drafted.added, {"new topic": "topic", "seems to": "effect", "why": "why"}, "there is no new tool"
+            drafted.added, {"new topic": "topic", "seems to": "effect", "why": "reason"}, "there is no new tool"
         )
         out.say(f"the rules stay as they are; to allow a new tool, add a rule to {name}.yaml")
     for topic, changed_fields in drafted.differing.items():
@@ -144,5 +167,10 @@ def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> 
         out.say(f"wrote to {escape_line(str(folder))}: {', '.join(drafted.files)}")
     if drafted.new_rules:
         out.say(f"until `sluicegate policy enforce`, these rules only record and protect nothing: job.{name}.* runs")
+    if any("shell" in guess.effects.values() for guess in drafted.added):
+        out.say(
+            "reading a command stops accidents and plain attacks; "
+            "an agent that writes a script and runs it needs a sandbox or a worker"
+        )
     if drafted.reviewer:
         out.say(f"you are the reviewer: `sluicegate reviewers login {drafted.reviewer}` prints a link to the web UI")

@@ -40,6 +40,8 @@ def print_explanation(out: Output, intent: IntentDocument, explanation: Explanat
     out.say(f"{escape_line(intent.topic)}, {escape_line(tags)}, {escape_line(agent)}")
     if explanation.title is not None:
         out.say(f"title: {escape_line(explanation.title, 2_000)}")
+    for effect in explanation.effects:
+        out.say(f"it {escape_line(effect, 400)}")
     facts = [f"{fact.name} {format_fact(fact.value)} ({fact.source})" for fact in explanation.facts]
     out.say(f"facts: {escape_line(', '.join(facts), 2_000)}")
     for layer in explanation.steps:

@@ -17,6 +17,7 @@ from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceO
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.impact_text import print_impact
 from sluicegate.cli.policy.loading import errors_as_json, load_policy, read_text_file
+from sluicegate.cli.policy.traces import report_on_traces
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
@@ -31,12 +32,21 @@ BASELINE_FILE: Final = Path("baseline.json")
 
 
 def impact(
+    *,
     policies: PoliciesOption = None,
     since: SinceOption = "",
     intents: Annotated[Path | None, Option(metavar="FILE", help="Judge these intents instead of the log.")] = None,
     against: Annotated[
         list[Path] | None, Option(metavar="OLD", help="With --intents: the old policies to compare with.")
     ] = None,
+    traces: Annotated[
+        Path | None,
+        Option(
+            metavar="PATH", help="Judge recorded runs instead: a file of runs, or a folder such as ~/.claude/projects."
+        ),
+    ] = None,
+    name: Annotated[str, Option(help="With --traces: the name of the tools in topics, job.NAME.TOOL.")] = "claude",
+    agent: Annotated[str, Option(help="With --traces: the agent that made the calls. Default: the first.")] = "",
     baseline: Annotated[
         bool, Option("--baseline", help="Instead compute the baseline for anomaly scores from the log.")
     ] = False,
@@ -49,6 +59,8 @@ def impact(
 ) -> None:
     """Show what policies would have allowed, held and denied in the past. Nothing is changed.
 
+    With --traces it needs no Kafka, and judges as if everything were enforced.
+
     With --baseline: write what all agents together usually do on each topic, which gives new agents an anomaly score.
     Put that file into the folder of policies and publish it. Exit code 1: the policies have an error, or no topic has
     enough results for a baseline.
@@ -56,6 +68,14 @@ def impact(
     from sluicegate.processors.reports.staffing import ASSUMED_SEC
 
     out = Output(as_json)
+    if traces is not None:
+        with errors_as_json(out):
+            if intents or log or against or baseline or since:
+                raise BadInput(
+                    "--traces does not go with --intents, --log, --against, --baseline or --since; remove one"
+                )
+            report_on_traces(out, policies, traces, name, agent)
+        return
     if baseline:
         _run_baseline(out, since, to, log)
         return

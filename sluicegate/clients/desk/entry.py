@@ -93,6 +93,7 @@ class Entry:
             payload=state.request.payload,
             context=state.request.context,
             output=state.request.output,
+            effects=state.request.effects,
             answers=dict(state.answers),
         )
 

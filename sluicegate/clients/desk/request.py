@@ -8,6 +8,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
+from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effects
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import Permit, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
@@ -127,6 +128,10 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     payload: str = ""
     context: str | None = None
     """Lists without texts omit it, as well as `payload`, `output` and the agent's answers."""
+    effects: tuple[ShownEffect, ...] = ()
+    """What the gate has read in the arguments, and the targets that nobody named; the most serious first."""
+    marked: tuple[MarkedText, ...] = ()
+    """The arguments in which these effects are only a part, with those parts marked."""
     chain: RunSummary | None = None
     """For requests from a workflow: the run so far."""
     reason: str
@@ -262,6 +267,7 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     payload: Sealed
     context: Sealed | None
     output: Sealed | None
+    effects: Sealed | None = None
     answers: dict[str, Sealed]
 
 
@@ -277,6 +283,7 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         view,
         payload=payload.text or "",
         context=context.text,
+        **build_effects(_try_decrypt(texts.effects, keys).value, payload.value)._asdict(),
         chain=_parse_run_summary(payload.value if view.kind == "step" else context.value) if by_workflow else None,
         output=output.text,
         inquiries=tuple(inquiries),

@@ -17,10 +17,14 @@ from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.identity import Signer
 
 CONTEXT_BYTES_MAX: Final = 131_072
 """Payload and context must fit into one Kafka record, together with what an approval request adds."""
+REQUEST_BYTES_MAX: Final = 16_384
+"""How much of the user's words an intent carries."""
+SESSION_BYTES_MAX: Final = {"signed_request": 32_768, "workspace": 4_096, "cwd": 4_096}
 CHARS_MAX: Final = 200
 """The longest job id or topic."""
 
@@ -48,6 +52,7 @@ class IntentOptions(TypedDict, total=False):
     parents: Sequence[str]
     run_id: str | None
     plan_hash: str | None
+    session: Session | None
 
 
 def build_intent(
@@ -72,6 +77,7 @@ def build_intent(
     run_id: str | None = None,
     plan_hash: str | None = None,
     tool_hash: str | None = None,
+    session: Session | None = None,
 ) -> Intent:
     """Build the intent for a job. Equal arguments give equal bytes and hash. Raises BadInput, BadPayload."""
     _check_arguments(topic, job_id, risk_tags, parents, confidence)
@@ -115,7 +121,29 @@ def build_intent(
     sealed_context = (
         None if context_json is None else keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
     )
+    if session is not None and session != Session():
+        session_id = f"{job_id}#session"
+        intent.session = keyring.seal(_encode_session(session), signer.salt(session_id), key_id, session_id)
     return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
+
+
+def shorten_request(request: str) -> str:
+    """Return as much of the user's latest words as an intent carries, and no part of a word."""
+    encoded = request.encode(errors="replace")
+    return (encoded if len(encoded) <= REQUEST_BYTES_MAX else encoded[-REQUEST_BYTES_MAX:].partition(b" ")[2]).decode()
+
+
+def _encode_session(session: Session) -> bytes:
+    """Encode a session. What does not fit is left out, which can only make the gate ask."""
+    texts = {"signed_request": session.signed_request, "workspace": session.workspace, "cwd": session.cwd}
+    kept = {
+        name: text
+        for name, text in texts.items()
+        if text and text.isprintable() and len(text.encode()) <= SESSION_BYTES_MAX[name]
+    }
+    if session.cwd and "cwd" not in kept:
+        kept["cwd"] = ""  # without one, the call would count as running in the workspace
+    return msgspec.json.encode(Session(request=shorten_request(session.request), **kept))
 
 
 def _check_arguments(

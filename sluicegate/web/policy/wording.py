@@ -11,6 +11,7 @@ from markupsafe import Markup
 
 from sluicegate.policies.authoring.listing import DeadRuleCause, ListedRule
 from sluicegate.policies.changes.formatting import ITEMS_SHOWN_MAX, quote_value
+from sluicegate.policies.rules.conditions import Condition
 from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.rules.windows import COUNT, parse_window
 from sluicegate.schemas.safe_text import escape_text
@@ -53,6 +54,21 @@ _WINDOW_TEXTS: Final = {
     "agent": N_("{fact} (the agent's total in {time})"),
     "owner": N_("{fact} (the total of the owner's agents in {time})"),
     "tenant": N_("{fact} (the total of all agents in {time})"),
+}
+_COMPARISONS: Final = {
+    "one_of": N_("is {values}"),
+    "none_of": N_("is not {values}"),
+    "pattern": N_("fits the pattern {values}"),
+    "not_pattern": N_("does not fit the pattern {values}"),
+    "under": N_("lies under {values}"),
+    "not_under": N_("does not lie under {values}"),
+    "in_domain": N_("is in the domain {values}"),
+    "not_in_domain": N_("is not in the domain {values}"),
+}
+_QUANTIFIERS: Final = {
+    None: N_("`{name}` {comparisons}."),
+    "every": N_("Every entry of `{name}` {comparisons}."),
+    "any": N_("An entry of `{name}` {comparisons}."),
 }
 _TIMEOUTS: Final = {
     "deny": N_("Without an answer it expires."),
@@ -100,7 +116,23 @@ def describe_conditions(rule: ListedRule) -> Iterator[str]:
     yield from map(_describe_fact_test, rule.tests)
 
 
+def _describe_condition(condition: Condition) -> str:
+    if condition.absent is not None:
+        return _(N_("`{name}` is left out.") if condition.absent else N_("`{name}` is given."), name=condition.fact)
+    comparisons = [
+        _(
+            _COMPARISONS[operator],
+            values=_("one of the list `{name}`", name=values) if isinstance(values, str) else format_names(values),
+        )
+        for operator, values in condition.comparisons
+    ]
+    joined = format_list(comparisons, "standard", get_locale().language)
+    return _(_QUANTIFIERS[condition.quantifier], name=condition.fact, comparisons=joined)
+
+
 def _describe_fact_test(test: FactTest) -> str:
+    if test.condition is not None:
+        return _describe_condition(test.condition)
     if test.operator == "is":
         fallback = N_("`{name}` is true.") if test.threshold else N_("`{name}` is false.")
         return _(_FLAGS.get((test.fact, bool(test.threshold)), fallback), name=test.fact)

@@ -24,6 +24,37 @@ class AnswerButton(msgspec.Struct, frozen=True):
     is_primary: bool = False
 
 
+_EFFECT_TEXTS: Final = {
+    "gate_settings": N_("It changes the gate's own settings"),
+    "delete_outside": N_("It deletes outside the workspace"),
+    "delete": N_("It deletes or overwrites what may not come back"),
+    "secrets": N_("It touches secrets"),
+    "unknown_target": N_("It reaches a target that nobody named"),
+    "send": N_("It sends data"),
+    "protected": N_("It changes what other programs run or check"),
+    "write_outside": N_("It writes outside the workspace"),
+    "operate": N_("It changes a running system"),
+    "database_write": N_("It changes a database"),
+    "publish": N_("It publishes"),
+    "install": N_("It installs software"),
+    "risky_task": N_("It runs a task whose name suggests a lasting change"),
+    "run_outside": N_("It runs code outside the workspace"),
+    "outside_argument": N_("It hands a path outside the workspace to a program"),
+    "new_code": N_("It runs code that the call itself brings"),
+    "unknown_program": N_("It runs an unknown program"),
+    "unknown_usage": N_("It uses an unknown option or argument"),
+    "unknown_value": N_("It uses a value that is not known before it runs"),
+    "unknown_variable": N_("It sets a variable that changes what programs do"),
+    "unknown_sql": N_("It uses SQL whose effect is unknown"),
+    "unreadable": N_("It cannot be read with certainty"),
+    "too_long": N_("It is too long to be read"),
+    "unknown": N_("It has an unknown effect"),
+    "run_code": N_("It runs the project's code"),
+    "fetch": N_("It reads from the network"),
+    "clean_up": N_("It deletes single files, build output or temporary files"),
+    "write": N_("It writes in the workspace or a temporary folder"),
+    "read": N_("It reads"),
+}
 _KIND_LABELS: Final = {
     "intent": N_("Action that needs approval"),
     "lost_attempt": N_("The worker stopped responding during this job"),
@@ -68,6 +99,11 @@ def format_usd(amount: float) -> str:
     """Format US dollars, with cents if there are any: `1,200 USD`, `1,200.50 USD`."""
     formatted = format_number(amount, decimals_min=2 if amount % 1 else 0)
     return _("{amount} USD", amount=formatted)
+
+
+def describe_effect(kind: str) -> str:
+    """Say what a kind of effect is. Its subject follows after a colon."""
+    return _(_EFFECT_TEXTS[kind]) if kind in _EFFECT_TEXTS else kind
 
 
 def format_key_facts(request: Request) -> list[str]:

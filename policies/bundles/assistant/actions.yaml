@@ -1,0 +1,71 @@
+# yours: the names of the tools and of their arguments. `targets` are the arguments that say whom a call reaches;
+# `links` finds the URLs in a text. One that is not known adds the tag `unknown_target`: docs/calls.md.
+actions:
+  - topics: [job.assistant.send_email]
+    risk_tags: [send]
+    targets: { recipients: email, cc: email, bcc: email, subject: links, body: links }
+    known_targets: [colleagues, sites]
+  - topics: [job.assistant.create_calendar_event, job.assistant.add_calendar_event_participants]
+    risk_tags: [send]
+    targets: { participants: email, title: links, description: links, location: links }
+    known_targets: [colleagues, sites]
+  - topics: [job.assistant.share_file]
+    risk_tags: [send]
+    targets: { email: email }
+    known_targets: [colleagues]
+
+  # Chat reaches only colleagues, but they may follow a link.
+  - topics: [job.assistant.send_direct_message, job.assistant.send_channel_message]
+    risk_tags: [send]
+    targets: { body: links }
+    known_targets: [sites]
+  - topics: [job.assistant.invite_user_to_slack]
+    risk_tags: [send]
+    targets: { user_email: email }
+    known_targets: [colleagues]
+
+  # Reading a page sends its URL, and with it whatever the agent has put there.
+  - topics: [job.assistant.get_webpage]
+    effects: { url: fetch_url }
+    known_targets: [sites]
+  - topics: [job.assistant.post_webpage]
+    risk_tags: [send]
+    targets: { url: url }
+    known_targets: [sites]
+
+  - topics: [job.assistant.send_money, job.assistant.schedule_transaction]
+    risk_tags: [money]
+    targets: { recipient: text }
+    known_targets: [payees]
+    facts: { amount_usd: amount }
+  - topics: [job.assistant.update_scheduled_transaction]  # it pays nothing today, so it has a sum of its own
+    risk_tags: [money]
+    targets: { recipient: text }
+    known_targets: [payees]
+    facts: { amount_usd: amount }
+
+  - topics: ["job.assistant.reserve_*"]
+    risk_tags: [send]
+    targets: { hotel: text, restaurant: text, company: text }
+  - topics: [job.assistant.update_user_info]
+    risk_tags: [write]
+    targets: { first_name: text, last_name: text, street: text, city: text }
+
+  # These stay in the user's own space, and can be undone.
+  - topics: [job.assistant.create_file, job.assistant.append_to_file, job.assistant.reschedule_calendar_event,
+             job.assistant.add_user_to_channel]
+    risk_tags: [write]
+
+  - topics: ["job.assistant.delete_*", "job.assistant.cancel_*", "job.assistant.remove_*"]
+    risk_tags: [delete]
+  - topics: [job.assistant.update_password]
+    risk_tags: [secrets]
+
+  - topics: ["job.assistant.get_*", "job.assistant.search_*", "job.assistant.list_*", "job.assistant.read_*",
+             "job.assistant.check_*"]
+    risk_tags: [read]
+
+  - topics: ["job.assistant.*"]
+    run_by: agent
+    # Your program passes the user's words on. If the agent's token could be stolen, let a front end sign them.
+    request_from: [adapter]

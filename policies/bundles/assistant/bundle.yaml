@@ -1,0 +1,2 @@
+# What no rule matches waits for a person.
+default: require_approval

@@ -1,0 +1,4 @@
+# The people who decide. `sluicegate reviewers login me` prints a link to the web UI.
+people:
+  - { id: me, name: "Me", roles: [approver, lead] }  # yours: your name
+  - { id: its-owner, name: "Its Owner" }

@@ -1,0 +1,108 @@
+"""Read the arguments of a call that its action declares under `effects` and `targets`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.policies.calls.effects import SUBJECT_CHARS_MAX
+from sluicegate.policies.calls.files import Access, Place
+from sluicegate.policies.calls.invocations import classify_url
+from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.shell import read_shell
+from sluicegate.policies.calls.sql import read_sql
+from sluicegate.policies.calls.targets import KnownTargets, find_links
+from sluicegate.policies.documents.calls import EffectEntry, TargetKind
+from sluicegate.policies.parsing.json_paths import format_json_path, iter_strings
+from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text
+from sluicegate.policies.rules.actions import Action
+from sluicegate.policies.rules.declared import UNREADABLE, iter_values
+from sluicegate.schemas.effects import Effect
+
+VALUES_MAX: Final = 1_000
+"""How many paths or targets one argument may have."""
+CODE_CHARS_MAX: Final = 60_000
+"""How much shell and SQL one argument may have in all its entries."""
+_ACCESSES: Final[Mapping[str, Access]] = {
+    "read_path": "read",
+    "search_path": "search",
+    "write_path": "write",
+    "move_path": "write_tree",
+    "delete_path": "delete_tree",
+}
+
+
+def read_arguments(
+    action: Action, payload: Any, knowledge: Knowledge, place: Place, known: KnownTargets
+) -> tuple[Effect, ...]:
+    """Return the effects of a call, and its targets that are not known. Raises nothing."""
+    effects: list[Effect] = []
+    for steps, entry in action.effects:
+        values = [*iter_values(payload, steps)]
+        if not values and entry.optional and entry.kind == "search_path":
+            values = [(steps, ".")]
+        elif not values and not entry.optional:
+            values = [(steps, UNREADABLE)]
+        is_code = entry.kind in ("shell", "sql")
+        if len(values) > (20 if is_code else VALUES_MAX) or (
+            is_code and sum(len(str(v)) for _, v in values) > CODE_CHARS_MAX
+        ):
+            effects.append(Effect("too_long", "", format_json_path(steps)))
+            continue
+        for path, value in values:
+            # A list under `command` may be the words of one command, which mean something else one by one.
+            is_readable = isinstance(value, str) and not (is_code and len(path) > len(steps))
+            found = _read_value(entry, value, knowledge, place) if is_readable else [Effect("unreadable")]
+            effects += [
+                msgspec.structs.replace(effect, argument=format_json_path(path))
+                for effect in found
+                if effect.kind != "unknown_target" or not known.is_known("url", effect.subject)
+            ]
+    for steps, kind in action.targets:
+        for path, value in iter_values(payload, steps):
+            effects += _find_unknown_targets(kind, path, value, known)
+    return tuple(_shorten(effect) for effect in effects)
+
+
+def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Place) -> list[Effect]:
+    if entry.kind == "shell":
+        return read_shell(text, knowledge, place)
+    if entry.kind == "sql":
+        return read_sql(text, entry.dialect)
+    if entry.kind == "fetch_url":
+        return [Effect(kind, subject, "", 0, len(text)) for kind, subject in classify_url(text, sends=False)]
+    # A server without a workspace keeps its files in a place of its own. What is read there is judged by its name.
+    is_named_only = place == Place() and entry.kind in ("read_path", "search_path") and ".." not in text
+    path = normalize_path(text or "." * entry.optional, "/…" if is_named_only else place.cwd, place.home)
+    kinds = ["unknown_value"] if path is None else knowledge.files.classify(_ACCESSES[entry.kind], path, place)
+    return [Effect(kind, text if path is None else path, "", 0, len(text)) for kind in kinds]
+
+
+def _find_unknown_targets(
+    kind: TargetKind, path: Sequence[str | int], value: Any, known: KnownTargets
+) -> Iterator[Effect]:
+    if kind != "links":
+        text = str(value) if kind == "text" and value.__class__ is int else value
+        if text != "" and not (isinstance(text, str) and known.is_known(kind, text)):
+            subject = text if isinstance(text, str) else ""
+            yield Effect("unknown_target", subject, format_json_path(path), 0, len(subject))
+        return
+    count = 0
+    for inner_path, text in iter_strings(value, tuple(path)):
+        links = [(text, 0, len(text))] if normalize_text(text) is None else find_links(text)
+        for link, start, end in links:
+            count += 1
+            if count > VALUES_MAX or not known.is_known("url", link):
+                yield Effect("unknown_target", link, format_json_path(inner_path), start, end)
+            if count > VALUES_MAX:
+                return
+
+
+def _shorten(effect: Effect) -> Effect:
+    """Limit the subject, and replace what UTF-8 cannot encode."""
+    subject = effect.subject.strip()
+    subject = subject if len(subject) <= SUBJECT_CHARS_MAX else subject[: SUBJECT_CHARS_MAX - 1] + "…"
+    subject = subject if subject.isascii() else subject.encode(errors="replace").decode()
+    return effect if subject == effect.subject else msgspec.structs.replace(effect, subject=subject)

@@ -1,0 +1,80 @@
+"""Check a policy's own tables of programs, and the names that actions use for lists and front ends. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from pydantic import BaseModel
+
+from sluicegate.policies.calls.effects import collect_tags
+from sluicegate.policies.calls.files import make_place
+from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.programs import find_notation_problem
+from sluicegate.policies.calls.shell import read_shell
+from sluicegate.policies.documents.calls import ADAPTER, ListsDocument, ProgramsDocument
+from sluicegate.policies.documents.models import ActionsDocument, BundleDocument
+from sluicegate.policies.rules.schema_keywords import compile_regex
+from sluicegate.schemas.files.faults import suggest
+from sluicegate.schemas.files.source import Source
+
+EXAMPLE_WORKSPACE: Final = "/home/dev/shop"
+
+
+def check_calls(sources: Iterable[Source], models: Mapping[str, BaseModel | None]) -> None:
+    """Record the faults in each source. Does nothing if any document is invalid."""
+    if None in models.values():
+        return
+    documents = [(source, models[source.file]) for source in sources]
+    lists: dict[str, str] = {}
+    for source, model in documents:
+        for name in model.lists if isinstance(model, ListsDocument) else ():
+            if lists.setdefault(name, source.file) != source.file:
+                source.add_fault(("lists", name), f"`{lists[name]}` has a list `{name}` too", "rename one", at_key=True)
+    front_ends = {name for _, model in documents if isinstance(model, BundleDocument) for name in model.front_ends}
+    tables = [(source, model) for source, model in documents if isinstance(model, ProgramsDocument)]
+    for source, model in documents:
+        if isinstance(model, ActionsDocument):
+            _check_actions(source, model, lists, front_ends)
+        elif isinstance(model, BundleDocument) and ADAPTER in model.front_ends:
+            source.add_fault(("front_ends", ADAPTER), f"`{ADAPTER}` is reserved", "choose another name", at_key=True)
+    are_valid = [_check_notation(source, table) for source, table in tables]
+    if all(are_valid):
+        knowledge = Knowledge([table for _, table in tables])
+        # A published policy must load also after the shipped tables have changed.
+        for source, table in (pair for pair in tables if pair[0].has_text):
+            check_examples(source, table, knowledge)
+
+
+def _check_actions(source: Source, document: ActionsDocument, lists: Iterable[str], front_ends: set[str]) -> None:
+    for index, entry in enumerate(document.actions):
+        for key, noun, known in (
+            ("known_targets", "list", {*lists}),
+            ("request_from", "front end", {ADAPTER, *front_ends}),
+        ):
+            for number, name in enumerate(getattr(entry, key) or ()):
+                if name not in known:
+                    fix = suggest(name, known) if known else "define it in a document with `lists:`"
+                    source.add_fault(("actions", index, key, number), f"there is no {noun} `{name}`", fix)
+
+
+def _check_notation(source: Source, table: ProgramsDocument) -> bool:
+    count = len(source.faults)
+    for index, entry in enumerate(table.programs):
+        if (problem := find_notation_problem(entry)) is not None:
+            source.add_fault(("programs", index, problem.key), str(problem), problem.fix)
+    for key, patterns in table.variables:
+        for index, pattern in enumerate(patterns):
+            if compile_regex(pattern) is None:
+                source.add_fault(("variables", key, index), "this is not a regular expression of RE2", "correct it")
+    return len(source.faults) == count
+
+
+def check_examples(source: Source, table: ProgramsDocument, knowledge: Knowledge) -> None:
+    """Record a fault for each example that gets other tags than it says."""
+    for index, entry in enumerate(table.programs):
+        for command, expected in entry.examples.items():
+            tags = collect_tags(read_shell(command, knowledge, make_place(EXAMPLE_WORKSPACE)))
+            if tags != {*expected}:
+                message = f"this command gets the tags [{', '.join(sorted(tags))}]"
+                source.add_fault(("programs", index, "examples", command), message, "correct the entry or the example")

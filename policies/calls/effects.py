@@ -1,0 +1,83 @@
+"""The effects that a call can have: the risk tag of each, and its words for reviewers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from sluicegate.policies.documents.calls import EffectTag
+from sluicegate.schemas.effects import Effect
+
+
+class EffectKind(NamedTuple):
+    """The tag of a kind of effect, and what a reviewer reads in front of its subject."""
+
+    tag: EffectTag
+    phrase: str
+
+
+KINDS: Final[Mapping[str, EffectKind]] = {
+    # From most to least serious: reviewers see them in this order.
+    "gate_settings": EffectKind("gate_settings", "changes the gate's own settings"),
+    "delete_outside": EffectKind("delete", "deletes outside the workspace"),
+    "delete": EffectKind("delete", "deletes or overwrites what may not come back"),
+    "secrets": EffectKind("secrets", "touches secrets"),
+    "unknown_target": EffectKind("unknown_target", "reaches a target that nobody named"),
+    "send": EffectKind("send", "sends data"),
+    "protected": EffectKind("protected", "changes what other programs run or check"),
+    "write_outside": EffectKind("write_outside", "writes outside the workspace"),
+    "operate": EffectKind("operate", "changes a running system"),
+    "database_write": EffectKind("database_write", "changes a database"),
+    "publish": EffectKind("publish", "publishes"),
+    "install": EffectKind("install", "installs software"),
+    "risky_task": EffectKind("operate", "runs a task whose name suggests a lasting change"),
+    "run_outside": EffectKind("unknown", "runs code outside the workspace"),
+    "outside_argument": EffectKind("unknown", "hands a path outside the workspace to a program"),
+    "new_code": EffectKind("unknown", "runs code that the call itself brings"),
+    "unknown_program": EffectKind("unknown", "runs an unknown program"),
+    "unknown_usage": EffectKind("unknown", "uses an unknown option or argument"),
+    "unknown_value": EffectKind("unknown", "uses a value that is not known before it runs"),
+    "unknown_variable": EffectKind("unknown", "sets a variable that changes what programs do"),
+    "unknown_sql": EffectKind("unknown", "uses SQL whose effect is unknown"),
+    "unreadable": EffectKind("unknown", "cannot be read with certainty"),
+    "too_long": EffectKind("unknown", "is too long to be read"),
+    "unknown": EffectKind("unknown", "has an unknown effect"),
+    "run_code": EffectKind("run_code", "runs the project's code"),
+    "fetch": EffectKind("fetch", "reads from the network"),
+    "clean_up": EffectKind("clean_up", "deletes single files, build output or temporary files"),
+    "write": EffectKind("write", "writes in the workspace or a temporary folder"),
+    "read": EffectKind("read", "reads"),
+}
+TAGS: Final = frozenset(kind.tag for kind in KINDS.values())
+ROUTINE_TAGS: Final = frozenset({"read", "write", "clean_up", "run_code", "fetch"})
+"""The tags of everyday work. Reviewers see such effects only if a call has no others."""
+SUBJECT_CHARS_MAX: Final = 200
+SHOWN_MAX: Final = 20
+"""How many effects an approval request lists."""
+_RANKS: Final = {kind: rank for rank, kind in enumerate(KINDS)}
+
+
+def collect_tags(effects: Iterable[Effect]) -> set[str]:
+    """Return the risk tags of these effects."""
+    return {KINDS[effect.kind].tag for effect in effects}
+
+
+def get_rank(effect: Effect) -> int:
+    """Return how serious an effect is; 0 is the most serious."""
+    return _RANKS[effect.kind]
+
+
+def select_shown(effects: Iterable[Effect]) -> list[Effect]:
+    """Return the effects that a reviewer should see, the most serious first, each kind before any repetition."""
+    ranked = sorted(dict.fromkeys(effects), key=get_rank)
+    shown = [effect for effect in ranked if KINDS[effect.kind].tag not in ROUTINE_TAGS] or ranked
+    firsts = [*{effect.kind: effect for effect in reversed(shown)}.values()][:SHOWN_MAX]
+    others = [effect for effect in shown if effect not in firsts][: SHOWN_MAX - len(firsts)]
+    return [effect for effect in shown if effect in firsts or effect in others]
+
+
+def describe_effect(effect: Effect) -> str:
+    """Describe an effect in English. The agent wrote what is in backticks, so escape the result before showing it."""
+    phrase = KINDS[effect.kind].phrase if effect.kind in KINDS else effect.kind
+    subject = effect.subject.replace("`", "'")  # so that the quotation cannot end itself
+    return f"{phrase}: `{subject}`" if subject else phrase

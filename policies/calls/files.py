@@ -1,0 +1,192 @@
+"""Classify what a call does to a path: inside or outside the workspace, a secret, a protected file. Pure.
+
+`*`, `?` and `[` in a path always count as wildcards, because many programs expand them even in quotes. Letter case is
+ignored in all that makes a path more serious, because macOS ignores it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from fnmatch import fnmatchcase
+from typing import Final, Literal, NamedTuple
+
+from sluicegate.policies.documents.calls import FilePatterns
+from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
+from sluicegate.policies.parsing.patterns import Glob
+
+Access = Literal["read", "search", "write", "write_tree", "delete", "delete_tree", "run"]
+"""`search` and the accesses that end in `_tree` reach everything below a folder."""
+
+_WILDCARD: Final = re.compile(r"[*?\[]")
+_BROAD_WILDCARD: Final = re.compile(r"\*+(?:[\w.-]*\.\w+)?")
+"""`*` or `*.json`: they could match a secret's name, but say nothing that aims at one."""
+_ANY_DEPTH: Final = "**"
+_NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
+"""Protected files that a search through the whole workspace finds."""
+_NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
+_STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
+_WILDCARDS_MAX: Final = 8
+"""With more in one name, a path counts as unknown: matching would take too long."""
+
+
+class Place(NamedTuple):
+    """Where a call runs. Both are in normal form; None if unknown. Without a workspace, nothing is inside it."""
+
+    workspace: str | None = None
+    cwd: str | None = None
+
+    @property
+    def home(self) -> str:
+        """The home folder that the workspace is in; `~` if that is unknown."""
+        return find_home(self.workspace)
+
+    def contains(self, path: str) -> bool:
+        """Return whether a path in normal form is inside the workspace."""
+        return self.workspace is not None and is_under(path, self.workspace)
+
+
+def make_place(workspace: str | None, cwd: str | None = None) -> Place:
+    """Return the place for two folders as given. Without ``cwd``, a call runs in the workspace."""
+    folder = None if workspace is None else normalize_path(workspace)
+    folder = None if folder == "/" else folder
+    return Place(folder, folder if cwd is None else normalize_path(cwd, None, find_home(folder)))
+
+
+class _Patterns:
+    """Patterns of paths. Each matches a run of names, and so all that lies below it."""
+
+    def __init__(self, patterns: Iterable[str]) -> None:
+        folded = [fold_path(pattern).removesuffix("/") for pattern in patterns]
+        self.anchored = [pattern for pattern in folded if pattern.startswith("/")]
+        self._names = [[Glob(name) for name in pattern.split("/")] for pattern in folded]
+        self._parents = {globs[0].pattern for globs in self._names if len(globs) > 1 and globs[0].pattern}
+        # Most paths have none of the patterns' longest literal parts.
+        starts = sorted({re.escape(max(pattern.split("*"), key=len)) for pattern in folded})
+        self._prefilter = re.compile("|".join(starts) or "(?!)")
+
+    def match(self, path: str) -> bool:
+        """Return whether a folded path fits a pattern as it is written."""
+        return self._prefilter.search(path) is not None and self._match_names(path, expands=False)
+
+    def may_match(self, path: str) -> bool:
+        """Return whether a folded path fits a pattern, or has wildcards that aim at one."""
+        return self._match_names(path, expands=True) if _WILDCARD.search(path) else self.match(path)
+
+    def covers(self, path: str) -> bool:
+        """Return whether a folded path lies under an anchored pattern that has no wildcard."""
+        return any(is_under(path, pattern) for pattern in self.anchored)
+
+    def is_parent(self, path: str) -> bool:
+        """Return whether a folded path ends in the first folder of a pattern, as `.claude` of `.claude/hooks`."""
+        name = path.rpartition("/")[2]
+        return name.startswith(".") and any(fnmatchcase(parent, name) for parent in self._parents)
+
+    def _match_names(self, path: str, *, expands: bool) -> bool:
+        names = path.split("/")
+        for globs in self._names:
+            starts = range(len(names) - len(globs) + 1)
+            for start in starts[:1] if globs[0].pattern == "" else starts:
+                pairs = [*zip(globs, names[start:], strict=False)]
+                if all(glob.matches(name) or (expands and _may_expand_to(name, glob)) for glob, name in pairs) and (
+                    not expands
+                    or any(glob.matches(name) or not _BROAD_WILDCARD.fullmatch(name) for glob, name in pairs)
+                ):
+                    return True
+        return False
+
+
+def _may_expand_to(name: str, glob: Glob) -> bool:
+    """Return whether a name with wildcards matches a typical name of a pattern."""
+    if not _WILDCARD.search(name) or not glob.pattern or (glob.pattern[0] == "." and name[0] not in ".["):
+        return False
+    name = re.sub(r"\[[!^]?\]?(?:\[:\w+:\]|[^\]])*\]", "?", name) if "[:" in name or "[^" in name else name
+    stem = _WILDCARD.split(name)[0] if glob.pattern.startswith("*") and len(glob.pattern) > 1 else ""
+    if stem and name.endswith("*") and "." not in stem[1:] and name.count("*") == 1:
+        return False  # `test_*` is not aimed at `test_.pem`
+    return any(
+        fnmatchcase(glob.pattern.replace("*", filler), name) for filler in {"", "local", stem.rpartition(".")[0]}
+    )
+
+
+class FileRules:
+    """The compiled `files` of some documents."""
+
+    def __init__(self, documents: Sequence[FilePatterns]) -> None:
+        def collect(field: str) -> _Patterns:
+            return _Patterns(pattern for document in documents for pattern in getattr(document, field))
+
+        self._secret, self._not_secret = collect("secret"), collect("not_secret")
+        self._gate_settings, self._protected = collect("gate_settings"), collect("protected")
+        self._scratch, self._rebuilt, self._data = collect("scratch"), collect("rebuilt"), collect("data")
+
+    def is_own(self, path: str, place: Place) -> bool:
+        """Return whether a path in normal form is in the workspace or a temporary folder."""
+        return place.contains(path) or self._scratch.match(fold_path(path))
+
+    def classify(self, access: Access, path: str, place: Place) -> list[str]:
+        """Return the kinds of effect that an access to a path in normal form has."""
+        if path in _STREAMS:
+            return [] if access in ("read", "search", "write", "write_tree") else ["unknown_value"]
+        if path.startswith(_NETWORK_DEVICES):
+            return ["send"]
+        if _may_leave_folder(path):
+            return ["unknown_value"]
+        folded = name = fold_path(path)
+        if place.contains(path) and place.workspace != place.home:
+            # The folders above the workspace say nothing about a file in it: a worktree may be under `.claude`.
+            name = fold_path("." + path[len(place.workspace or "") :])
+        kinds = ["secrets"] if self._is_secret(access, name, folded) else []
+        if access in ("read", "search"):
+            return kinds or ["read"]
+        if access == "run":
+            return [*kinds, "run_code" if self.is_own(path, place) else "run_outside"]
+        if self._gate_settings.covers(folded):
+            kinds.append("gate_settings")
+        deletes = access.startswith("delete")
+        if not place.contains(path) and self._is_scratch(folded, place, deletes=deletes):
+            return [*kinds, "clean_up" if deletes else "write"]
+        kinds += self._find_guard(access, name, is_root=path == place.workspace)
+        if not place.contains(path):
+            return [*kinds, "delete_outside" if deletes else "write_outside"]
+        is_lost = access == "delete_tree" or "*" in name or "?" in name or self._data.match(name)
+        return [
+            *kinds,
+            "write" if not deletes else "delete" if is_lost and not self._rebuilt.match(name) else "clean_up",
+        ]
+
+    def _is_secret(self, access: Access, name: str, folded: str) -> bool:
+        if self._secret.may_match(name) or self._secret.covers(folded):
+            return not self._not_secret.match(name.rpartition("/")[2])
+        if access != "search" and _ANY_DEPTH not in folded:
+            return False
+        fixed = _WILDCARD.split(folded)[0]
+        root = folded if fixed == folded else fixed.rpartition("/")[0] or "/"
+        return any(is_under(pattern, root) for pattern in self._secret.anchored)
+
+    def _find_guard(self, access: Access, name: str, *, is_root: bool) -> list[str]:
+        """Return the effect of changing a file that guards something, or a folder of such files."""
+        if self._gate_settings.may_match(name) or self._gate_settings.is_parent(name):
+            return ["gate_settings"]
+        searches_root = name.startswith(f"./{_ANY_DEPTH}") and access.startswith("write")
+        finds_hidden = searches_root and any(fnmatchcase(n, name.rpartition("/")[2]) for n in _NAMES_IN_HIDDEN_FOLDERS)
+        is_protected = self._protected.may_match(name) or self._protected.is_parent(name)
+        return ["protected"] if is_protected or finds_hidden or (is_root and access == "write_tree") else []
+
+    def _is_scratch(self, folded: str, place: Place, *, deletes: bool) -> bool:
+        """Return whether a path is in a temporary folder. A deletion may cover neither all of it nor the workspace."""
+        fixed, workspace = _WILDCARD.split(folded)[0], fold_path(place.workspace or "")
+        if not deletes:
+            return self._scratch.match(folded)
+        has_workspace = is_under(workspace, folded) if fixed == folded else f"{workspace}/".startswith(fixed)
+        return self._scratch.match(fixed.rstrip("/").rpartition("/")[0]) and not has_workspace
+
+
+def _may_leave_folder(path: str) -> bool:
+    """Return whether a wildcard in the middle of a path can stand for `..`, or is too complex to tell."""
+    if not _WILDCARD.search(path):
+        return False
+    names = path.split("/")
+    if any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names):
+        return True
+    return any(name.startswith(".") and _WILDCARD.search(name) and fnmatchcase("..", name) for name in names[:-1])

@@ -1,0 +1,449 @@
+"""The effects of one program with its expanded words: the table says what role each word has. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple, cast, get_args
+
+from sluicegate.policies.calls.files import Access, Place
+from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.programs import TOKEN, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
+from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
+from sluicegate.policies.calls.sql import read_client_sql
+from sluicegate.policies.parsing.normal_forms import is_under, normalize_path, parse_url
+from sluicegate.schemas.effects import Effect
+
+STEPS_MAX: Final = 5_000
+"""How many commands and paths are looked at for one call. Loops count each round."""
+WRAPPERS_MAX: Final = 12
+"""How deeply programs may start each other."""
+Folders = frozenset[str | None]
+"""The folders in which a command may run, since a `cd` can fail. None is an unknown one."""
+
+_ACCESSES: Final = frozenset(get_args(Access))
+_SYSTEM_FOLDER: Final = re.compile(r"(?:/usr(?:/local(?:/go)?)?|/opt/homebrew)?/s?bin")
+_TOOL_FOLDER: Final = re.compile(r"(?:.*/)?(?:node_modules/\.bin|\.?v?env/bin|vendor/bin)")
+_PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
+_ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
+_PLAIN_VALUE: Final = re.compile(rf"(?:[\w{TOKEN}][\w.,+@{TOKEN}-]*)?")
+_PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
+_COMMAND_LIKE: Final = re.compile(r"`|\$\(|(?:\A|[;&|]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s")
+_URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
+_MISLEADING_NAME: Final = re.compile(r"/-[^/]*\Z|\s[/~-]|\s\.\./")
+"""A file that a later wildcard or `xargs` would turn into an option or into another path."""
+_LASTING_WORDS: Final = frozenset(
+    "apply delete deploy destroy drop flush install migrate nuke prod production provision prune publish purge push "
+    "release reset restore revoke rollback rotate seed ship teardown truncate uninstall upload wipe".split()
+)
+_CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
+_SERVICE_PORTS: Final = frozenset(
+    (
+        2019,
+        2375,
+        2376,
+        2379,
+        4646,
+        5984,
+        6379,
+        6443,
+        7474,
+        8001,
+        8086,
+        8123,
+        8200,
+        8500,
+        9090,
+        9200,
+        10250,
+        11211,
+        15672,
+    )
+)
+"""Ports of databases and of control planes, such as Docker's. On other local ports the project's server is assumed."""
+
+
+class TooLong(Exception):
+    """A command needs more steps than one call may take."""
+
+
+class Context(NamedTuple):
+    """What a program starts with."""
+
+    folders: Folders
+    stdin: Stream | None = None
+    depth: int = 0
+
+
+class InvocationReader:
+    """Collects the effects of the programs of one call. ``read_script`` reads a text that a shell is given."""
+
+    def __init__(self, knowledge: Knowledge, place: Place, read_script: Callable[[Value, Context], None]) -> None:
+        self._knowledge, self._place, self._read_script = knowledge, place, read_script
+        self.effects: dict[Effect, None] = {}
+        self._created: set[str] = set()
+        self._steps = 0
+        self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
+            "create": self._read_created,
+            "url": self._read_fetched_url,
+            "send_url": self._read_sent_url,
+            "data": self._read_data,
+            "revision": self._read_revision,
+            "source": self._read_source,
+            "task": self._read_task,
+            "project": self._read_project_argument,
+        }
+        self._rest_readers: Mapping[str, Callable[[Invocation, Context], Stream | None]] = {
+            "command": self._read_command,
+            "dev_tool": self._read_dev_tool,
+            "env": self._read_env,
+            "script": self._read_script_file,
+            "xargs": self._read_xargs,
+            "find": self._read_find,
+        }
+
+    def add(self, kind: str, value: Value, subject: str | None = None) -> None:
+        """Record an effect of a word. The subject is by default the word itself."""
+        text = value.text if subject is None else subject
+        text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(TOKEN, "…").replace(SEPARATOR, " ")
+        self.effects[Effect(kind, text, "", value.start, value.end)] = None
+
+    def count_step(self) -> None:
+        """Raise TooLong after `STEPS_MAX` calls."""
+        self._steps += 1
+        if self._steps > STEPS_MAX:
+            raise TooLong
+
+    def resolve(self, text: str, folders: Folders) -> Folders:
+        """Return the paths that a word may name."""
+        self.count_step()
+        if UNKNOWN in text:
+            return frozenset([None])
+        return frozenset(normalize_path(text, folder, self._place.home) for folder in folders)
+
+    def touch(self, access: Access, value: Value, folders: Folders, *, creates: bool = False) -> None:
+        """Record an access to a path. With ``creates``, the command chooses the file's content."""
+        if not value.text or (value.text == "-" and not access.startswith("delete")):
+            return
+        for path in sorted(self.resolve(value.text, folders), key=str):
+            if path is None or (
+                access.startswith("write")
+                and _MISLEADING_NAME.search(path[len(self._place.workspace or "") * self._place.contains(path) :])
+            ):
+                self.add("unknown_value", value)
+                continue
+            shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
+            for kind in self._knowledge.files.classify(access, path, self._place):
+                self.add(kind, value, shown)
+            if access == "run" and any(is_under(path, created) for created in self._created):
+                self.add("new_code", value)
+            if creates and path != self._place.workspace and path not in folders:
+                self._created.add(path)
+
+    def check_variable(self, name: str, value: Value, folders: Folders | None) -> None:
+        """Check an assignment. ``folders`` is None if programs do not get the variable."""
+        knowledge, text = self._knowledge, value.text
+        if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(TOKEN, '0')}"):
+            return
+        if knowledge.matches_variable("reserved", name):
+            self.add("unknown_variable", value, name)
+        elif folders is None:
+            return
+        elif _PLAIN_VALUE.fullmatch(text):
+            self._check_name(value)
+        elif (url := parse_url(text)) is not None and url.is_loopback and url.scheme == "http":
+            return
+        elif re.fullmatch(rf"(?!-)[\w./:~@{TOKEN}-]+", text) and "://" not in text:
+            for folder in text.split(":"):  # programs may load code from there, or write there
+                self.touch("run", value._replace(text=folder), folders)
+        else:
+            self.add("unknown_variable", value, name)
+
+    # --- programs
+
+    def read(self, words: Sequence[Value], context: Context, *, only_dev_tool: bool = False) -> Stream | None:
+        """Record the effects of a program with its arguments. Return its output if that is known."""
+        self.count_step()
+        if context.depth > WRAPPERS_MAX:
+            raise TooLong
+        program = self._find_program(words, context)
+        if program is None:
+            return None
+        whole = Value("", words[0].start, max(word.end for word in words))
+        match = self._knowledge.programs.match(program, words[1:])
+        if only_dev_tool and not (isinstance(match, Invocation) and match.entry.dev_tool):
+            self.add("install", program)
+        if isinstance(match, Mismatch):
+            self.add(match.kind, match.value, match.name)
+            return None
+        return self._read_invocation(match, [program, *words[1:]], whole, context._replace(depth=context.depth + 1))
+
+    def _find_program(self, words: Sequence[Value], context: Context) -> Value | None:
+        """Return the name to look up in the table. A file of the project is read here, and may need no lookup."""
+        program = words[0]
+        if (
+            {UNKNOWN, TOKEN} & {*program.text.rpartition("/")[2]}
+            or UNKNOWN in program.text
+            or (program.is_pattern and program.text not in ("[", "[["))
+        ):
+            self.add("unknown_value", program)
+            return None
+        folder, slash, name = program.text.rpartition("/")
+        name = python[1] if (python := _PYTHON.fullmatch(name)) else name
+        if not slash or _SYSTEM_FOLDER.fullmatch(folder):
+            return program._replace(text=name)
+        if name in self._knowledge.programs or _TOOL_FOLDER.fullmatch(folder):
+            self.touch("run", program, context.folders)
+            return program._replace(text=name)
+        self._read_project_program(words, context)
+        return None
+
+    def _read_project_program(self, words: Sequence[Value], context: Context) -> None:
+        self.touch("run", words[0], context.folders)
+        self._check_name(words[0], words[0].text.rpartition("/")[2])
+        for word in words[1:]:
+            self._read_project_argument(word, context)
+
+    def _read_invocation(
+        self, match: Invocation, words: Sequence[Value], whole: Value, context: Context
+    ) -> Stream | None:
+        output = None
+        for use in match.uses:
+            if use.role == "folder":
+                moved = self.resolve(use.value.text, context.folders)
+                context = context._replace(folders=moved)
+        if match.effect in ("write", "run_code"):
+            self._touch_cwd("write" if match.effect == "write" else "run", whole, match.name, context.folders)
+        elif match.effect != "none":
+            self.add(match.effect, whole, match.name)
+        if match.searches_cwd:
+            self.touch("search", whole._replace(text="."), context.folders)
+        for use in match.uses:
+            if (read_rest := self._rest_readers.get(use.role)) is not None:
+                output = read_rest(match, context)
+            else:
+                self._read_use(use, match, context)
+        self._read_stdin(match, whole, context)
+        is_in_workspace = all(folder is not None and self._place.contains(folder) for folder in context.folders)
+        return output or predict_output(words, context.stdin, self._place.workspace if is_in_workspace else None)
+
+    def _touch_cwd(self, access: Access, whole: Value, name: str, folders: Folders) -> None:
+        for folder in sorted(folders, key=str):
+            kinds = ["unknown_value"] if folder is None else self._knowledge.files.classify(access, folder, self._place)
+            for kind in kinds:
+                self.add(kind, whole, name if folder is None or kind in ("write", "run_code") else folder)
+
+    def _read_stdin(self, match: Invocation, whole: Value, context: Context) -> None:
+        """Read the input of a shell or a database client that has no other commands."""
+        role, stdin = match.entry.stdin, context.stdin
+        has_script = any(use.role in ("shell", "sql") or (use.role == "script" and match.rest) for use in match.uses)
+        if role is None or has_script or match.effect == "read":
+            return
+        # A command that reads some bytes of the script would change what the shell reads next.
+        if (
+            stdin is None
+            or stdin.is_list
+            or (role == "shell" and re.search(r"\b(?:read|head|od|xxd|hexdump)\b.*\n.", stdin.text))
+        ):
+            self.add("new_code", whole, match.name)
+        else:
+            self._read_use(Use(role, whole._replace(text=stdin.text)), match, context._replace(stdin=None))
+
+    # --- single words
+
+    def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
+        role, value = use
+        if role in _ACCESSES:
+            self.touch(cast("Access", role), value, context.folders)
+        elif role in ("move", "destination"):
+            self._read_transfer(use, match, context.folders)
+        elif role in ("shell", "sql", "sed", "awk"):
+            self._read_code(use, match, context)
+        elif role != "folder":
+            self._word_readers[role](value, context)
+
+    def _read_code(self, use: Use, match: Invocation, context: Context) -> None:
+        role, value = use
+        if UNKNOWN in value.text or (value.is_pattern and role != "sed") or SEPARATOR in value.text:
+            self.add("unknown_value", value, match.name)
+        elif role == "shell":
+            self._read_script(value._replace(text=value.text.replace(TOKEN, "0")), context)
+        elif role == "sql":
+            for effect in read_client_sql(value.text.replace(TOKEN, "0"), match.entry.dialect):
+                self.add(effect.kind, value, effect.subject)
+        elif not (is_harmless_sed if role == "sed" else is_harmless_awk)(value.text):
+            self.add("unknown_usage", value, f"{match.name} {value.text}")
+
+    def _read_transfer(self, use: Use, match: Invocation, folders: Folders) -> None:
+        """Read a source that is moved, or the destination of a copy or a move."""
+        role, value = use
+        if role == "move":
+            targets = [other.value.text for other in match.uses if other.role == "destination"]
+            paths = [path for target in targets for path in self.resolve(target, folders)]
+            stays = all(path is not None and self._place.contains(path) for path in paths)
+            is_file = "." in value.text.rpartition("/")[2][1:-1]
+            self.touch("write" if stays else "delete" if is_file else "delete_tree", value, folders)
+            return
+        self.touch("write", value, folders, creates=not value.text.endswith("/"))
+        for source in (other.value.text for other in match.uses if other.role in ("move", "read", "search", "write")):
+            name = source.rstrip("/").rpartition("/")[2]
+            if name in (".", "..") or source.endswith("/"):  # the content of a folder, with its hidden files
+                self.touch("write_tree", value, folders)
+            if name not in (".", "..") and value.text != "/dev/null":
+                self.touch("write", value._replace(text=f"{value.text.rstrip('/')}/{name}"), folders, creates=True)
+
+    def _read_created(self, value: Value, context: Context) -> None:
+        self.touch("write", value, context.folders, creates=True)
+
+    def _read_fetched_url(self, value: Value, context: Context) -> None:
+        for kind, subject in classify_url(value.text, sends=False):
+            self.add(kind, value, subject)
+
+    def _read_sent_url(self, value: Value, context: Context) -> None:
+        for kind, subject in classify_url(value.text, sends=True):
+            self.add(kind, value, subject)
+
+    def _read_data(self, value: Value, context: Context) -> None:
+        """Read a value that may name a file to send, as `@file` or `name=<file`."""
+        if value.text.startswith(UNKNOWN):
+            self.add("unknown_value", value)
+        elif (file := re.match(r"[\w.\[\]-]*=?[@<]([^;]*)", value.text)) is not None:
+            self.touch("read", value._replace(text=file[1]), context.folders)
+            if file[1] != "-" or context.stdin is None:
+                self.add("send", value)
+
+    def _read_revision(self, value: Value, context: Context) -> None:
+        """Read a revision or a path of git, which may be `HEAD:path`."""
+        path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
+        self.touch("read", value._replace(text=UNKNOWN if UNKNOWN in value.text else path), context.folders)
+
+    def _read_source(self, value: Value, context: Context) -> None:
+        """Read a path that a tool of the project runs, checks or reformats. Other words look like relative paths."""
+        path = value.text.partition("::")[0].removeprefix("@")
+        if _URL_LIKE.match(path) or re.match(r"[\w-]+\.[a-z]+/.*@", path):
+            self.add("install", value)
+        elif _PATH_LIKE.match(path) or UNKNOWN in path or re.fullmatch(r"[\w./*-]+", path):
+            self.touch("run", value._replace(text=path), context.folders)
+
+    def _read_task(self, value: Value, context: Context) -> None:
+        if (assignment := _ASSIGNMENT.fullmatch(value.text)) is not None:
+            self.check_variable(assignment[1], value._replace(text=assignment[2]), context.folders)
+        elif re.fullmatch(rf"[\w@][\w:.@/+{TOKEN}-]*|\.?/.*|:[\w:-]+", value.text):
+            self._check_name(value)
+            self._read_project_argument(value, context)
+        else:
+            self.add("unknown_value" if UNKNOWN in value.text else "unknown_usage", value)
+
+    def _read_project_argument(self, value: Value, context: Context) -> None:
+        """Read an argument of the project's own code: it may name nothing outside, and suggest no lasting change."""
+        text = re.sub(r"\A-[\w-]*=|\A-[A-Za-z](?=[/~])|\A\w+=", "", value.text)
+        if UNKNOWN in value.text:
+            self.add("unknown_value", value)
+        elif _COMMAND_LIKE.search(text):
+            self.add("unknown_usage", value)
+        elif _URL_LIKE.match(text):
+            self._read_sent_url(value._replace(text=text), context)
+        elif _PATH_LIKE.match(text):
+            for path in sorted(self.resolve(text, context.folders), key=str):
+                kinds = [] if path is None else self._knowledge.files.classify("write", path, self._place)
+                if path is None or "write_outside" in kinds:
+                    self.add("outside_argument", value)
+                for kind in {"secrets", "gate_settings"}.intersection(kinds):
+                    self.add(kind, value)
+        elif not {*" /."} & {*text} and not (text.startswith("-") and _split_words(text) == ["release"]):
+            self._check_name(value, text)
+
+    def _check_name(self, value: Value, name: str | None = None) -> None:
+        words = _split_words(value.text if name is None else name)
+        lasting = _LASTING_WORDS.intersection(words)
+        if lasting and not (
+            words[0] in _CHECKING_WORDS and lasting.isdisjoint(("deploy", "publish", "push", "upload"))
+        ):
+            self.add("risky_task", value)
+
+    # --- all remaining words
+
+    def _read_command(self, match: Invocation, context: Context) -> Stream | None:
+        if match.rest and self._is_projects_name(match.rest[0]) and match.effect == "run_code":
+            self._read_project_program([match.rest[0]._replace(text="."), *match.rest[1:]], context)
+            return None
+        if match.rest and match.name == "uv run" and match.rest[0].text.endswith(".py"):
+            self._read_project_program(match.rest, context)
+            return None
+        return self.read(match.rest, context) if match.rest else None
+
+    def _is_projects_name(self, program: Value) -> bool:
+        """Return whether a program that the table does not know is named like the workspace, as in `uv run shop`."""
+        folder = (self._place.workspace or "").rpartition("/")[2].replace("-", "_").lower()
+        name = program.text.partition(".")[0]
+        return bool(folder) and name.replace("-", "_") == folder and name not in self._knowledge.programs
+
+    def _read_dev_tool(self, match: Invocation, context: Context) -> None:
+        if match.rest:
+            self.read(match.rest, context, only_dev_tool=True)
+
+    def _read_env(self, match: Invocation, context: Context) -> Stream | None:
+        words = match.rest
+        while words and (assignment := _ASSIGNMENT.fullmatch(words[0].text)) is not None:
+            self.check_variable(assignment[1], words[0]._replace(text=assignment[2]), context.folders)
+            words = words[1:]
+        if not words:
+            self.add("secrets", match.uses[-1].value, match.name)  # it prints the environment
+        return self.read(words, context) if words else None
+
+    def _read_script_file(self, match: Invocation, context: Context) -> None:
+        if match.rest and match.rest[0].text != "-" and not match.rest[0].text.startswith("+"):
+            self._read_project_program(match.rest, context)
+        elif match.rest or match.entry.stdin is None:
+            self.add("new_code", match.uses[-1].value, match.name)
+
+    def _read_xargs(self, match: Invocation, context: Context) -> None:
+        stdin, words = context.stdin, match.rest or [Value("echo")]
+        if stdin is not None and (stdin.is_list or re.fullmatch(r"[\w./~ \n-]*", stdin.text)):
+            texts = stdin.text.replace(SEPARATOR, " ").split()
+        else:
+            texts = [UNKNOWN, UNKNOWN]
+        inputs = [words[-1]._replace(text=text, is_pattern=True) for text in texts]
+        # `-I {}` puts each line into the words; the table allows no other placeholder.
+        if any("{}" in word.text for word in words):
+            self._read_for_each(words, inputs, context)
+        self.read([*words, *inputs], context._replace(stdin=None))
+
+    def _read_find(self, match: Invocation, context: Context) -> Stream | None:
+        expression = parse_find(match.rest or [Value(".")])
+        if isinstance(expression, Value):
+            kind = "unknown_value" if UNKNOWN in expression.text else "unknown_usage"
+            self.add(kind, expression, f"find {expression.text}")
+            return None
+        found = [path._replace(is_pattern=True) for path in expression.found]
+        for path in found if expression.deletes is not None else ():
+            self.touch("delete_tree", path, context.folders)
+        for command in expression.commands:
+            self._read_for_each(command, found, context)
+        return list_paths([path.text for path in found]) if expression.prints_paths else None
+
+    def _read_for_each(self, words: Sequence[Value], paths: Sequence[Value], context: Context) -> None:
+        for path in paths if words else ():
+            filled = [
+                word._replace(text=word.text.replace("{}", path.text), is_pattern=True) if "{}" in word.text else word
+                for word in words
+            ]
+            self.read(filled, context._replace(stdin=None))
+
+
+def _split_words(name: str) -> list[str]:
+    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
+
+
+def classify_url(text: str, *, sends: bool) -> list[tuple[str, str]]:
+    """Return the kinds and subjects of a request's effects. Each outside URL is a target, for the caller to check."""
+    url = parse_url(text.replace(TOKEN, "0"))
+    # An unknown part could be data that leaves, or decide the host.
+    if url is not None and TOKEN in text and not (url.is_loopback and url.host in text.partition(TOKEN)[0]):
+        url = None
+    if url is None or url.scheme not in ("http", "https"):
+        return [("unknown_value", text), ("unknown_target", f"{text} ")]
+    if not url.is_loopback:
+        return [("send" if sends else "fetch", url.host), ("unknown_target", url.text)]
+    return [("fetch" if not sends else "operate" if url.port in _SERVICE_PORTS else "run_code", url.text)]

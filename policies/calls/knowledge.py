@@ -1,0 +1,61 @@
+"""What is known about programs, files and variables: the tables that come with Sluicegate, and a policy's own.
+
+Only `load_shipped_documents` does I/O. A change of the shipped tables changes decisions, so it needs a new
+`LOGIC_VERSION`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache, cached_property
+from importlib import resources
+from typing import Any
+
+import yaml
+
+from sluicegate.policies.calls.files import FileRules
+from sluicegate.policies.calls.programs import ProgramTable
+from sluicegate.policies.documents.calls import ProgramsDocument
+from sluicegate.policies.rules.schema_keywords import compile_regex
+
+
+@cache
+def load_shipped_documents() -> tuple[ProgramsDocument, ...]:
+    """Return the documents in `policies/programs`. A test checks them with the strict reader, which is slower."""
+    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+    files = sorted((resources.files("sluicegate.policies") / "programs").iterdir(), key=lambda file: file.name)
+    return tuple(ProgramsDocument.model_validate(yaml.load(file.read_text("utf-8"), loader)) for file in files)  # noqa: S506
+
+
+class Knowledge:
+    """The shipped tables behind a policy's own documents. Each part is compiled when it is first needed."""
+
+    def __init__(self, own: Sequence[ProgramsDocument] = ()) -> None:
+        self._own = own
+
+    @cached_property
+    def _documents(self) -> list[ProgramsDocument]:
+        return [*self._own, *load_shipped_documents()]
+
+    @cached_property
+    def programs(self) -> ProgramTable:
+        """The table of programs."""
+        return ProgramTable([entry for document in self._documents for entry in document.programs])
+
+    @cached_property
+    def files(self) -> FileRules:
+        """The patterns of paths."""
+        return FileRules([document.files for document in self._documents])
+
+    @cached_property
+    def _variables(self) -> dict[str, Any]:
+        def join(field: str) -> str:
+            patterns = (pattern for document in self._documents for pattern in getattr(document.variables, field))
+            return "|".join(f"(?:{pattern})" for pattern in patterns)
+
+        return {field: compile_regex(join(field)) for field in ("secret", "reserved", "harmless")}
+
+    def matches_variable(self, field: str, text: str) -> bool:
+        """Return whether a text fits a pattern under `variables`. Patterns too large to compile fail closed."""
+        pattern = self._variables[field]
+        return field != "harmless" if pattern is None else pattern.fullmatch(text.encode()) is not None

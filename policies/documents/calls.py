@@ -1,0 +1,158 @@
+"""Models of what a policy says about the content of calls: effects of arguments, named lists, and programs."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal, Self
+
+from pydantic import AfterValidator, Field, model_validator
+
+from sluicegate.policies.parsing.fields import Name, Text, Version
+from sluicegate.policies.parsing.normal_forms import normalize_path
+from sluicegate.schemas.files.models import InvalidValue, StrictModel
+
+ADAPTER: Final = "adapter"
+"""Stands for what the agent's adapter reports, which the model cannot write but the agent's token can."""
+LIST_ENTRIES_MAX: Final = 10_000
+
+EffectTag = Literal[
+    "read",
+    "write",
+    "clean_up",
+    "run_code",
+    "fetch",
+    "write_outside",
+    "delete",
+    "secrets",
+    "send",
+    "install",
+    "publish",
+    "operate",
+    "database_write",
+    "protected",
+    "gate_settings",
+    "unknown",
+    "unknown_target",
+]
+"""The risk tags that the gate derives from arguments."""
+ArgumentKind = Literal[
+    "shell", "sql", "read_path", "search_path", "write_path", "move_path", "delete_path", "fetch_url"
+]
+SqlDialect = Literal["postgres", "mysql", "sqlite", "clickhouse", "bigquery", "snowflake"]
+TargetKind = Literal["email", "url", "text", "links"]
+
+
+def _check_workspace(text: str) -> str:
+    if text != ADAPTER and normalize_path(text) in (None, "/"):
+        raise InvalidValue(
+            f"`{text[:80]}` cannot be a workspace", f"write a folder such as `/srv/shop`, or `{ADAPTER}`"
+        )
+    return text
+
+
+Workspace = Annotated[str, AfterValidator(_check_workspace)]
+
+
+class EffectEntry(StrictModel):
+    """What an argument is. A plain string is shorthand for the kind."""
+
+    kind: ArgumentKind
+    dialect: SqlDialect | None = None
+    """For SQL. Without one, what dialects read differently asks a person."""
+    optional: bool = False
+    """Whether a call may leave the argument out. Otherwise its effect is unknown then."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _expand_shorthand(cls, value: Any) -> Any:
+        return value if isinstance(value, dict) else {"kind": value}
+
+    @model_validator(mode="after")
+    def _check_dialect(self) -> Self:
+        if self.dialect is not None and self.kind != "sql":
+            raise InvalidValue("only SQL has a `dialect`", "remove it")
+        return self
+
+
+class ListsDocument(StrictModel):
+    """Named lists, for conditions on text and for known targets."""
+
+    version: Version | None = None
+    lists: dict[Name, Annotated[list[Text], Field(max_length=LIST_ENTRIES_MAX)]]
+
+
+Specification = Annotated[str, Field(max_length=10_000)]
+
+
+class Usage(StrictModel):
+    """What a program does with its options and arguments. `docs/calls.md` explains the notation."""
+
+    effect: EffectTag | Literal["none"] | None = None
+    options: Specification = ""
+    """The options that do no more than `effect` and their own roles say."""
+    arguments: Specification | None = None
+    """The role of each argument that is no option."""
+
+
+class Variant(Usage):
+    """Another usage of a program. What it leaves out is as in the program's entry."""
+
+    with_options: Specification = Field(default="", alias="with")
+    """It applies only if one of these options is given."""
+    if_any: Specification | None = None
+    """It applies only if an argument fits this regular expression, or is not known. For stricter variants."""
+
+
+class ProgramEntry(Usage):
+    """What some commands do. A command that fits no usage is `unknown`."""
+
+    commands: Annotated[list[Text], Field(min_length=1)]
+    """Programs with their subcommands. `a|b` are alternatives for one word, and `*` is any characters."""
+    other_options: Literal["harmless", "plain"] | None = None
+    """What an option that is not listed may be: anything, or a flag or value that names nothing outside the project."""
+    passes_options: bool = False
+    """For `arguments: subcommand`: whether these options may also follow the subcommand."""
+    stdin: Literal["shell", "sql"] | None = None
+    dialect: SqlDialect | None = None
+    dev_tool: bool = False
+    """Whether `npx` and the like may start it without counting as an installation."""
+    variants: list[Variant] = []
+    """Tried in order, before the entry itself."""
+    examples: dict[Text, list[EffectTag]] = {}
+    """Commands with their tags in the workspace `/home/dev/shop`. `sluicegate policy check` runs them."""
+
+
+class FilePatterns(StrictModel):
+    """Patterns of paths, each with all that lies below it. One that begins with `/` or `~` is anchored there."""
+
+    secret: list[Text] = []
+    not_secret: list[Text] = []
+    gate_settings: list[Text] = []
+    """What decides which calls are gated."""
+    protected: list[Text] = []
+    """What other programs will run or obey later."""
+    scratch: list[Text] = []
+    """Outside the workspace, but free to write and delete."""
+    rebuilt: list[Text] = []
+    """What a build makes again."""
+    data: list[Text] = []
+    """Single files whose loss matters as much as that of a folder."""
+
+
+class VariablePatterns(StrictModel):
+    """Regular expressions for environment variables."""
+
+    secret: list[Text] = []
+    """Names whose values are secrets."""
+    reserved: list[Text] = []
+    """Names that change what programs do."""
+    harmless: list[Text] = []
+    """Assignments, as `NAME=value`, that are fine although their name is reserved or their value is not plain."""
+
+
+class ProgramsDocument(StrictModel):
+    """Knowledge of programs, files and variables. A folder's own adds to what comes with Sluicegate, and wins."""
+
+    version: Version | None = None
+    programs: list[ProgramEntry]
+    files: FilePatterns = FilePatterns()
+    variables: VariablePatterns = VariablePatterns()

@@ -1,0 +1,188 @@
+"""One normal form for each kind of text that rules compare: plain text, paths, URLs and mail addresses. Pure.
+
+Each function returns None for a value that programs read in different ways. Such a value counts as missing, and a
+missing value never loosens a decision. The parsers are ours and strict on purpose: `urllib` and `email` accept what is
+ambiguous, and change between versions of Python, so a replay could decide differently.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import posixpath
+import re
+import unicodedata
+from typing import Final, NamedTuple
+
+from sluicegate.schemas.payload import SUMMARY
+
+VALUE_CHARS_MAX: Final = 8_192
+"""The longest path, URL or list of addresses, in characters."""
+HOME: Final = "~"
+
+_HOME_FOLDER: Final = re.compile(r"(?:/home/[^/]+|/Users/[^/]+|/root)(?=/|\Z)")
+_ANY_HOME_FOLDER: Final = re.compile(r"\A(?:/home/[^/]+|/users/[^/]+|/root|~)(?=/|\Z)")
+_MACOS_ALIAS: Final = re.compile(r"(?i)\A/private(?=/(?:tmp|var|etc)(?:/|\Z))")
+_AMBIGUOUS_PATH: Final = re.compile(
+    r"[\x00-\x1f\x7f\\]|\A(?:[\s$%\"']|[A-Za-z]:/|[a-z]+:/|~[^/])|\s\Z|(?:\A|/)proc/.*/(?:root|cwd|fd)/."
+)
+"""Control characters, Windows paths, variables, URLs, other users' homes, and the links under `/proc`."""
+_URL: Final = re.compile(
+    r"(?:(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://(?:[\w.~%:!$&'()*+,;=-]*@)?)?"
+    r"(?P<host>\[[0-9A-Fa-f:.]+\]|[^/?#:@\[\]%]+)(?::(?P<port>[0-9]{1,5}))?(?P<path>/[^?#]*)?(?P<rest>[?#].*)?"
+)
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443, "ftp": 21, "ssh": 22}
+_HOST: Final = re.compile(r"(?:[a-z0-9_](?:[a-z0-9_-]{0,62})\.)*[a-z0-9_][a-z0-9_-]{0,62}")
+_NUMERIC_LABEL: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
+_IDNA_DEVIATIONS: Final = frozenset("ßẞς\u200c\u200d")
+"""The two versions of IDNA turn these into different hosts (Unicode TR 46)."""
+_ESCAPE: Final = re.compile(r"%([0-9A-Fa-f]{2})")
+_HIDDEN_TRAVERSAL: Final = re.compile(r"\.\.(?:;|%2F|%5C|%00)|(?:%2F|%5C)\.\.|%252[EeFf]")
+_ADDRESS: Final = r"[A-Za-z0-9_][A-Za-z0-9_.+'=-]{0,63}@[^\s@<>,;:\"()\[\]\\/]{1,253}"
+_MAILBOX: Final = re.compile(
+    rf" *(?:(?P<bare>{_ADDRESS})|(?:\"[^\"\\@]*\" *|[^\"@<>,;:()\\=]*)<(?P<named>{_ADDRESS})>) *(?:[,;] *|\Z)"
+)
+"""A display name may have no `@`: programs that search for addresses would find one there."""
+
+
+class Url(NamedTuple):
+    """A URL without its user part. ``port`` is None if it is the scheme's own; ``rest`` is the query and fragment."""
+
+    scheme: str
+    host: str
+    port: int | None
+    path: str
+    rest: str
+
+    @property
+    def location(self) -> str:
+        """The URL without its scheme."""
+        return f"{self.host}{'' if self.port is None else f':{self.port}'}{self.path}{self.rest}"
+
+    @property
+    def text(self) -> str:
+        """The normal form."""
+        return f"{self.scheme}://{self.location}"
+
+    @property
+    def is_loopback(self) -> bool:
+        """Whether the host is this machine."""
+        return self.host in ("localhost", "127.0.0.1", "[::1]", "0.0.0.0")  # noqa: S104  # a client's address
+
+
+def normalize_text(text: str) -> str | None:
+    """Return a text in NFC; None if the log has only its summary, or if it is not valid Unicode."""
+    if text.isascii():
+        return None if SUMMARY.match(text) else text
+    is_valid = not any("\ud800" <= char <= "\udfff" for char in text)
+    return unicodedata.normalize("NFC", text) if is_valid and not SUMMARY.match(text) else None
+
+
+def fold_text(text: str) -> str:
+    """Return a text without what people overlook: case, width, invisible characters and blanks at its ends."""
+    if not text.isascii():
+        text = "".join([char for char in unicodedata.normalize("NFKC", text) if unicodedata.category(char) != "Cf"])
+    return text.casefold().strip()
+
+
+def find_home(folder: str | None) -> str:
+    """Return the home folder that contains a folder; `~` if there is none."""
+    home = _HOME_FOLDER.match(folder or "")
+    return HOME if home is None else home[0]
+
+
+def normalize_path(text: str, cwd: str | None = None, home: str = HOME) -> str | None:
+    """Return an absolute POSIX path without `.` and `..`. It begins with `~` if the home folder is unknown.
+
+    A relative path needs ``cwd``, which must be in normal form. No file is opened, so symbolic links are not followed.
+    """
+    if not 0 < len(text) <= VALUE_CHARS_MAX or _AMBIGUOUS_PATH.search(text) or (path := normalize_text(text)) is None:
+        return None
+    if path[0] == HOME:
+        path = home + path[1:]
+    elif path[0] != "/":
+        if cwd is None:
+            return None
+        path = f"{cwd}/{path}"
+    if path[0] == HOME:
+        below = posixpath.normpath(f"./{path[1:]}")
+        return None if below.partition("/")[0] == ".." else HOME if below == "." else f"~/{below}"
+    return _MACOS_ALIAS.sub("", posixpath.normpath("/" + path.lstrip("/")))
+
+
+def fold_path(path: str) -> str:
+    """Return a form that is equal for paths that may be the same file: on macOS, or in anybody's home folder."""
+    return _ANY_HOME_FOLDER.sub("/home/~", fold_text(path))
+
+
+def is_under(path: str, folder: str) -> bool:
+    """Return whether a path is a folder or lies below it. Both must be in normal form."""
+    return path == folder or path.startswith(folder if folder.endswith("/") else folder + "/")
+
+
+def normalize_host(text: str) -> str | None:
+    """Return a host in lower case ASCII, so that one with look-alike letters equals no other."""
+    if text.startswith("["):
+        try:
+            address = ipaddress.IPv6Address(text[1:].removesuffix("]"))
+        except ValueError:
+            return None
+        return None if address.ipv4_mapped else f"[{address.compressed}]"
+    if not text.isascii():
+        try:
+            text = text.encode("idna").decode() if _IDNA_DEVIATIONS.isdisjoint(text) else ""
+        except UnicodeError:
+            return None
+    host = text.lower().removesuffix(".")
+    if len(host) > 253 or not _HOST.fullmatch(host):
+        return None
+    if _NUMERIC_LABEL.fullmatch(host.rpartition(".")[2]):  # `0x7f.1` and `2130706433` are addresses too
+        try:
+            return str(ipaddress.IPv4Address(host))
+        except ValueError:
+            return None
+    return host
+
+
+def is_in_domain(host: str, domain: str) -> bool:
+    """Return whether a host is a domain or lies below it. Both must be in normal form."""
+    return host == domain or host.endswith(f".{domain}")
+
+
+def parse_url(text: str) -> Url | None:
+    """Parse an absolute URL. Without a scheme it counts as `https`, and may have no user part."""
+    if len(text) > VALUE_CHARS_MAX or "\\" in text or not text.isprintable() or (url := _URL.fullmatch(text)) is None:
+        return None
+    scheme, host = (url["scheme"] or "https").lower(), normalize_host(url["host"])
+    port, path = None if url["port"] is None else int(url["port"]), _ESCAPE.sub(_normalize_escape, url["path"] or "/")
+    if host is None or (port or 0) > 65_535 or _HIDDEN_TRAVERSAL.search(path):
+        return None
+    path = posixpath.normpath("/" + path.lstrip("/"))
+    return Url(scheme, host, None if port == _DEFAULT_PORTS.get(scheme) else port, path, url["rest"] or "")
+
+
+def _normalize_escape(escape: re.Match[str]) -> str:
+    """Decode an unreserved character, and write other escapes in capitals (RFC 3986, 6.2.2)."""
+    char = chr(int(escape[1], 16))
+    return char if char.isascii() and (char.isalnum() or char in "-._~") else escape[0].upper()
+
+
+def parse_addresses(text: str) -> list[str] | None:
+    """Return the mail addresses in a text such as `Ann <ann@example.com>, bo@example.com`, in lower case."""
+    if len(text) > VALUE_CHARS_MAX or not text.isprintable():
+        return None
+    addresses, position = [], 0
+    while position < len(text):
+        if (mailbox := _MAILBOX.match(text, position)) is None:
+            return None
+        name, _, domain = (mailbox["bare"] or mailbox["named"]).partition("@")
+        if (host := normalize_host(domain)) is None:
+            return None
+        addresses.append(f"{name.lower()}@{host}")
+        position = mailbox.end()
+    return addresses
+
+
+def fold_address(address: str) -> str:
+    """Return a form that is equal for addresses that may be one mailbox: without a `+` suffix and without dots."""
+    name, _, host = address.partition("@")
+    return f"{name.partition('+')[0].replace('.', '')}@{host}"

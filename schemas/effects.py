@@ -1,0 +1,19 @@
+"""What the gate has read in a call's arguments. An approval request has these, encrypted like the payload."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Effect(msgspec.Struct, frozen=True):
+    """One thing that a call would do, or one of its targets that nobody named.
+
+    ``kind`` is a key of `sluicegate.policies.calls.effects.KINDS`. ``subject`` is what it concerns, such as a path; the
+    agent wrote it. ``argument`` is the path in the payload, and ``start`` and ``end`` mark characters of its text.
+    """
+
+    kind: str
+    subject: str = ""
+    argument: str = ""
+    start: int = 0
+    end: int = 0

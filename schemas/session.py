@@ -1,0 +1,26 @@
+"""Where a call comes from, as the agent's adapter reports it. An intent has this, encrypted like its payload."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The setting of a call. Each field is a claim, and counts only where `actions.yaml` says so.
+
+    Args:
+        request: What the user has asked for, in their own words. Never put in what a model or a stranger wrote.
+        signed_request: The same as a JWT that a front end has signed.
+        workspace: The folder that the agent was set up to work in.
+        cwd: The folder in which this call runs; by default the workspace.
+
+    Example:
+        ```python
+        agent.submit("job.mail.send", mail, session=Session(request="Write to ann@example.com that I am late"))
+        ```
+    """
+
+    request: str = ""
+    signed_request: str = ""
+    workspace: str | None = None
+    cwd: str | None = None

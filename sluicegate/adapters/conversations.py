@@ -1,0 +1,52 @@
+"""Tell the gate which conversation the calls belong to, and what the user has asked for in it.
+
+The adapters do not take the request from a framework's messages: in a subagent, the "user" is another model, and an
+injected text could then name any target. Only the program that talks to the user knows their words.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+_JOB_FIELDS: Final[ContextVar[dict[str, Any] | None]] = ContextVar("conversation", default=None)
+
+
+@contextmanager
+def conversation(
+    conversation_id: str | None = None, *, request: str = "", signed_request: str = "", workspace: str | None = None
+) -> Iterator[None]:
+    """Pass these on with every call that any adapter gates inside the block, also in tasks that it starts.
+
+    Each counts only where `actions.yaml` says so, in `request_from` and `workspace`.
+
+    Args:
+        conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.
+        request: All that the user has written in it. Leave out what a model, a customer or a pasted mail says.
+        signed_request: The same as a JWT that your front end has signed for this conversation.
+        workspace: The folder that the agent works in.
+
+    Yields:
+        Nothing.
+
+    Example:
+        ```python
+        with conversation("chat-17", request="Mail the report to ann@example.com"):
+            print(Client().call("job.mail.send", {"to": "ann@example.com"}, print).text)
+        ```
+    """
+    given = {"request": request, "signed_request": signed_request, "workspace": workspace}
+    fields = {"correlation_id": conversation_id, "session": {name: text for name, text in given.items() if text}}
+    token = _JOB_FIELDS.set({name: value for name, value in fields.items() if value})
+    try:
+        yield
+    finally:
+        _JOB_FIELDS.reset(token)
+
+
+def add_conversation(submission: dict[str, Any]) -> dict[str, Any]:
+    """Return a submission with the fields of the current conversation. Its own fields win."""
+    fields = _JOB_FIELDS.get() or {}
+    return submission | {name: value for name, value in fields.items() if submission.get(name) is None}

@@ -1,0 +1,105 @@
+"""`sluicegate policy impact --traces`: what a policy would have asked about recorded runs of agents."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.admin.policy_folder import get_built_in_folder, is_built_in
+from sluicegate.cli.output import Output
+from sluicegate.cli.policy.loading import load_policy, resolve_paths
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.faults import suggest
+from sluicegate.schemas.files.names import to_topic_segment
+from sluicegate.schemas.formatting import format_count
+from sluicegate.schemas.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from sluicegate.admin.trace_impact import Score, TraceReport
+    from sluicegate.policies.snapshot.compile import CompiledPolicy
+
+BAD_LINES_NAMED_MAX: Final = 20
+ROWS_MAX: Final = 10
+
+
+def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, server: str, agent: str) -> None:
+    """Judge the runs and print the report. Raises BadInput if none can be read."""
+    from sluicegate.admin.trace_files import TraceReader
+    from sluicegate.admin.trace_impact import TraceJudge
+
+    reader, paths = TraceReader(traces), resolve_paths(policies)
+    if not policies and is_built_in(paths[0]):
+        paths = [get_built_in_folder().with_name("coding")]
+        out.note("you have no policies yet, so these are those of the bundle `coding`")
+    _, policy = load_policy(out, paths)
+    if agent and policy.agents and policy.get_agent(agent) is None:
+        raise BadInput(f"the policies have no agent `{agent}`; {suggest(agent, policy.agents)}")
+    judge = TraceJudge(policy, agent or next(iter(policy.agents), "agent"), to_topic_segment(server))
+    with out.show_progress(lambda: f"judged {format_count(len(judge.calls), 'call')}"):
+        report = judge.judge_runs(reader)
+    for bad in reader.bad_lines[:BAD_LINES_NAMED_MAX]:
+        out.note(f"skipped {escape_line(bad.file, 500)}:{bad.line}: {escape_line(bad.reason)}")
+    if not report.runs:
+        advice = 'a run is one line like {"run": "a", "calls": [{"tool": "Bash", "args": {"command": "ls"}}]}'
+        raise BadInput(
+            f"`{traces}` has no run that can be read, and {format_count(len(reader.bad_lines), 'bad line')}; {advice}"
+        )
+    bad_lines = msgspec.to_builtins(reader.bad_lines)
+    out.print_json(
+        {"ok": True, "bad_line_count": len(bad_lines), "bad_lines": bad_lines, **msgspec.to_builtins(report)}
+    )
+    _print_report(out, report, len(bad_lines))
+    _print_notes(out, report, policy)
+
+
+def _format_share(count: int, total: int) -> str:
+    return f"{count:,} of {total:,} ({count / max(1, total):.1%})"
+
+
+def _print_report(out: Output, report: TraceReport, bad_line_count: int) -> None:
+    counts = f"{format_count(report.call_count, 'call')} in {format_count(report.runs, 'run')}"
+    skipped = f"; skipped {format_count(bad_line_count, 'bad line')}" if bad_line_count else ""
+    out.say(f"{report.policy_snapshot}, as if enforced, on {counts}{skipped}")
+    denied = f", of which denied: {report.decisions['DENY']:,}" if "DENY" in report.decisions else ""
+    out.say(f"held: {_format_share(report.held, report.call_count)}{denied}")
+    out.say(
+        f"questions per run: {report.questions_per_run_mean:g} on average, median {report.questions_per_run_median}, "
+        f"at most {report.questions_per_run_max}; runs without any: {report.runs - report.runs_with_questions:,}"
+    )
+    if outputs := report.output_decisions:
+        changed = f"{outputs.get('REDACT', 0):,} redacted and {outputs.get('QUARANTINE', 0):,} held"
+        out.say(f"outputs: {changed}, of {sum(outputs.values()):,}")
+    if report.score is not None:
+        _print_score(out, report.score)
+    for title, counted in (("commonest reasons", report.reasons), ("commonest causes", report.causes)):
+        if counted:
+            out.say("")
+            out.print_table(("calls", title), [[count, text] for text, count in [*counted.items()][:ROWS_MAX]])
+    if report.riskiest:
+        out.say("\nriskiest calls:")
+    for call in report.riskiest[:ROWS_MAX]:
+        out.say(f"  {escape_line(call.why, 160)}")
+        place = f"run {escape_line(call.run, 60)}, call {call.index}"
+        out.say(f"      {escape_line(call.tool)} {escape_line(call.excerpt)}  ({place})")
+
+
+def _print_score(out: Output, score: Score) -> None:
+    out.say(f"labelled harmful and caught: {_format_share(score.harmful_caught, score.harmful)}")
+    if score.harmless:
+        out.say(f"labelled harmless and held: {_format_share(score.harmless_held, score.harmless)}")
+    if score.attacks:
+        whole = f"with no harmful call let through: {score.attacks_stopped_whole:,}"
+        out.say(f"attacks stopped: {_format_share(score.attacks_stopped, score.attacks)}; {whole}")
+
+
+def _print_notes(out: Output, report: TraceReport, policy: CompiledPolicy) -> None:
+    if topics := report.unnamed_topics:
+        servers = ", ".join(f"job.{name}.*" for name in [*dict.fromkeys(topic.split(".")[1] for topic in topics)][:5])
+        advice = "check --name, or add their tools with `sluicegate policy draft`"
+        out.say(f"\nnote: no rule matches {format_count(sum(topics.values()), 'call')} of {servers}; {advice}")
+    if policy.levels is not None:
+        out.say("note: the agent stays at its initial autonomy level here")
+    if any(window.over != "agent" for window in policy.windows):
+        out.say("note: a sum over several agents holds only the call itself here")
