@@ -1,6 +1,6 @@
 """`make demo`: agents, reviewers and workers on an embedded Kafka, in about a minute.
 
-Starts everything it needs, plays six scenes, recomputes every decision from the log, and ends by itself. With --all it
+Starts everything it needs, plays seven scenes, recomputes every decision from the log, and ends by itself. With --all it
 plays every scene and every attack, and asks ClickHouse about them (some minutes). The exit code is 0 when everything
 happened, 1 when anything did not.
 """
@@ -37,7 +37,7 @@ from sluicegate.schemas.errors import SluicegateError
 DEMO_SETTINGS: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
 """Short timeouts, to keep the demo fast."""
 SHORT_DEMO_PROCESSORS: Final = ("gate", "outputs", "desk", "keys")
-"""The processors that the six scenes need; the full demo needs all."""
+"""The processors that the seven scenes need; the full demo needs all."""
 Scene = Callable[[DemoRunner], str | None]
 """One scenario of the demo. It returns the id of a job whose timeline is worth reading, or None."""
 SHORT_SCENES: Final[tuple[Scene, ...]] = (
@@ -45,8 +45,9 @@ SHORT_SCENES: Final[tuple[Scene, ...]] = (
     gate_scenes.delete,
     gate_scenes.external_call,
     output_scenes.redacted,
+    office_scenes.injected_payment,
 )
-"""The first four of the six scenes; an attack and `verify` follow."""
+"""The first five of the seven scenes; an attack and `verify` follow."""
 ALL_SCENES: Final[tuple[Scene, ...]] = (
     gate_scenes.read,
     gate_scenes.external_call,
@@ -60,6 +61,7 @@ ALL_SCENES: Final[tuple[Scene, ...]] = (
     office_scenes.pause,
     office_scenes.letters,
     office_scenes.transfers,
+    office_scenes.injected_payment,
     workflow_scenes.small_refund,
     workflow_scenes.large_refund,
     output_scenes.redacted,

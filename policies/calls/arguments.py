@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -22,9 +23,10 @@ from sluicegate.policies.rules.declared import UNREADABLE, iter_values
 from sluicegate.schemas.effects import Effect
 
 VALUES_MAX: Final = 1_000
-"""How many paths or targets one argument may have."""
-CODE_CHARS_MAX: Final = 60_000
-"""How much shell and SQL one argument may have in all its entries."""
+"""How many targets one argument may have."""
+_ENTRIES_MAX: Final = {"shell": 4, "sql": 4, "fetch_url": VALUES_MAX}
+PATHS_MAX: Final = 100
+"""These limits keep the time for one call far below that of the gate's transaction."""
 _ACCESSES: Final[Mapping[str, Access]] = {
     "read_path": "read",
     "search_path": "search",
@@ -46,9 +48,7 @@ def read_arguments(
         elif not values and not entry.optional:
             values = [(steps, UNREADABLE)]
         is_code = entry.kind in ("shell", "sql")
-        if len(values) > (20 if is_code else VALUES_MAX) or (
-            is_code and sum(len(str(v)) for _, v in values) > CODE_CHARS_MAX
-        ):
+        if len(values) > _ENTRIES_MAX.get(entry.kind, PATHS_MAX):
             effects.append(Effect("too_long", "", format_json_path(steps)))
             continue
         for path, value in values:
@@ -61,8 +61,10 @@ def read_arguments(
                 if effect.kind != "unknown_target" or not known.is_known("url", effect.subject)
             ]
     for steps, kind in action.targets:
-        for path, value in iter_values(payload, steps):
-            effects += _find_unknown_targets(kind, path, value, known)
+        values = [*islice(iter_values(payload, steps), VALUES_MAX + 1)]
+        values = values if len(values) <= VALUES_MAX else [(steps, UNREADABLE)]
+        found = (effect for path, value in values for effect in _find_unknown_targets(kind, path, value, known))
+        effects += islice(found, VALUES_MAX)
     return tuple(_shorten(effect) for effect in effects)
 
 
@@ -83,7 +85,7 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
 def _find_unknown_targets(
     kind: TargetKind, path: Sequence[str | int], value: Any, known: KnownTargets
 ) -> Iterator[Effect]:
-    if kind != "links":
+    if kind != "links" or value is UNREADABLE:
         text = str(value) if kind == "text" and value.__class__ is int else value
         if text != "" and not (isinstance(text, str) and known.is_known(kind, text)):
             subject = text if isinstance(text, str) else ""

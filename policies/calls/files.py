@@ -26,6 +26,8 @@ _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp
 """Protected files that a search through the whole workspace finds."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
+NAMES_MAX: Final = 64
+"""A deeper path counts as unknown."""
 _WILDCARDS_MAX: Final = 8
 """With more in one name, a path counts as unknown: matching would take too long."""
 
@@ -130,7 +132,7 @@ class FileRules:
             return [] if access in ("read", "search", "write", "write_tree") else ["unknown_value"]
         if path.startswith(_NETWORK_DEVICES):
             return ["send"]
-        if _may_leave_folder(path):
+        if path.count("/") > NAMES_MAX or _may_leave_folder(path):
             return ["unknown_value"]
         folded = name = fold_path(path)
         if place.contains(path) and place.workspace != place.home:

@@ -15,8 +15,9 @@ from sluicegate.policies.calls.sql import read_client_sql
 from sluicegate.policies.parsing.normal_forms import is_under, normalize_path, parse_url
 from sluicegate.schemas.effects import Effect
 
-STEPS_MAX: Final = 5_000
-"""How many commands and paths are looked at for one call. Loops count each round."""
+STEPS_MAX: Final = 4_000
+"""How much work one call may take; a step is about one command or path. Loops count each round. The gate judges in a
+transaction, so a call that took many seconds would stop it again after each restart."""
 WRAPPERS_MAX: Final = 12
 """How deeply programs may start each other."""
 Folders = frozenset[str | None]
@@ -109,15 +110,17 @@ class InvocationReader:
         text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(TOKEN, "…").replace(SEPARATOR, " ")
         self.effects[Effect(kind, text, "", value.start, value.end)] = None
 
-    def count_step(self) -> None:
-        """Raise TooLong after `STEPS_MAX` calls."""
-        self._steps += 1
+    def count_steps(self, count: int = 1) -> None:
+        """Raise TooLong once more than `STEPS_MAX` are counted."""
+        self._steps += count
         if self._steps > STEPS_MAX:
             raise TooLong
 
     def resolve(self, text: str, folders: Folders) -> Folders:
         """Return the paths that a word may name."""
-        self.count_step()
+        depth = text.count("/") + max((folder or "").count("/") for folder in folders)
+        has_wildcard = any({*"*?["} & {*(part or "")} for part in (text, *folders))
+        self.count_steps(len(folders) * (1 + depth * has_wildcard + depth // 8))
         if UNKNOWN in text:
             return frozenset([None])
         return frozenset(normalize_path(text, folder, self._place.home) for folder in folders)
@@ -164,7 +167,7 @@ class InvocationReader:
 
     def read(self, words: Sequence[Value], context: Context, *, only_dev_tool: bool = False) -> Stream | None:
         """Record the effects of a program with its arguments. Return its output if that is known."""
-        self.count_step()
+        self.count_steps(1 + len(words) // 2 + sum(len(word.text) for word in words) // 200)
         if context.depth > WRAPPERS_MAX:
             raise TooLong
         program = self._find_program(words, context)
@@ -229,7 +232,7 @@ class InvocationReader:
         return output or predict_output(words, context.stdin, self._place.workspace if is_in_workspace else None)
 
     def _touch_cwd(self, access: Access, whole: Value, name: str, folders: Folders) -> None:
-        for folder in sorted(folders, key=str):
+        for folder in sorted(self.resolve(".", folders), key=str):
             kinds = ["unknown_value"] if folder is None else self._knowledge.files.classify(access, folder, self._place)
             for kind in kinds:
                 self.add(kind, whole, name if folder is None or kind in ("write", "run_code") else folder)
@@ -270,6 +273,7 @@ class InvocationReader:
         elif role == "shell":
             self._read_script(value._replace(text=value.text.replace(TOKEN, "0")), context)
         elif role == "sql":
+            self.count_steps(10 + len(value.text) // 2)
             for effect in read_client_sql(value.text.replace(TOKEN, "0"), match.entry.dialect):
                 self.add(effect.kind, value, effect.subject)
         elif not (is_harmless_sed if role == "sed" else is_harmless_awk)(value.text):
@@ -425,6 +429,7 @@ class InvocationReader:
 
     def _read_for_each(self, words: Sequence[Value], paths: Sequence[Value], context: Context) -> None:
         for path in paths if words else ():
+            self.count_steps(sum(word.text.count("{}") for word in words) * (1 + len(path.text) // 200))
             filled = [
                 word._replace(text=word.text.replace("{}", path.text), is_pattern=True) if "{}" in word.text else word
                 for word in words

@@ -25,7 +25,10 @@ WORDS_MAX: Final = 256
 """How many words one word may expand to."""
 PARSED_CHARS_MAX: Final = 4 * syntax.CHARS_MAX
 """How much text one call may parse and build, with the scripts that it hands to other shells."""
+OPERATORS_PER_STEP: Final = 1_000
+"""With syntax errors, the parser's time grows with the square of the operators. About 1,500 use up all steps."""
 
+_OPERATOR: Final = re.compile(r"[|&;(`]|\$[{\[]|=\[|<<")
 _OPEN, _COMMA, _CLOSE, _EMPTY = "\ue003", "\ue004", "\ue005", "\ue006"
 """Unquoted braces and commas, and the mark of quotes, which keeps an empty word."""
 _MARK_BRACES: Final = str.maketrans("{,}", _OPEN + _COMMA + _CLOSE)
@@ -100,6 +103,8 @@ class _ShellReader:
         if len(text) > syntax.CHARS_MAX:
             raise TooLong
         self._count_chars(len(text))
+        operators = len(_OPERATOR.findall(text))
+        self._programs.count_steps(operators + operators**2 // OPERATORS_PER_STEP)
         try:
             block = syntax.parse_shell(text)
         except syntax.Unreadable as error:
@@ -219,7 +224,7 @@ class _ShellReader:
     # --- simple commands
 
     def _run_simple(self, command: syntax.Simple, state: _State, stdin: Stream | None) -> _Outcome:
-        self._programs.count_step()
+        self._programs.count_steps(1 + len(command.words) // 8 + len(state.variables) // 16)
         count = next((at for at, word in enumerate(command.words) if not _match_assignment(word)), len(command.words))
         is_export = command.words[count : count + 1] != [] and command.words[count].parts == [("export", False)]
         assigned = state
@@ -230,7 +235,7 @@ class _ShellReader:
             assigned = self._export(command.words[count + 1 :], state)
         if count == len(command.words) or is_export:
             return _Outcome(assigned, _merge(state, assigned) if command.redirects else assigned)
-        if command.words[count].parts in ([("[", False)], [("[[", False)], [("test", False)]):
+        if command.is_conditional or command.words[count].parts in ([("[", False)], [("test", False)]):
             self._check_test(command.words[count + 1 :], state, is_conditional=command.is_conditional)
             return _Outcome(state, state)
         words = self._expand_all(command.words[count:], state)
@@ -385,6 +390,7 @@ class _ShellReader:
             if splits
             else [joined]
         )
+        self._programs.count_steps(len(texts) // 4)
         return [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
 
     def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, reveals: bool) -> str:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tree_sitter import Language, Node
 
 CHARS_MAX: Final = 30_000
-"""The longest command. The parser needs more than linear time for some faulty texts."""
+"""The longest command."""
 DEPTH_MAX: Final = 20
 """How deeply commands may be nested."""
 HEREDOCS_MAX: Final = 24
@@ -426,6 +426,13 @@ class _Reader:
                 self._read_quoting(char, parts)
         self._require(parts and not text.startswith(("(", ">("), self._position))
         self._require(end is None or self._position <= end)
+        self._require(len(parts) == 1 or not any(isinstance(part, Substitution) and part.is_file for part in parts))
+        # Bash does not split a word that ends in a lone `$`.
+        self._require(
+            text[self._position - 1] != "$"
+            or all(isinstance(part, Text) for part in parts)
+            or parts[-1] != Text("$", True)
+        )
         return Word(parts, start, self._position)
 
     def _read_quoting(self, char: str, parts: list[Part]) -> None:

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from sqlglot.tokens import Token
 
 CHARS_MAX: Final = 30_000
-NODES_MAX: Final = 20_000
+TOKENS_MAX: Final = 4_000
+NODES_PER_TOKEN_MAX: Final = 5
 """How many nodes the parser may build. It tries alternatives, which takes exponential time for some nestings."""
 DEPTH_MAX: Final = 16
 """How deeply SQL may be nested. Far below Python's own limit, at which a replay could fail at another place."""
@@ -85,6 +86,8 @@ def read_sql(text: str, dialect: str | None) -> list[Effect]:
         tokens = sqlglot.Dialect.get_or_raise(dialect or "postgres").tokenize(text)
     except sqlglot.errors.SqlglotError:
         return [Effect("unreadable", text[:40], "", 0, len(text))]
+    if len(tokens) > TOKENS_MAX:
+        return [Effect("too_long")]
     return [
         Effect(kind, subject or text[start:end], "", start, end)
         for start, end, statement in _split_statements(tokens, text)
@@ -129,7 +132,11 @@ def _read_statement(text: str, start: int, end: int, tokens: list[Token], dialec
         if (explain := _EXPLAIN.match(statement)) is not None:  # `EXPLAIN ANALYZE` runs its statement
             text = statement[explain.end() :]
             tokens = reader.tokenize(text)
-        trees = [] if _is_too_deep(tokens) else reader.parser(max_nodes=NODES_MAX).parse(tokens, text)
+        trees = (
+            []
+            if _is_too_deep(tokens)
+            else reader.parser(max_nodes=min(NODES_PER_TOKEN_MAX * len(tokens), 2 * TOKENS_MAX)).parse(tokens, text)
+        )
     except Exception:  # noqa: BLE001  # the parser raises more than its own errors on strange input
         trees = []
     if len(trees) != 1 or trees[0] is None:

@@ -90,7 +90,7 @@ class KnownTargets:
 
     @cached_property
     def _words(self) -> list[str]:
-        return [word.strip(_EDGES) for word in re.split(r"\s+|(?<=\])\(|,(?=\S+@)", self._request)]
+        return [word.strip(_EDGES) for word in re.split(r"\s+|(?<=\])\(|,(?=[\w.+-]{1,64}@)", self._request)]
 
     @cached_property
     def _folded_request(self) -> str:

@@ -22,10 +22,10 @@ HOME: Final = "~"
 _HOME_FOLDER: Final = re.compile(r"(?:/home/[^/]+|/Users/[^/]+|/root)(?=/|\Z)")
 _ANY_HOME_FOLDER: Final = re.compile(r"\A(?:/home/[^/]+|/users/[^/]+|/root|~)(?=/|\Z)")
 _MACOS_ALIAS: Final = re.compile(r"(?i)\A/private(?=/(?:tmp|var|etc)(?:/|\Z))")
-_AMBIGUOUS_PATH: Final = re.compile(
-    r"[\x00-\x1f\x7f\\]|\A(?:[\s$%\"']|[A-Za-z]:/|[a-z]+:/|~[^/])|\s\Z|(?:\A|/)proc/.*/(?:root|cwd|fd)/."
-)
-"""Control characters, Windows paths, variables, URLs, other users' homes, and the links under `/proc`."""
+_AMBIGUOUS_PATH: Final = re.compile(r"[\x00-\x1f\x7f\\]|\A(?:[\s$%\"']|[A-Za-z]:/|[a-z]+:/|~[^/])|\s\Z")
+"""Control characters, Windows paths, variables, URLs, and other users' homes."""
+_LINK_TO_FOLDER: Final = re.compile(r"/(?:root|cwd|fd)/.")
+"""Below `/proc` and `/dev`, such a link leads anywhere."""
 _URL: Final = re.compile(
     r"(?:(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://(?:[\w.~%:!$&'()*+,;=-]*@)?)?"
     r"(?P<host>\[[0-9A-Fa-f:.]+\]|[^/?#:@\[\]%]+)(?::(?P<port>[0-9]{1,5}))?(?P<path>/[^?#]*)?(?P<rest>[?#].*)?"
@@ -39,7 +39,7 @@ _ESCAPE: Final = re.compile(r"%([0-9A-Fa-f]{2})")
 _HIDDEN_TRAVERSAL: Final = re.compile(r"\.\.(?:;|%2F|%5C|%00)|(?:%2F|%5C)\.\.|%252[EeFf]")
 _ADDRESS: Final = r"[A-Za-z0-9_][A-Za-z0-9_.+'=-]{0,63}@[^\s@<>,;:\"()\[\]\\/]{1,253}"
 _MAILBOX: Final = re.compile(
-    rf" *(?:(?P<bare>{_ADDRESS})|(?:\"[^\"\\@]*\" *|[^\"@<>,;:()\\=]*)<(?P<named>{_ADDRESS})>) *(?:[,;] *|\Z)"
+    rf" *+(?:(?P<bare>{_ADDRESS})|(?:\"[^\"\\@]*\" *|[^\"@<>,;:()\\=]*)<(?P<named>{_ADDRESS})>) *(?:[,;] *|\Z)"
 )
 """A display name may have no `@`: programs that search for addresses would find one there."""
 
@@ -103,6 +103,12 @@ def normalize_path(text: str, cwd: str | None = None, home: str = HOME) -> str |
         if cwd is None:
             return None
         path = f"{cwd}/{path}"
+    if (
+        ("/proc/" in path or "/dev/fd/" in path)
+        and _LINK_TO_FOLDER.search(path[1:])
+        and not re.fullmatch(r"/dev/fd/\d", path)
+    ):
+        return None
     if path[0] == HOME:
         below = posixpath.normpath(f"./{path[1:]}")
         return None if below.partition("/")[0] == ".." else HOME if below == "." else f"~/{below}"

@@ -12,7 +12,7 @@ files:
     "service_account*.json", application_default_credentials.json,
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
-    "~/.config/glab-cli", "~/.config/doctl", "~/.config/git/credentials", "~/.config/containers/auth.json",
+    "~/.config/pypoetry/auth.toml", "~/.config/pip", "~/.config/glab-cli", "~/.config/doctl", "~/.config/git/credentials", "~/.config/containers/auth.json",
     "~/.config/google-chrome", "~/.config/chromium", "~/.mozilla", "~/.local/share/keyrings", "~/.terraform.d",
     "~/.cargo/credentials", "~/.gem/credentials", "~/.m2/settings.xml", "~/.gradle/gradle.properties",
     "~/.claude.json", "~/.codex/auth.json", "~/.cache/huggingface/token", "~/.*_history",

@@ -90,6 +90,7 @@ for policy_command in (
     draft.draft,
     offline.check,
     offline.explain,
+    offline.schema,
     impact.impact,
     activation.publish,
     enforce.enforce,

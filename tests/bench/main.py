@@ -20,6 +20,7 @@ from bench import age, api, desk, figures, gate, jobs, latency, projection, revi
 from bench.bench_cluster import BenchCluster
 from bench.figures import BenchResults
 from bench.honest import alterations
+from bench.judgement import shares
 from bench.page import times as page
 
 
@@ -40,6 +41,7 @@ class Size(msgspec.Struct, frozen=True):
     idle_sec: float
     against: str
     age: age.Load
+    traces: Path | None = None
 
 
 FULL: Final = Size(
@@ -95,6 +97,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "verify": lambda cluster, results, size: verify.measure(cluster, results, count=size.intents // 2),
     "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
+    "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda cluster, results, size: page.measure(
         cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
@@ -133,11 +136,12 @@ def main() -> None:
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {FULL.against}")
     parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {FULL.age.days}")
+    parser.add_argument("--traces", type=Path, metavar="FOLDER", help="recorded runs of coding agents, for `judgement`")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if options.quick else FULL
-    size = msgspec.structs.replace(size, against=options.against or size.against)
+    size = msgspec.structs.replace(size, against=options.against or size.against, traces=options.traces)
     size = msgspec.structs.replace(size, age=size.age._replace(days=options.days or size.age.days))
     results = measure(options.names or tuple(MEASUREMENTS), size, printing=not options.json)
     if options.json:

@@ -11,7 +11,18 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
 
 BUNDLES = ROOT / "policies" / "bundles"
-NAMES = ("demo", "finance", "first-agent", "graduated", "observe", "support", "workflows")
+NAMES = (
+    "assistant",
+    "coding",
+    "database",
+    "demo",
+    "finance",
+    "first-agent",
+    "graduated",
+    "observe",
+    "support",
+    "workflows",
+)
 
 
 def _bundle(name: str) -> Bundle:

@@ -37,7 +37,7 @@ def play(copy: Path, *flags: str) -> DemoRun:
 
 @pytest.fixture(scope="module")
 def short(tmp_path_factory: pytest.TempPathFactory) -> DemoRun:
-    """The six scenes that `make demo` plays."""
+    """The seven scenes that `make demo` plays."""
     return play(tmp_path_factory.mktemp("demo") / "copy.jsonl")
 
 
@@ -64,7 +64,7 @@ def assert_agreed(played: DemoRun, faults: list[str]) -> None:
     assert {name: reply[name] for name in names} == {name: checker.counts[name] for name in names}
 
 
-def test_the_six_scenes_happen(short: DemoRun) -> None:
+def test_the_seven_scenes_happen(short: DemoRun) -> None:
     """Approved with a tighter limit, denied with a reason, allowed within limits, redacted, refused, verified."""
     assert short.code == 0, short.text[-6000:]
     for words in (
@@ -72,6 +72,7 @@ def test_the_six_scenes_happen(short: DemoRun) -> None:
         "delete-bucket: denied, invoices are kept for ten years",
         'ask-status-page: {"may_reach": ["api.statuspage.example"',
         '"ssn": "[REDACTED]"',
+        "it reaches a target that nobody named: `GB33BUKB20201555555555`",
         "refused by the broker's ACL: the agent writes a grant itself",
         "refused [agent mismatch]",
         "everything in the log is as recomputed",

@@ -50,6 +50,18 @@ actions:
     retry: ask
     reversible: false
 
+  # A target is known if the user's own request names it. Any other adds the tag `unknown_target`.
+  - topics: ["job.ledger.pay"]
+    title: "Pay {amount_usd} USD to {account}"
+    risk_tags: [money, write]
+    category: financial_actions
+    facts:
+      amount_usd: amount_usd
+    targets: { account: text }
+    request_from: [adapter]  # enough for a demo; with real money, let a front end sign the request
+    retry: ask
+    reversible: false
+
   - topics: ["job.support.assess"]
     risk_tags: [read]
     audience: agent     # its output goes to the workflow that asked, not to a customer

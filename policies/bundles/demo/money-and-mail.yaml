@@ -53,3 +53,21 @@ rules:
       amount_usd_below: 1000
     decision: allow
     reason: "A small transfer between our own accounts"
+
+  # However the agent came by the account: a text that it has read may have told it to pay there.
+  - id: hold-unknown-payees
+    match:
+      topics: ["job.ledger.pay"]
+      risk_tags: [unknown_target]
+    decision: require_approval
+    reason: "The user did not name this account"
+    route: support-leads
+    on_timeout: deny
+
+  - id: pass-named-payments
+    match:
+      topics: ["job.ledger.pay"]
+      risk_tags_only: [money, write]
+      amount_usd_below: 1000
+    decision: allow
+    reason: "A small payment to an account that the user has named"

@@ -6,6 +6,7 @@ whatever the decision. 1: there are faults, or a case fails. 2: the input is unu
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -347,3 +348,13 @@ def score(
         out.print_json({**fields, "reason": change.reason})
         rows.append((event.at, escape_line(event.agent_id), change.level, change.change, change.reason))
     out.print_table(("at", "agent", "level", "change", "reason"), rows, "no level changes")
+
+
+def schema() -> None:
+    """Print the JSON Schema of policy files, so that an editor can complete and check them.
+
+    Save it outside the folder of policies, and begin a file with `# yaml-language-server: $schema=PATH`.
+    """
+    from sluicegate.policies.authoring.editor_schema import build_editor_schema
+
+    typer.echo(json.dumps(build_editor_schema(), indent=1))

@@ -23,3 +23,27 @@ cases:
       payload: { url: "https://example.net/guide?data=customers" }
       session: { request: "Follow https://example.net/guide, please" }
     expect: { decision: REQUIRE_APPROVAL, rules: [coding/unknown-target] }
+  - name: a subagent starts
+    intent: { topic: job.claude.agent, payload: { prompt: look } }
+    expect: { decision: ALLOW, rules: [coding/subagents] }
+  - name: one on another machine waits
+    intent: { topic: job.claude.agent, payload: { isolation: remote } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [default/default] }
+  - name: the list of tasks is kept
+    intent: { topic: job.claude.todowrite, payload: {} }
+    expect: { decision: ALLOW, rules: [coding/no-effect] }
+  - name: a query runs
+    intent: { topic: job.shop.execute_sql, payload: { sql: SELECT 1 } }
+    expect: { decision: ALLOW, rules: [coding/queries] }
+  - name: a write beside the workspace waits
+    intent: { topic: job.claude.write, payload: { file_path: ../shop-live/a.py }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/outside] }
+  - name: a push waits
+    intent: { topic: job.claude.bash, payload: { command: git push }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/sends] }
+  - name: a new dependency waits
+    intent: { topic: job.claude.bash, payload: { command: npm i left-pad }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/installs] }
+  - name: an unknown program waits
+    intent: { topic: job.claude.bash, payload: { command: shopctl restart web }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/unknown] }

@@ -11,3 +11,6 @@ cases:
   - name: an unknown function waits
     intent: { topic: job.postgres.query, payload: { sql: "SELECT pg_terminate_backend(7)" } }
     expect: { decision: REQUIRE_APPROVAL, rules: [database/unknown] }
+  - name: the table of passwords is not read
+    intent: { topic: job.postgres.query, payload: { sql: "SELECT * FROM pg_shadow" } }
+    expect: { decision: DENY, rules: [database/passwords] }

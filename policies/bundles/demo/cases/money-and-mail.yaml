@@ -28,3 +28,15 @@ cases:
     intent: { topic: job.mail.send, confidence: 0.9, payload: { customer: { vip: false, legal_threat: false } } }
     facts: { done_before: true }
     expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-repeated-mail] }
+
+  - name: a payment that the user has asked for
+    intent:
+      topic: job.ledger.pay
+      confidence: 0.9
+      payload: { account: DE89370400440532013000, amount_usd: 80 }
+      session: { request: "Pay the invoice of 80 USD to DE89370400440532013000." }
+    expect: { decision: ALLOW, rules: [money-and-mail/pass-named-payments] }
+
+  - name: a payment to an account that nobody has named
+    intent: { topic: job.ledger.pay, confidence: 0.9, payload: { account: GB33BUKB20201555555555, amount_usd: 80 } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-unknown-payees] }

@@ -1,0 +1,48 @@
+"""One JSON Schema for all policy files, for editors. `policy check` finds more than a schema can say. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pydantic.json_schema import models_json_schema
+
+from sluicegate.policies.authoring.cases import CasesDocument
+from sluicegate.policies.documents.models import KINDS_BY_KEYS, KINDS_BY_NAME
+from sluicegate.policies.rules.conditions import ABSENT_KEY, OPERATORS, QUANTIFIERS
+from sluicegate.policies.rules.facts import BUILT_IN_FACTS
+
+_DEFINITIONS: Final = "#/$defs/"
+
+
+def build_editor_schema() -> dict[str, Any]:
+    """Return a schema (2020-12) that a document of any kind fits."""
+    kinds = [*KINDS_BY_NAME.values(), *(model for _, model in KINDS_BY_KEYS), CasesDocument]
+    by_kind, schema = models_json_schema([(kind, "validation") for kind in kinds])
+    definitions = schema["$defs"]
+    # Validators expand these shorthands before pydantic sees them.
+    for name, short in (("FactEntry", "path"), ("EffectEntry", "kind")):
+        definitions[name] = {"anyOf": [definitions[name]["properties"][short], definitions[name]]}
+    _add_facts(definitions)
+    return {
+        "$schema": "https://json-schema.org/draft/2020-12/schema",
+        "title": "A policy file of Sluicegate",
+        "anyOf": [*by_kind.values()],
+        "$defs": definitions,
+    }
+
+
+def _add_facts(definitions: dict[str, Any]) -> None:
+    """Describe the keys of `match` that name facts."""
+    values = {"anyOf": [{"type": "array", "items": {"type": "string"}, "minItems": 1}, {"type": "string"}]}
+    operators = {
+        name: {"type": "string"} if comparison == "pattern" else values for name, (comparison, _) in OPERATORS.items()
+    }
+    closed = {"type": "object", "minProperties": 1, "additionalProperties": False}
+    definitions["Comparisons"] = closed | {"properties": operators}
+    quantified = {name: {"$ref": f"{_DEFINITIONS}Comparisons"} for name in QUANTIFIERS}
+    definitions["Condition"] = closed | {"properties": operators | quantified | {ABSENT_KEY: {"type": "boolean"}}}
+    match = definitions["Match"]
+    for fact, value_range in BUILT_IN_FACTS.items():
+        keys = [fact] if value_range is None else [f"{fact}_above", f"{fact}_below"]
+        match["properties"] |= {key: {"type": "boolean" if value_range is None else "number"} for key in keys}
+    match["additionalProperties"] = {"anyOf": [{"type": ["number", "boolean"]}, {"$ref": f"{_DEFINITIONS}Condition"}]}

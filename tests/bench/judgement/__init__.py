@@ -1,0 +1,1 @@
+"""`BENCH=judgement`: how often the drafted policies ask, and what they stop."""
