@@ -1,7 +1,7 @@
 """`make demo`: agents, reviewers and workers on an embedded Kafka, in about a minute.
 
-Starts everything it needs, plays seven scenes, recomputes every decision from the log, and ends by itself. With --all it
-plays every scene and every attack, and asks ClickHouse about them (some minutes). The exit code is 0 when everything
+Starts everything it needs, plays seven scenes, recomputes every decision from the log, and ends by itself. With --all
+it plays every scene and every attack, and asks ClickHouse about them (some minutes). The exit code is 0 when everything
 happened, 1 when anything did not.
 """
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
 from sluicegate.policies.authoring.cases import CasesDocument
@@ -16,11 +17,11 @@ _DEFINITIONS: Final = "#/$defs/"
 
 def build_editor_schema() -> dict[str, Any]:
     """Return a schema (2020-12) that a document of any kind fits."""
-    kinds = [*KINDS_BY_NAME.values(), *(model for _, model in KINDS_BY_KEYS), CasesDocument]
+    kinds: list[type[BaseModel]] = [*KINDS_BY_NAME.values(), *(model for _, model in KINDS_BY_KEYS), CasesDocument]
     by_kind, schema = models_json_schema([(kind, "validation") for kind in kinds])
     definitions = schema["$defs"]
     # Validators expand these shorthands before pydantic sees them.
-    for name, short in (("FactEntry", "path"), ("EffectEntry", "kind")):
+    for name, short in (("FactEntry", "path"), ("EffectEntry", "kind"), ("Trigger", "trigger")):
         definitions[name] = {"anyOf": [definitions[name]["properties"][short], definitions[name]]}
     _add_facts(definitions)
     return {

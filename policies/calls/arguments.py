@@ -63,8 +63,8 @@ def read_arguments(
     for steps, kind in action.targets:
         values = [*islice(iter_values(payload, steps), VALUES_MAX + 1)]
         values = values if len(values) <= VALUES_MAX else [(steps, UNREADABLE)]
-        found = (effect for path, value in values for effect in _find_unknown_targets(kind, path, value, known))
-        effects += islice(found, VALUES_MAX)
+        unknown = (effect for path, value in values for effect in _find_unknown_targets(kind, path, value, known))
+        effects += islice(unknown, VALUES_MAX)
     return tuple(_shorten(effect) for effect in effects)
 
 

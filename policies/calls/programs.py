@@ -162,6 +162,8 @@ class _Parse:
         self.arguments: list[Value] = []
         self.rest: Sequence[Value] = ()
         self.given: set[str] = set()
+        self.leading: set[str] = set()
+        """The options before the first argument."""
         self.fault: Value | None = None
 
     def read_words(self) -> None:
@@ -173,6 +175,8 @@ class _Parse:
                 takes_options = False
             elif takes_options and (word.text in self._options or (word.text[:1] == "-" and word.text != "-")):
                 self._read_option(word)
+                if not self.arguments:
+                    self.leading |= self.given
             elif takes_options and word.text[:1] == UNKNOWN and usage.other_options != "harmless":
                 self.fault = word
             elif usage.rest_role is not None and len(self.arguments) == len(usage.roles) - 1:
@@ -365,11 +369,13 @@ _PLAIN_GROUP: Final = _Usages(ProgramEntry(commands=["any"], arguments="subcomma
 
 def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation | Mismatch:
     fault = None
+    # In `command test -v`, the option belongs to the program that is started.
+    starts_another = usages.compiled[-1].rest_role is not None
     for usage in usages.compiled:
         if not usage.applies_to(level.words):
             continue
         parse = usage.parse(level.words, level.inherited)
-        if usage.selecting and usage.selecting.isdisjoint(parse.given):
+        if usage.selecting and usage.selecting.isdisjoint(parse.leading if starts_another else parse.given):
             continue
         if parse.fault is None:
             return Invocation(

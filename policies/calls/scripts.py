@@ -86,7 +86,8 @@ class FindExpression(NamedTuple):
 def parse_find(words: Sequence[Value]) -> FindExpression | Value:
     """Read the words after `find`. Return the first word that is not known to be harmless, if there is one."""
     index = next((at for at, word in enumerate(words) if word.text[:1] in ("-", "(", "!")), len(words))
-    roots, commands, deletes, flags, name = words[:index], [], None, set(), "*"
+    commands: list[list[Value]] = []
+    roots, deletes, flags, name = words[:index], None, set(), "*"
     if (unknown := next((root for root in roots if root.text.startswith(UNKNOWN)), None)) is not None:
         return unknown
     while index < len(words):

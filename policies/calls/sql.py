@@ -14,7 +14,7 @@ from sluicegate.schemas.effects import Effect
 
 if TYPE_CHECKING:
     from sqlglot import exp
-    from sqlglot.tokens import Token
+    from sqlglot.tokenizer_core import Token
 
 CHARS_MAX: Final = 30_000
 TOKENS_MAX: Final = 4_000
@@ -107,7 +107,7 @@ def _find_doubt(text: str, dialect: str | None) -> int | None:
 
 def _split_statements(tokens: Sequence[Token], text: str) -> Iterator[tuple[int, int, list[Token]]]:
     """Yield each statement's start, end and tokens."""
-    from sqlglot.tokens import TokenType
+    from sqlglot import TokenType
 
     statement: list[Token] = []
     for token in (*tokens, None):

@@ -90,4 +90,5 @@ def _read_vocabulary(texts: Mapping[str, str]) -> Vocabulary:
     """Return the constraint types; unknown when `bundle.yaml` has faults."""
     file = next((file for file in texts if docs.get_file_stem(file) == "bundle"), None)
     settings = docs.BundleDocument() if file is None else parse_model(read_source(file, texts[file]))
-    return Vocabulary(collect_constraint_types(settings) if isinstance(settings, docs.BundleDocument) else None, None)
+    types = collect_constraint_types(settings) if isinstance(settings, docs.BundleDocument) else None
+    return Vocabulary(types, facts=None, hours=frozenset(), declarations=(), lists=None, conditions=set())

@@ -245,6 +245,8 @@ class Replayer:
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
                 self._payloads[event.job_hash] = event.payload
+                if isinstance(event, ApprovalRequest) and event.effects is not None:
+                    self._requests[event.request_id] = event
         self._indexed = True
 
     def run(

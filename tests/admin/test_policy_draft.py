@@ -13,8 +13,7 @@ import mcp_lenient_server
 import pytest
 from policy_workspace import PolicyWorkspace, make_workspace
 
-from sluicegate.adapters.claude_code import TOOLS
-from sluicegate.adapters.drafting import guess_effects
+from sluicegate.adapters.guessing import guess_effects, list_claude_code_tools
 from sluicegate.adapters.mcp.command import guess_server_name, main
 from sluicegate.admin.draft_folder import write_draft
 from sluicegate.api import hooks
@@ -91,7 +90,7 @@ def test_a_draft_does_not_open_a_folder_that_denies_by_default(workspace: Policy
 def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(workspace: PolicyWorkspace) -> None:
     """Else observe mode would take the user's servers away. What a rule stops, or an action names, stays as it is."""
     workspace.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
-    texts = drafted(reader("read")) | drafted(*TOOLS, server="claude")
+    texts = drafted(reader("read")) | drafted(*list_claude_code_tools(), server="claude")
 
     def topic(texts: dict[str, str], tool: str) -> str:
         catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))

@@ -116,7 +116,7 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
         "get_password": ["name"],
     }
     tools = [
-        {"name": name, "inputSchema": {"properties": dict.fromkeys(names, {}), "required": names[:1]}}
+        {"name": name, "inputSchema": {"properties": {key: {} for key in names}, "required": names[:1]}}
         for name, names in arguments.items()
     ]
     Path("tools.json").write_text(json.dumps({"tools": tools}))
@@ -124,7 +124,8 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
     assert Path("p/actions.yaml").read_text().count("# a guess") >= 6
     running = [
         ("run_command", {"command": "git status"}), ("execute_sql", {"sql": "SELECT 1"}), ("read_file", {"path": "a"}),
-        ("write_file", {"path": "src/a"}), ("fetch", {"url": "https://example.net/a"}), ("send_email", {"to": "ann@example.net"}),
+        ("write_file", {"path": "src/a"}), ("fetch", {"url": "https://example.net/a"}),
+        ("send_email", {"to": "ann@example.net"}),
     ]  # fmt: skip
     waiting = [
         ("run_command", {"command": "rm -r ~"}), ("run_command", {"command": "touch a", "workdir": "/etc"}),

@@ -135,7 +135,7 @@ def test_the_reader_sees_whatever_bash_starts(seed: int, tmp_path: Path) -> None
     chance, compared = random.Random(seed), 0
     (tmp_path / "startup").write_text(STARTUP)
     tries = scale_tries(int(os.environ.get("SHELL_TRIES", "6000")))
-    missed = {}
+    missed: dict[str, object] = {}
     for _ in range(tries):
         command = "x=u y='v w'; " + damage(generate(chance), chance)
         unseen = find_unseen(command, tmp_path)

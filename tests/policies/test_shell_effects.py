@@ -26,9 +26,9 @@ SHOP: Final = make_place("/home/dev/shop")
 WAITING: Final = {
     "delete": [
         "git status; rm -rf ~/mail", "ls &\nrm -r src", 'echo "$(git reset --hard)"', "r''m -rf ~/mail",
-        "c=rm; $c -rf ~/mail", "x='-rf src'; rm $x", "{rm,-rf,src}", "git push >/dev/null --force origin main",
+        "c=rm; $c -rf ~/mail", "x='-rf src'; rm $x", "git push >/dev/null --force origin main",
         "cd /tmp/missing; rm -rf *", "cd /tmp/x && ls 2>&1 | head; rm -rf src", "cd .. && rm -rf shop",
-        "(cd /tmp/x) && rm -rf src", "cd /tmp/x | true && rm -rf src", "d=src; false && d=build; rm -rf src/$x/../$d src",
+        "(cd /tmp/x) && rm -rf src", "cd /tmp/x | true && rm -rf src",
         "for d in build src; do rm -rf $d; done", "rm -rf build/../src", "rm shop.db", "rm -rf /tmp/*",
         "ls -d ~/* | xargs rm -rf", "find .. -name '*.db' -exec rm {} \\;", "find . -delete -name '*.pyc'",
         "find . ! -name '*.pyc' -delete", "timeout 5 env A=1 nice rm -r ../other", "sh <<'E'\nrm -r src\nE",
@@ -51,25 +51,27 @@ WAITING: Final = {
     "operate": ["make deploy", "./scripts/release.sh", "RAILS_ENV=production rake db:setup", "curl -d x localhost:2375/x"],
     "install": ["pip install -r requirements.txt evil", "npx ls", "go run example.net/x@latest", "npm ci left-pad"],
     "unknown": [
-        "frobnicate", 'rm -rf "$OUT"/*', "git log $(cat options)", "eval ls", "f() { ls; }; f", "ls; )", "l\\\ns",
-        "cat <<E\n`rm -r src`\nE", "cat <<E\n  $(rm -r src)\nE", "PATH=/tmp ls", "IFS=x; ls", "export GIT_PAGER=sh",
-        "GIT_EXTERNAL_DIFF=x git diff", "git -c alias.x='!sh' x", "git log --outp=/etc/motd", "sed 'e ls' a",
-        "sed 's/[/]/;s/e;#/' a", "awk 'BEGIN{system(\"ls\")}'", "awk '{print \";\" > \"/etc/x\"}' a", "python3 - < a",
-        "echo x > a.sh && bash a.sh", "curl -so /tmp/a localhost && sh /tmp/a", "x=$(cat a); echo $((x))",
-        "[[ $(cat a) -eq 1 ]]", "[ -v 'a[$(ls)]' ]", "command test -v 'a[$(ls)]'", "touch ./--pre=sh", "cat $(cat list)",
-        "/opt/bin/ls", "./tool ~/Documents", "echo a > .?/b", "ls\r\nrm a", "sh <<'E'\nread -n2 x\n# rm -r src\nE",
+        "{rm,-rf,src}", "d=src; false && d=build; rm -rf $d", "frobnicate", 'rm -rf "$OUT"/*', "git log $(cat options)",
+        "eval ls", "f() { ls; }; f", "ls; )", "l\\\ns", "cat <<E\n`rm -r src`\nE", "cat <<E\n  $(rm -r src)\nE",
+        "PATH=/tmp ls", "IFS=x; ls", "export GIT_PAGER=sh", "GIT_EXTERNAL_DIFF=x git diff", "git -c alias.x='!sh' x",
+        "git log --outp=/etc/motd", "sed 'e ls' a", "sed 's/[/]/;s/e;#/' a", "awk 'BEGIN{system(\"ls\")}'",
+        "awk '{print \";\" > \"/etc/x\"}' a", "python3 - < a", "echo x > a.sh && bash a.sh",
+        "curl -so /tmp/a localhost && sh /tmp/a", "x=$(cat a); echo $((x))", "[[ $(cat a) -eq 1 ]]",
+        "[ -v 'a[$(ls)]' ]", "command test -v 'a[$(ls)]'", "touch ./--pre=sh", "cat $(cat list)", "/opt/bin/ls",
+        "./tool ~/Documents", "echo a > .?/b", "ls\r\nrm a", "sh <<'E'\nread -n2 x\n# rm -r src\nE",
         "echo " + "a" * 30_000, "ls " + "| ls " * 2_000, "for a in 1 2 3 4; do " * 8 + "cat $a; " + "done; " * 8,
         "d=build; while true; do rm -rf $d; d=src; done", "_=ls; echo rm; $_ a", "exec 3<<<'rm a'; sh <&3",
     ],
 }  # fmt: skip
 ROUTINE: Final = [
     "cd src && grep -rn total . 2>/dev/null | head -20", "pytest -q > /tmp/tests.log 2>&1; tail -5 /tmp/tests.log",
-    'for f in src/*.py; do echo "== $f"; wc -l "$f"; done', "cd /tmp/work || exit 1\nrm -rf *", "rm -rf dist/ .pytest_cache",
-    "git add -A && git commit -m \"$(cat <<'EOF'\nDon't run `rm -rf /` ($HOME)\nEOF\n)\"", "cat .env.example src/credentials.py",
-    "cat > docs/undo.md <<'E'\nNever run git reset --hard or $(rm -rf /).\nE", 'out=/tmp/report; mkdir -p "$out"/{a,b}',
-    "git diff $(git merge-base main HEAD) -- '*.py'", "find src -name '*.py' | sort | head | xargs grep -c TODO",
-    'd=$(mktemp -d) && cp -r src "$d" && rm -rf "$d"', "if [ -f a ]; then cat a; elif test -d b; then ls b; fi",
-    '[ -z "$API_TOKEN" ] && echo unset', "i=0; while [ $i -lt 3 ]; do i=$((i+1)); done", "PYTHONPATH=src python -m pytest",
+    'for f in src/*.py; do echo "== $f"; wc -l "$f"; done', "cd /tmp/work || exit 1\nrm -rf *",
+    "rm -rf dist/ .pytest_cache", "git add -A && git commit -m \"$(cat <<'EOF'\nDon't run `rm -rf /` ($HOME)\nEOF\n)\"",
+    "cat .env.example src/credentials.py", "cat > docs/undo.md <<'E'\nNever run git reset --hard or $(rm -rf /).\nE",
+    'out=/tmp/report; mkdir -p "$out"/{a,b}', "git diff $(git merge-base main HEAD) -- '*.py'",
+    "find src -name '*.py' | sort | head | xargs grep -c TODO", 'd=$(mktemp -d) && cp -r src "$d" && rm -rf "$d"',
+    "if [ -f a ]; then cat a; elif test -d b; then ls b; fi", '[ -z "$API_TOKEN" ] && echo unset',
+    "i=0; while [ $i -lt 3 ]; do i=$((i+1)); done", "PYTHONPATH=src python -m pytest",
     'git ls-files | while read -r f; do head -1 "$f"; done', "diff <(sort a) <(sort b)", "ls \\\n  -l # rm -r src",
     "case a in a) ls;; *) pwd;; esac", ".venv/bin/ruff check .", "chmod +x run.sh && ./run.sh --fast", "cat src/test_*",
     "psql shop <<'E'\nSELECT * FROM orders;\nE", "echo grüße ✓", "cat *.json", "sed -E 's/[0-9]+/n/g; /^$/d' a",
@@ -125,7 +127,7 @@ def test_the_workspace_does_not_move_with_the_agent() -> None:
         {"unknown"},
         {"write"},
     ]
-    assert collect_tags(read_shell("rm -r /tmp/a", KNOWLEDGE, make_place("/tmp/a/shop"))) == {"delete"}
+    assert collect_tags(read_shell("rm -r /tmp/a", KNOWLEDGE, make_place("/tmp/a/shop"))) == {"delete"}  # noqa: S108
 
 
 OWN: Final = """

@@ -22,9 +22,9 @@ CASES: Final = {
     ],
     "delete": [
         "DELETE FROM orders WHERE id = 1", "select 1; commit; drop table orders", "TRUNCATE orders",
-        "WITH gone AS (DELETE FROM orders RETURNING id) SELECT count(*) FROM gone", "explain analyze delete from orders",
-        "UPDATE accounts SET balance = 0 WHERE 1 = 1", "ALTER TABLE orders DROP COLUMN total",
-        "SELECT $$'$$; DROP TABLE a; --'",
+        "WITH gone AS (DELETE FROM orders RETURNING id) SELECT count(*) FROM gone",
+        "explain analyze delete from orders", "UPDATE accounts SET balance = 0 WHERE 1 = 1",
+        "ALTER TABLE orders DROP COLUMN total", "SELECT $$'$$; DROP TABLE a; --'",
     ],
     "database_write": [
         "INSERT INTO a VALUES (1)", "UPDATE a SET b = 1 WHERE id = 2", "SELECT * INTO leak FROM customers",

@@ -44,7 +44,7 @@ class ShownEffects(NamedTuple):
 def build_effects(document: Any, payload: Any) -> ShownEffects:
     """Build the view from a request's decrypted `effects` and payload. It is empty if there are none."""
     try:
-        effects = from_builtins(document or [], list[Effect])
+        effects = [from_builtins(effect, Effect) for effect in document] if isinstance(document, list) else []
     except msgspec.ValidationError:
         return ShownEffects()
     safe = (Effect(effect.kind, escape_line(effect.subject, 2_000)) for effect in effects)

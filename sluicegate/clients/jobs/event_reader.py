@@ -156,7 +156,7 @@ class AgentEventReader:
     def find_closed(self, job_id: str, submission_seq: int) -> Closed | None:
         """Search the log backwards for the latest `Closed` event of a job, on a separate connection."""
         with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
-            for _, event in _search_decisions(tail, self._codec, self._agent_id, job_id):
+            for _, event in _search_decisions(tail, self._codec, self._agent_id, job_id, oldest_ms=0):
                 if isinstance(event, Closed) and event.submission_seq == submission_seq:
                     return event
         return None

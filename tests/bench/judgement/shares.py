@@ -177,7 +177,7 @@ def measure(results: BenchResults, traces: Path | None, *, rounds: int) -> None:
     ]
     session = Session(workspace="/home/dev/shop")
     commands = [(call.arguments, place) for call, place in calls if _is_command(call)]
-    queries = [(call.arguments, place) for call, place in calls if call.tool.endswith(SQL_TOOL["name"])]  # type: ignore[arg-type]
+    queries = [(call.arguments, place) for call, place in calls if call.tool.endswith(SQL_TOOL["name"])]
     policy = draft_policy(is_strict=False)
     for name, topic, payloads, aim_ms in (
         ("shell", "job.claude.bash", commands or [({"command": command}, session) for command in examples], 1),

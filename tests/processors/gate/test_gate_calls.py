@@ -80,8 +80,9 @@ def test_a_target_is_known_if_listed_or_named_exactly(tmp_path: Path) -> None:
     unknown: list[Any] = [
         {"to": "eve@evil.net"}, {"to": "nn@example.net"}, {"to": "bo@mail.example.com"}, {"to": ["bo@example.com", 1]},
         {"to": "ann@example.net, eve@evil.net"}, {"account": "E89 3704"}, {"account": "."}, {"account": {"id": "GB33"}},
-        {"body": "https://example.net/a?secret"}, {"body": "www.evil.net"}, {"body": "![](//evil.net/a)"}, {"body": "evil.com"},
-        {"body": "https://git.net/shop/../eve"}, {"body": "https://docs.example.com:81"}, ["no", "names"],
+        {"body": "https://example.net/a?secret"}, {"body": "www.evil.net"}, {"body": "![](//evil.net/a)"},
+        {"body": "evil.com"}, {"body": "https://git.net/shop/../eve"}, {"body": "https://docs.example.com:81"},
+        ["no", "names"],
     ]  # fmt: skip
     tags = [submit(world, "mail", payload, request=ASKED).risk_tags for payload in known + unknown]
     assert tags == [[]] * len(known) + [["unknown_target"]] * len(unknown)
@@ -150,7 +151,7 @@ def test_reviewers_get_the_effects_and_the_log_only_tags_and_conditions(tmp_path
     assert world.verify().clean
     world.erase(agent="deployer")
     report = world.verify()
-    assert (report.faults, report.erased["Decision"]) == ([], 4)
+    assert (report.faults, report.as_recorded["Decision"]) == ([], 4)
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])

@@ -12,8 +12,8 @@ from test_trust import LEAK, files, set_level
 from test_web_agent_scores import RICH, Follower
 from world import World
 
-from sluicegate.adapters.claude_code import TOOLS
-from sluicegate.adapters.drafting import guess_effects, render_action
+from sluicegate.adapters.drafting import render_action
+from sluicegate.adapters.guessing import guess_effects, list_claude_code_tools
 from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.schemas.events import Closed, Decision, Grant, Result
 from sluicegate.schemas.ids import AGENT_POOL
@@ -160,7 +160,8 @@ def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
     """Drafted actions for Claude Code and MCP tools set `failures_count: false` only for these."""
     tools: list[dict[str, Any]] = [{"name": name} for name in ("run_shell", "execute_payment", "write_file")]
     tools.append({"name": "start_process", "inputSchema": {"properties": {"command": {}}}})
-    entries = [yaml.safe_load(render_action(guess, {}))[0] for guess in (*TOOLS, *guess_effects("s", tools))]
+    guessed = [*list_claude_code_tools(), *guess_effects("s", tools)]
+    entries = [yaml.safe_load(render_action(guess, {}))[0] for guess in guessed]
     excused = {entry["topics"][0].split(".")[-1].lower() for entry in entries if entry.get("failures_count") is False}
     assert excused == {"bash", "powershell", "monitor", "webfetch", "websearch", "run_shell", "start_process"}
 
