@@ -9,6 +9,7 @@ nav:
   - Tutorial: docs/tutorial.md
   - How-to:
       - Write agents and workers: docs/agents.md
+      - Judge commands, SQL and recipients: docs/calls.md
       - Write workflows: docs/workflows.md
       - Review requests: docs/review.md
       - Use the web UI: docs/web-ui.md

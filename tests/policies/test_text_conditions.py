@@ -85,7 +85,7 @@ CASES: Final[list[tuple[dict[str, Any], Any, bool | None]]] = [
     )],
     ({"to": {"any": {"one_of": ["ceo@example.com"]}}}, ["a@b.net", "CEO@example.com"], True),
     ({"to": {"any": {"one_of": ["ceo@example.com"]}}}, "ceo+x@example.com", None),
-    *[({"cc": {"every": {"in_domain": "staff"}}}, value, holds) for value, holds in ((None, True), ([], True), ({}, None))],
+    *[({"cc": {"every": {"in_domain": "staff"}}}, *pair) for pair in ((None, True), ([], True), ({}, None))],
     ({"cc": {"any": {"in_domain": "staff"}}}, None, False),
     *[({"cc": {"absent": True}}, value, holds) for value, holds in ((None, True), ("a@b.net", False), ("a@", None))],
     ({"agent": {"one_of": ["helper"]}}, "other", True),
