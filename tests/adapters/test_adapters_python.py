@@ -20,7 +20,7 @@ from fixtures_api import HELD, REDACTED, ApiTenant
 from project_sources import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
-from sluicegate.adapters import constraints, gated
+from sluicegate.adapters import constraints, conversation, gated
 from sluicegate.adapters.status import NO_ANSWER
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.schemas.errors import BadInput, BadPayload
@@ -84,6 +84,14 @@ def test_a_parked_call_runs_once_as_the_person_edited_it(api_tenant: ApiTenant, 
 def test_a_denied_call_does_not_run(shop: Shop, kind: str) -> None:
     """The model does not learn the rule's reason."""
     assert (shop.run(kind, "job.order.delete").go(), shop.paid) == (MESSAGES["denied"], [])
+
+
+@each_adapter
+def test_the_users_request_reaches_the_gate(shop: Shop, kind: str) -> None:
+    """Also from a framework's own threads and tasks, and only inside the block."""
+    with conversation("chat-1", request=f"Refund {shop.order}, please"):
+        assert shop.run(kind, "job.plain.named").go() == "paid"
+    assert (shop.run(kind, "job.plain.named").go(), shop.paid) == (MESSAGES["denied"], [900])
 
 
 @each_adapter

@@ -91,6 +91,15 @@ def test_equal_calls_are_jobs_of_their_own(project: Project) -> None:
     assert [project.job(use, number)["output"]["stdout"] for number in (1, 2, 3)] == ["hello"] * 3
 
 
+def test_the_gate_gets_the_workspace_and_the_users_words(project: Project) -> None:
+    """The project lies in a temporary folder, whose deletion would be routine if it were not the workspace."""
+    (project.folder / "src").mkdir()
+    commands = [f"echo ran || curl https://{host}.invalid/a" for host in ("named", "other")]
+    model = project.run(*map(bash, [*commands, "rm -r src"]), flags=f"https://named.invalid/a {ALLOWED}")
+    assert [MESSAGES["denied"] in result for result in model.results] == [False, True, True]
+    assert (model.results[0], (project.folder / "src").exists()) == ("ran", True)
+
+
 def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project) -> None:
     """An approval is used once, and the end of the session withdraws what still waits."""
     write = project.write

@@ -91,6 +91,18 @@ def test_a_call_is_resumed_by_its_handle_in_another_process(chat: Chat) -> None:
     assert chat.ran == [chat.pay[1]]
 
 
+def test_the_users_request_reaches_the_gate(chat: Chat) -> None:
+    """Only from inside its own conversation, also while another one runs."""
+    program = """
+    import { Client, conversation } from "sluicegate";
+    const refund = async () => (await new Client().call("job.plain.named", { order: await "o-7" }, () => 1)).state;
+    const runs = ["Refund o-7", "Refund o-8"].map((request) => conversation({ id: "chat-1", request }, refund));
+    console.log(...(await Promise.all([...runs, refund()])));
+    """
+    with chat.node("--input-type=module", "--eval", program) as process:
+        assert process.communicate(timeout=30)[0].split() == ["succeeded", "denied", "denied"]
+
+
 def test_another_client_of_the_same_process_delivers_a_released_picture(chat: Chat) -> None:
     """A server makes its tools again for each request."""
     program = f"""

@@ -56,6 +56,13 @@ def test_a_rule_is_described_in_the_readers_language(web_ui: WebUi) -> None:
     assert "below 1e-09. <b>bold</b>" in get_rule_text(web_ui, "more/tiny")
 
 
+def test_a_condition_on_text_is_described(web_ui: WebUi) -> None:
+    """Its values stay text."""
+    add(web_ui, rule("who", "deny", "job.x", agent_owner={"none_of": ["<b>ann", "bo"], "pattern": "a.*"}))
+    assert "agent_owner is not <b>ann or bo and fits the pattern a.*." in get_rule_text(web_ui, "more/who")
+    assert "is not" not in get_rule_text(web_ui, "more/who", language="de")
+
+
 @pytest.mark.parametrize("order", [1, -1])
 def test_only_what_people_said_in_30_days_counts_as_agreement(web_ui: WebUi, order: int) -> None:
     """Not a time-out, nor an older job; whichever of decision and verdict is read first."""

@@ -19,3 +19,11 @@ actions:
     tool_definition: '{"description": "Reads"}'
   - topics: ["job.watched.recorded"]
     tool_definition: '{"description": "Reads"}'
+  - topics: ["job.claude.bash"]
+    run_by: agent
+    effects: { command: shell }
+    workspace: adapter
+    request_from: [adapter]
+  - topics: ["job.plain.named"]
+    targets: { order: text }
+    request_from: [adapter]

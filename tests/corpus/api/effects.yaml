@@ -1,0 +1,4 @@
+rules:
+  - id: deletes-and-unknown-targets
+    match: { topics: ["job.claude.bash", "job.plain.named"], risk_tags: [delete, unknown_target] }
+    decision: deny
