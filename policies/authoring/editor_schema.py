@@ -21,7 +21,8 @@ def build_editor_schema() -> dict[str, Any]:
     by_kind, schema = models_json_schema([(kind, "validation") for kind in kinds])
     definitions = schema["$defs"]
     # Validators expand these shorthands before pydantic sees them.
-    for name, short in (("FactEntry", "path"), ("EffectEntry", "kind"), ("Trigger", "trigger")):
+    shorthands = {"FactEntry": "path", "EffectEntry": "kind", "TargetEntry": "kind", "Trigger": "trigger"}
+    for name, short in shorthands.items():
         definitions[name] = {"anyOf": [definitions[name]["properties"][short], definitions[name]]}
     _add_facts(definitions)
     return {

@@ -14,8 +14,8 @@ from sluicegate.policies.calls.invocations import classify_url
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.calls.sql import read_sql
-from sluicegate.policies.calls.targets import KnownTargets, find_links
-from sluicegate.policies.documents.calls import EffectEntry, TargetKind
+from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
+from sluicegate.policies.documents.calls import EffectEntry, TargetEntry, TargetKind
 from sluicegate.policies.parsing.json_paths import format_json_path, iter_strings
 from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text
 from sluicegate.policies.rules.actions import Action
@@ -60,10 +60,11 @@ def read_arguments(
                 for effect in found
                 if effect.kind != "unknown_target" or not known.is_known("url", effect.subject)
             ]
-    for steps, kind in action.targets:
-        values = [*islice(iter_values(payload, steps), VALUES_MAX + 1)]
-        values = values if len(values) <= VALUES_MAX else [(steps, UNREADABLE)]
-        unknown = (effect for path, value in values for effect in _find_unknown_targets(kind, path, value, known))
+    for steps, target in action.targets:
+        values = [*islice((pair for pair in iter_values(payload, steps) if pair[1] != ""), VALUES_MAX + 1)]
+        if len(values) > VALUES_MAX or not (values or target.optional or target.is_searched):
+            values = [(steps, UNREADABLE)]
+        unknown = (effect for path, value in values for effect in _find_unknown_targets(target, path, value, known))
         effects += islice(unknown, VALUES_MAX)
     return tuple(_shorten(effect) for effect in effects)
 
@@ -74,32 +75,44 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
     if entry.kind == "sql":
         return read_sql(text, entry.dialect)
     if entry.kind == "fetch_url":
-        return [Effect(kind, subject, "", 0, len(text)) for kind, subject in classify_url(text, sends=False)]
+        # Without a workspace the tool runs on a server, whose own services are not the agent's to read.
+        found = classify_url(text, sends=False, is_local=place.workspace is not None)
+        return [Effect(kind, subject, "", 0, len(text)) for kind, subject in found]
     # A server without a workspace keeps its files in a place of its own. What is read there is judged by its name.
     is_named_only = place == Place() and entry.kind in ("read_path", "search_path") and ".." not in text
-    path = normalize_path(text or "." * entry.optional, "/…" if is_named_only else place.cwd, place.home)
+    path = normalize_path(
+        text or "." * (entry.optional or entry.kind == "read_path"), "/…" if is_named_only else place.cwd, place.home
+    )
     kinds = ["unknown_value"] if path is None else knowledge.files.classify(_ACCESSES[entry.kind], path, place)
     return [Effect(kind, text if path is None else path, "", 0, len(text)) for kind in kinds]
 
 
 def _find_unknown_targets(
-    kind: TargetKind, path: Sequence[str | int], value: Any, known: KnownTargets
+    target: TargetEntry, path: Sequence[str | int], value: Any, known: KnownTargets
 ) -> Iterator[Effect]:
-    if kind != "links" or value is UNREADABLE:
-        text = str(value) if kind == "text" and value.__class__ is int else value
-        if text != "" and not (isinstance(text, str) and known.is_known(kind, text)):
+    if not target.is_searched or value is UNREADABLE:
+        text = str(value) if target.kind == "text" and value.__class__ is int else value
+        if not (isinstance(text, str) and known.is_known(target.kind, text)):
             subject = text if isinstance(text, str) else ""
             yield Effect("unknown_target", subject, format_json_path(path), 0, len(subject))
         return
-    count = 0
-    for inner_path, text in iter_strings(value, tuple(path)):
-        links = [(text, 0, len(text))] if normalize_text(text) is None else find_links(text)
-        for link, start, end in links:
-            count += 1
-            if count > VALUES_MAX or not known.is_known("url", link):
-                yield Effect("unknown_target", link, format_json_path(inner_path), start, end)
-            if count > VALUES_MAX:
-                return
+    found = (
+        (inner_path, *mention)
+        for inner_path, text in iter_strings(value, tuple(path))
+        for mention in _find_mentions(target, text)
+    )
+    for count, (inner_path, kind, text, start, end) in enumerate(islice(found, VALUES_MAX + 1)):
+        if count == VALUES_MAX or not known.is_known(kind, text):
+            yield Effect("unknown_target", text, format_json_path(inner_path), start, end)
+
+
+def _find_mentions(target: TargetEntry, text: str) -> Iterator[tuple[TargetKind, str, int, int]]:
+    if normalize_text(text) is None:
+        yield "url", text, 0, len(text)
+        return
+    yield from (("url", *link) for link in find_links(text))
+    if target.kind == "links_and_emails":
+        yield from (("email", *address) for address in find_addresses(text))
 
 
 def _shorten(effect: Effect) -> Effect:

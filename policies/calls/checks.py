@@ -1,8 +1,8 @@
-"""Check a policy's own tables of programs, and the names that actions use for lists and front ends. Pure."""
+"""Check what a policy says about calls: its tables of programs, its lists and front ends, and their use. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from pydantic import BaseModel
@@ -13,7 +13,8 @@ from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import find_notation_problem
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.calls import ADAPTER, ListsDocument, ProgramsDocument
-from sluicegate.policies.documents.models import ActionsDocument, BundleDocument
+from sluicegate.policies.documents.models import ActionsDocument, AutonomyDocument, BundleDocument, Rule, RulesDocument
+from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.rules.schema_keywords import compile_regex
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.source import Source
@@ -33,9 +34,13 @@ def check_calls(sources: Iterable[Source], models: Mapping[str, BaseModel | None
                 source.add_fault(("lists", name), f"`{lists[name]}` has a list `{name}` too", "rename one", at_key=True)
     front_ends = {name for _, model in documents if isinstance(model, BundleDocument) for name in model.front_ends}
     tables = [(source, model) for source, model in documents if isinstance(model, ProgramsDocument)]
+    rules = [rule for _, model in documents for rule in _list_rules(model)]
     for source, model in documents:
         if isinstance(model, ActionsDocument):
             _check_actions(source, model, lists, front_ends)
+            _warn_of_unused_targets(source, model, rules)
+        elif isinstance(model, RulesDocument):
+            _warn_of_any_in_allow(source, model)
         elif isinstance(model, BundleDocument) and ADAPTER in model.front_ends:
             source.add_fault(("front_ends", ADAPTER), f"`{ADAPTER}` is reserved", "choose another name", at_key=True)
     are_valid = [_check_notation(source, table) for source, table in tables]
@@ -56,6 +61,33 @@ def _check_actions(source: Source, document: ActionsDocument, lists: Iterable[st
                 if name not in known:
                     fix = suggest(name, known) if known else "define it in a document with `lists:`"
                     source.add_fault(("actions", index, key, number), f"there is no {noun} `{name}`", fix)
+
+
+def _list_rules(model: BaseModel | None) -> list[Rule]:
+    if isinstance(model, AutonomyDocument):
+        return [rule for level in model.autonomy_levels.values() for rule in level.rules]
+    return [*model.rules] if isinstance(model, RulesDocument) else []
+
+
+def _warn_of_unused_targets(source: Source, document: ActionsDocument, rules: Sequence[Rule]) -> None:
+    matches = [rule.match for rule in rules]
+    named_tags = {tag for match in matches for tag in (*(match.risk_tags or ()), *(match.risk_tags_all or ()))}
+    if "unknown_target" in named_tags or any(match.risk_tags_only is not None for match in matches):
+        return
+    allowed = [topic for rule in rules if rule.decision.startswith("allow") for topic in rule.match.topics or ["*"]]
+    for index, entry in enumerate(document.actions):
+        if entry.targets and any(can_overlap(topic, other) for topic in entry.topics for other in allowed):
+            message = "no rule looks at the tag `unknown_target`, so an unknown target changes nothing"
+            fix = "hold `risk_tags: [unknown_target]`, or allow with `risk_tags_only`"
+            source.add_fault(("actions", index, "targets"), message, fix, at_key=True, severity="warning")
+
+
+def _warn_of_any_in_allow(source: Source, document: RulesDocument) -> None:
+    for index, rule in enumerate(document.rules):
+        for fact, test in rule.match.get_fact_tests().items() if rule.decision.startswith("allow") else ():
+            if isinstance(test, dict) and "any" in test:
+                message = f"one entry of `{fact}` is enough for this rule to allow, whatever the others are"
+                source.add_fault(("rules", index, "match", fact), message, "write `every`", severity="warning")
 
 
 def _check_notation(source: Source, table: ProgramsDocument) -> bool:

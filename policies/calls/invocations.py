@@ -441,14 +441,17 @@ def _split_words(name: str) -> list[str]:
     return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
 
 
-def classify_url(text: str, *, sends: bool) -> list[tuple[str, str]]:
-    """Return the kinds and subjects of a request's effects. Each outside URL is a target, for the caller to check."""
+def classify_url(text: str, *, sends: bool, is_local: bool = True) -> list[tuple[str, str]]:
+    """Return the kinds and subjects of a request's effects. Each outside URL is a target, for the caller to check.
+
+    With ``is_local``, this machine counts as the project's own, apart from the ports of well-known services.
+    """
     url = parse_url(text.replace(TOKEN, "0"))
     # An unknown part could be data that leaves, or decide the host.
     if url is not None and TOKEN in text and not (url.is_loopback and url.host in text.partition(TOKEN)[0]):
         url = None
     if url is None or url.scheme not in ("http", "https"):
         return [("unknown_value", text), ("unknown_target", f"{text} ")]
-    if not url.is_loopback:
+    if not (url.is_loopback and is_local) or (url.port in _SERVICE_PORTS and not sends):
         return [("send" if sends else "fetch", url.host), ("unknown_target", url.text)]
     return [("fetch" if not sends else "operate" if url.port in _SERVICE_PORTS else "run_code", url.text)]

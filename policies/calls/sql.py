@@ -43,7 +43,9 @@ _CLIENT_COMMAND: Final = re.compile(
     r"\\(?:d[tinvfu]?|l|x|conninfo)\+?(?: [\w.*\"]+)?|\.(?:tables|schema|indexes|databases)(?: \w+)?|"
     r"\.(?:headers (?:on|off)|mode \w+)"
 )
-_SECRET_TABLES: Final = frozenset("pg_shadow pg_authid pg_user_mapping pg_user_mappings mysql.user".split())
+_SECRET_TABLES: Final = frozenset(
+    "pg_shadow pg_authid pg_user_mapping pg_user_mappings pg_subscription mysql.user".split()
+)
 _FUNCTIONS_WITH_EFFECTS: Final = re.compile(
     r"(?i)nextvaluefor|read[a-z]+|.*sleep.*|ai[a-z]+|ml[a-z]+|generatetext|tofile"
 )

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import base64
 import binascii
+import html
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
+from urllib.parse import unquote
 
 from sluicegate.policies.documents.calls import TargetKind
 from sluicegate.policies.parsing import normal_forms as forms
@@ -24,20 +26,53 @@ OCCURRENCES_MAX: Final = 100
 """At how many places in a request a name is looked for as whole words."""
 
 _EDGES: Final = "\"'`()[]<>{}.,;:!?*\u201c\u201d\u2018\u2019\u201e\u00ab\u00bb"
-_LINK: Final = re.compile(
-    r"(?i)(?:\b[a-z][a-z0-9+]{1,15}://|\bhttps?:|\bwww\.|(?<=[(\"'=])//)[^\s\"'<>()`]*|"
-    r"(?<![\w@./-])(?:[^\W_][\w-]{0,62}\.){1,8}(?:(?:com|net|org|info|io|xyz|ru|cn|top)\b(?![.@-]\w|@)|[a-z]{2,24}(?=[/?]\w))"
-    r"[^\s\"'<>()`]*"
+_LINKED_ENDINGS: Final = (
+    "com net org info biz io xyz top site online shop store click link live tech club cloud app dev page ai co me tv "
+    "cc tk eu us uk de fr nl ch ru cn jp br"
 )
-"""What chat programs turn into a link. This is the one part that must recognise something, so a disguise beats it."""
+"""Top-level domains that make a bare host a link. Those that are also endings of files, such as `py`, are left out."""
+_LINK: Final = re.compile(
+    r"(?i)(?:(?<![a-z0-9])(?:[a-z][a-z0-9+]{1,15}://|https?:|mailto:|www\.)|(?<=[(\"'=])//|(?<!\S)\\\\(?=\w[\w.-]{0,99}\\)|"
+    r"(?<![^\W_])(?<![@./-])(?:(?:\d{1,3}\.){3}\d{1,3}(?=[:/]\w)|(?<![^\W_]_)(?:[^\W_][\w-]{0,62}[.\u3002]){1,8}"
+    rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@)|[a-z]{{2,24}}(?=[/?]\w))))"
+    r"[^\s\"'<>()`]*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
+)
+"""What chat programs turn into a link. This is the one part that must recognise something, so a disguise beats it.
+
+Its end continues past a quote or bracket before `@`, because a browser takes all in front of that for a user's name.
+"""
+_ESCAPED_SIGN: Final = re.compile(r"\\([!-/:-@])")
+_ADDRESS: Final = re.compile(r"(?<![^\s\"'<>()\[\],;:])[^\s\"'<>()\[\],;:@]{1,300}@[^\s\"'<>()\[\],;:]+")
+_WORD_BREAKS: Final = r"\s+|(?<=\])\(|,(?=[\w.+-]{1,64}@)"
+_UNSPACED_BREAKS: Final = r"[\u2013\u2014\u0e00-\u0e7f\u3000-\u9fff\uac00-\ud7af\uff00-\uffef]+|['\u2019]s\b|mailto:"
+"""Dashes, and scripts that put no blank between words."""
+_GROUPED_IBAN: Final = re.compile(r"\b[A-Z]{2}\d\d(?: [A-Z0-9]{4}){2,7}(?: [A-Z0-9]{1,3})?\b")
 _SIGNATURE_ALGORITHMS: Final = ("EdDSA", "Ed25519")
 
 
 def find_links(text: str) -> Iterator[tuple[str, int, int]]:
-    """Yield each link in a text, with its start and end."""
+    """Yield each link in a text, with its start and end. One that HTML or Markdown escapes has those of the text."""
+    written = set()
+    for link, start, end in _find_plain_links(text):
+        written.add(html.unescape(link))
+        yield link, start, end
+    if (rendered := html.unescape(_ESCAPED_SIGN.sub(r"\1", text))) != text:
+        yield from ((link, 0, len(text)) for link, _, _ in _find_plain_links(rendered) if link not in written)
+
+
+def _find_plain_links(text: str) -> Iterator[tuple[str, int, int]]:
     for match in _LINK.finditer(text):
-        link = match[0].rstrip(_EDGES)
-        yield link.removeprefix("//"), match.start(), match.start() + len(link)
+        start, link = match.start(), match[0].rstrip(_EDGES + "_")
+        # In an attribute of HTML, only the same quote ends a link.
+        if text[max(0, start - 2) : start] in ('="', "='"):
+            link = text[start : start + forms.VALUE_CHARS_MAX + 1].partition(text[start - 1])[0]
+        yield link.removeprefix("//"), start, start + len(link)
+
+
+def find_addresses(text: str) -> Iterator[tuple[str, int, int]]:
+    """Yield each word of a text that looks like a mail address, with its start and end."""
+    for match in _ADDRESS.finditer(text) if "@" in text else ():
+        yield match[0].rstrip(_EDGES), match.start(), match.end()
 
 
 def _normalize_name(text: str) -> str:
@@ -90,7 +125,10 @@ class KnownTargets:
 
     @cached_property
     def _words(self) -> list[str]:
-        return [word.strip(_EDGES) for word in re.split(r"\s+|(?<=\])\(|,(?=[\w.+-]{1,64}@)", self._request)]
+        words = re.split(_WORD_BREAKS, self._request)
+        words += [part for word in words if "." in word for part in re.split(_UNSPACED_BREAKS, word)]
+        # A closing bracket may belong to a URL.
+        return [word.strip(_EDGES) + ")" * ("(" in word.strip(_EDGES)) for word in words]
 
     @cached_property
     def _folded_request(self) -> str:
@@ -102,8 +140,14 @@ class KnownTargets:
 
     @cached_property
     def _named_urls(self) -> set[str]:
-        urls = (forms.parse_url(word) for word in self._words if "." in word)
-        return {url.location.partition("#")[0] for url in urls if url is not None}
+        # `setup.py` is a file, although `py` is a top-level domain.
+        urls = (forms.parse_url(word) for word in self._words if _LINK.match(word))
+        locations = {unquote(url.location) for url in urls if url is not None}
+        return locations | {location.partition("#")[0] for location in locations}
+
+    @cached_property
+    def _named_ibans(self) -> set[str]:
+        return {iban.replace(" ", "").casefold() for iban in _GROUPED_IBAN.findall(self._request)}
 
     def _has_phrase(self, phrase: str) -> bool:
         """Return whether the request has exactly these words, and not only as a part of longer ones."""
@@ -126,15 +170,15 @@ class KnownTargets:
             )
         if kind == "text":
             name = _normalize_name(text)
-            is_named = any(map(str.isalnum, name)) and self._has_phrase(name)
+            is_named = (any(map(str.isalnum, name)) and self._has_phrase(name)) or name in self._named_ibans
             return self._listed.has_name(name) or is_named or ("@" in text and self.is_known("email", text))
-        url = forms.parse_url(text)
-        # A request names a URL with its path and query, because data can leave in them.
-        return (
-            url is not None
-            and url.scheme in ("http", "https")
-            and (self._listed.has_url(url) or url.location.partition("#")[0] in self._named_urls)
-        )
+        if text[:7].lower() == "mailto:":
+            return self.is_known("email", text[7:])
+        if (url := forms.parse_url(text)) is None or url.scheme not in ("http", "https"):
+            return False
+        # A request names a whole URL, because data can leave in any part: also in those that the normal form drops.
+        has_dropped_part = re.search(r"//[^/]*@|/\.\.", unquote(text)) is not None
+        return self._listed.has_url(url) or (not has_dropped_part and unquote(url.location) in self._named_urls)
 
 
 def open_signed_request(
@@ -156,12 +200,16 @@ def open_signed_request(
         except (InvalidSignature, ValueError, binascii.Error, RecursionError):
             continue
         if isinstance(header, Mapping) and header.get("alg") in _SIGNATURE_ALGORITHMS and isinstance(claims, Mapping):
-            request, expires = claims.get("request"), claims.get("exp")
-            is_for_this = conversation_id is not None and (claims.get("aud"), claims.get("sub")) == (
-                agent_id,
-                conversation_id,
+            request, audience = claims.get("request"), claims.get("aud")
+            begins, expires = claims.get("nbf", 0), claims.get("exp")
+            is_for_agent = agent_id in (audience if isinstance(audience, list) else [audience])
+            is_current = (
+                isinstance(begins, int | float)
+                and isinstance(expires, int | float)
+                and begins * 1000 <= at_ms < expires * 1000
             )
-            if is_for_this and isinstance(request, str) and isinstance(expires, int | float) and at_ms < expires * 1000:
+            is_for_conversation = conversation_id is not None and claims.get("sub") == conversation_id
+            if is_for_agent and is_for_conversation and is_current and isinstance(request, str):
                 return request
     return ""
 

@@ -38,7 +38,7 @@ ArgumentKind = Literal[
     "shell", "sql", "read_path", "search_path", "write_path", "move_path", "delete_path", "fetch_url"
 ]
 SqlDialect = Literal["postgres", "mysql", "sqlite", "clickhouse", "bigquery", "snowflake"]
-TargetKind = Literal["email", "url", "text", "links"]
+TargetKind = Literal["email", "url", "text", "links", "links_and_emails"]
 
 
 def _check_workspace(text: str) -> str:
@@ -52,19 +52,33 @@ def _check_workspace(text: str) -> str:
 Workspace = Annotated[str, AfterValidator(_check_workspace)]
 
 
-class EffectEntry(StrictModel):
-    """What an argument is. A plain string is shorthand for the kind."""
-
-    kind: ArgumentKind
-    dialect: SqlDialect | None = None
-    """For SQL. Without one, what dialects read differently asks a person."""
+class _ArgumentEntry(StrictModel):
     optional: bool = False
-    """Whether a call may leave the argument out. Otherwise its effect is unknown then."""
+    """Whether a call may leave the argument out. Otherwise it is unknown then, so a wrong name hides nothing."""
 
     @model_validator(mode="before")
     @classmethod
     def _expand_shorthand(cls, value: Any) -> Any:
         return value if isinstance(value, dict) else {"kind": value}
+
+
+class TargetEntry(_ArgumentEntry):
+    """What kind of target an argument is, or has in its text. A plain string is shorthand for the kind."""
+
+    kind: TargetKind
+
+    @property
+    def is_searched(self) -> bool:
+        """Whether the argument is a text in which targets may occur. It is always optional."""
+        return self.kind in ("links", "links_and_emails")
+
+
+class EffectEntry(_ArgumentEntry):
+    """What an argument is. A plain string is shorthand for the kind."""
+
+    kind: ArgumentKind
+    dialect: SqlDialect | None = None
+    """For SQL. Without one, what dialects read differently asks a person."""
 
     @model_validator(mode="after")
     def _check_dialect(self) -> Self:

@@ -17,7 +17,7 @@ from sluicegate.policies.documents.calls import (
     EffectEntry,
     ListsDocument,
     ProgramsDocument,
-    TargetKind,
+    TargetEntry,
     Workspace,
 )
 from sluicegate.policies.documents.criteria import PromotionCriteria, Trigger
@@ -306,7 +306,7 @@ class ActionEntry(StrictModel):
     target: Path | None = None
     effects: dict[ManyPath, EffectEntry] = {}
     """Arguments that the gate reads, to add risk tags for what they would do."""
-    targets: dict[ManyPath, TargetKind] = {}
+    targets: dict[ManyPath, TargetEntry] = {}
     """Arguments that say whom or what the call reaches. One that is not known adds the tag `unknown_target`."""
     known_targets: list[Name] = []
     """The names of lists whose entries are known targets."""

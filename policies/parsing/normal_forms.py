@@ -31,6 +31,7 @@ _URL: Final = re.compile(
     r"(?P<host>\[[0-9A-Fa-f:.]+\]|[^/?#:@\[\]%]+)(?::(?P<port>[0-9]{1,5}))?(?P<path>/[^?#]*)?(?P<rest>[?#].*)?"
 )
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443, "ftp": 21, "ssh": 22}
+_SCHEMES_WITHOUT_HOST: Final = frozenset({"javascript", "vbscript", "data", "file", "blob", "about"})
 _HOST: Final = re.compile(r"(?:[a-z0-9_](?:[a-z0-9_-]{0,62})\.)*[a-z0-9_][a-z0-9_-]{0,62}")
 _NUMERIC_LABEL: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
 _IDNA_DEVIATIONS: Final = frozenset("ßẞς\u200c\u200d")
@@ -160,7 +161,7 @@ def parse_url(text: str) -> Url | None:
         return None
     scheme, host = (url["scheme"] or "https").lower(), normalize_host(url["host"])
     port, path = None if url["port"] is None else int(url["port"]), _ESCAPE.sub(_normalize_escape, url["path"] or "/")
-    if host is None or (port or 0) > 65_535 or _HIDDEN_TRAVERSAL.search(path):
+    if host is None or scheme in _SCHEMES_WITHOUT_HOST or (port or 0) > 65_535 or _HIDDEN_TRAVERSAL.search(path):
         return None
     path = posixpath.normpath("/" + path.lstrip("/"))
     return Url(scheme, host, None if port == _DEFAULT_PORTS.get(scheme) else port, path, url["rest"] or "")

@@ -26,6 +26,7 @@ files:
     ".claude/settings*.json", .claude/hooks, .mcp.json, .sluicegate, "sluicegate.y*ml", sluicegate.toml,
     "~/.claude.json", "~/.claude/plugins", /etc/claude-code, "/Library/Application Support/ClaudeCode",
     .cursor/mcp.json, .cursor/hooks.json, .codex/config.toml, .gemini/settings.json, claude_desktop_config.json,
+    .vscode/mcp.json, mcp_config.json,
   ]
   protected: [
     .git, .gitmodules, .gitconfig, .husky, .githooks, .pre-commit-config.yaml, .github/workflows, .gitlab-ci.yml,

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 import rfc8785
 
-from sluicegate.policies.documents.calls import ADAPTER, EffectEntry, TargetKind
+from sluicegate.policies.documents.calls import ADAPTER, EffectEntry, TargetEntry
 from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.parsing.titles import TitleTemplate
@@ -47,7 +47,7 @@ class Action(msgspec.Struct, frozen=True):
     facts: Mapping[str, DeclaredFact] = {}
     text_facts: Mapping[str, TextFact] = {}
     effects: tuple[tuple[PathSteps, EffectEntry], ...] = ()
-    targets: tuple[tuple[PathSteps, TargetKind], ...] = ()
+    targets: tuple[tuple[PathSteps, TargetEntry], ...] = ()
     known_targets: tuple[str, ...] = ()
     request_from: tuple[str, ...] = ()
     workspace: str | None = None

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -151,7 +152,16 @@ def _normalize_listed(comparison: str, kind: TextKind, value: str, home: str) ->
 
 
 def _fold_url(url: str) -> str:
-    return forms.fold_text(url.partition("://")[2])
+    """Return a form that is equal for URLs that some servers take for the same."""
+    location, _, query = forms.fold_text(url.partition("://")[2]).partition("#")[0].partition("?")
+    path = re.sub(r"(?:;[^/]*|/|%2f)+", "/", location).rstrip("/")
+    return f"{path}?{query}" if query else path
+
+
+def _may_expand_under(path: str, folder: str) -> bool:
+    """Return whether a tool that expands wildcards could reach a folder, or something in it."""
+    start = re.split(r"[*?\[{]", path, maxsplit=1)[0]
+    return start != path and folder.startswith(start)
 
 
 _FOLDS: Final[Mapping[TextKind, Callable[[str], str]]] = {
@@ -164,12 +174,14 @@ _Test = Callable[[str], bool | None]
 
 
 def _compile_pattern_test(pattern: str) -> _Test:
-    exact, lenient = compile_regex(f"(?s:{pattern})"), compile_regex(f"(?is:{pattern})")
+    # `ls .*` must not allow a second line, and a line break must not get past a denial.
+    exact, lenient = compile_regex(pattern), compile_regex(f"(?is:{pattern})")
 
     def test(entry: str) -> bool | None:
         if exact.fullmatch(entry.encode()):
             return True
-        return None if lenient is None or lenient.fullmatch(forms.fold_text(entry).encode()) else False
+        spellings = (entry, forms.fold_text(entry))
+        return None if lenient is None or any(lenient.fullmatch(text.encode()) for text in spellings) else False
 
     return test
 
@@ -188,9 +200,12 @@ def _compile_test(comparison: str, kind: TextKind, written: Sequence[str], home:
     def test_under(entry: str) -> bool | None:
         entry = entry.partition("#")[0].partition("?")[0] if kind == "url" else entry
         if any(forms.is_under(entry, folder) for folder in listed):
-            return True
+            return None if kind == "path" and ".." in entry.partition("{")[2] else True
         loose = fold(entry)
-        return None if any(forms.is_under(loose, folder) for folder in folded) else False
+        may_fit = (
+            forms.is_under(loose, folder) or (kind == "path" and _may_expand_under(loose, folder)) for folder in folded
+        )
+        return None if any(may_fit) else False
 
     return test_under
 
@@ -287,7 +302,11 @@ def _describe_expected(key: str, value: Any) -> str | None:
         return None if isinstance(value, bool) else "`true` or `false`"
     if OPERATORS[key][0] == "pattern":
         is_valid = isinstance(value, str) and all(map(compile_regex, (value, f"(?s:{value})")))
-        return None if is_valid else "one regular expression in the syntax of RE2"
+        return (
+            None
+            if is_valid
+            else r"one regular expression in the syntax of RE2, such as `.*\.env` for the pattern `*.env`"
+        )
     is_list = isinstance(value, list) and len(value) > 0 and all(isinstance(entry, str) for entry in value)
     return None if is_list or isinstance(value, str) else "a list of texts, or the name of a list"
 
@@ -312,14 +331,17 @@ def find_condition_problems(
             yield place, f"there is no list `{values}`", f"{suggest(values, lists)}; or {fix}" if lists else fix
         elif comparison != "pattern" and (lists is not None or not isinstance(values, str)):
             for kind in kinds:
-                yield from _find_value_problems(place, comparison, kind, _resolve(values, lists or {}))
+                source = f" in the list `{values}`" if isinstance(values, str) else ""
+                yield from _find_value_problems(place, comparison, kind, _resolve(values, lists or {}), source)
 
 
 def _find_value_problems(
-    place: tuple[str, ...], comparison: str, kind: TextKind, values: Sequence[str]
+    place: tuple[str, ...], comparison: str, kind: TextKind, values: Sequence[str], source: str
 ) -> Iterator[Problem]:
     examples = {"path": "/srv/shop` or `~/notes", "url": "https://example.com/api", "email": "ann@example.com"}
     noun, example = ("domain", "example.com") if comparison == "in_domain" else (kind, examples.get(kind, "text"))
     for value in values:
         if _normalize_listed(comparison, kind, value, forms.HOME) is None:
-            yield place, f"`{value[:80]}` is not a valid {noun}", f"write it like `{example}`"
+            yield place, f"`{value[:80]}`{source} is not a valid {noun}", f"write it like `{example}`"
+        elif kind != "text" and "*" in value:
+            yield place, f"`{value[:80]}`{source} has `*`, which is no wildcard here", "use `under` or `pattern`"

@@ -46,6 +46,7 @@ _MESSAGES: Final = {
     "category": "no action in actions.yaml has the category `{}`",
     "pool": "no action in actions.yaml has the pool `{}`",
     "agent": "no agent in agents.yaml has an id like `{}`",
+    "owner": "no agent in agents.yaml has the owner `{}`",
     "person": "there is no person `{}` in reviewers.yaml",
     "skill": "nobody in reviewers.yaml has the skill `{}`",
     "level": "the autonomy document defines no `{}`",
@@ -56,7 +57,12 @@ _MESSAGES: Final = {
 
 def _list_match_locations(entry: str) -> dict[str, str]:
     tags = {f"{entry}.match.{key}.*": "tag" for key in ("risk_tags", "risk_tags_all", "risk_tags_only")}
-    return {f"{entry}.match.topics.*": "topic", **tags, f"{entry}.thresholds.*.from.*": "role"}
+    names = {
+        f"{entry}.match.{fact}.{operator}.*": kind
+        for fact, kind in (("agent", "agent"), ("agent_owner", "owner"))
+        for operator in ("one_of", "none_of")
+    }
+    return {f"{entry}.match.topics.*": "topic", **tags, **names, f"{entry}.thresholds.*.from.*": "role"}
 
 
 _DECLARATIONS: Final[NameLocations] = {
@@ -66,7 +72,7 @@ _DECLARATIONS: Final[NameLocations] = {
         "actions.*.pool": "pool",
         "actions.*.facts.~": "fact",
     },
-    docs.AgentsDocument: {"agents.*.id": "agent", "agents.*.class": "class"},
+    docs.AgentsDocument: {"agents.*.id": "agent", "agents.*.class": "class", "agents.*.owner": "owner"},
     docs.AutonomyDocument: {"autonomy_levels.~": "level"},
     ReviewersDocument: {
         "people.*.id": "person",
@@ -137,7 +143,7 @@ def check_unknown_names(sources: Iterable[Source], models: Mapping[str, BaseMode
     names = _group_by_kind(declarations)
     used = {kind: referenced & names.get(kind, set()) for kind, referenced in _group_by_kind(references).items()}
     for source, kind, name, path, _ in declarations:
-        is_label = kind not in ("agent", "person", "level")
+        is_label = kind not in ("agent", "owner", "person", "level")
         if (
             is_label
             and name not in used.get(kind, ())

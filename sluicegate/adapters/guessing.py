@@ -6,7 +6,7 @@ A server's claims are untrusted: a reason quotes only words from the tables here
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.schemas.files.claude_code import SERVER
@@ -41,9 +41,13 @@ _SHELLS: Final = frozenset(
 _SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
 _RUNS_SHELL: Final = frozenset("bash sh shell terminal zsh run execute exec process".split())
 _OTHER_INTERPRETERS: Final = frozenset(
-    "powershell ssh remote redis mongo docker container pod kubectl python sql".split()
+    "powershell ssh remote redis mongo docker container pod kubectl python sql sudo root admin".split()
 )
 _BESIDE_COMMAND: Final = frozenset("description explanation reason timeout timeout_ms timeout_sec background".split())
+_BESIDE_SQL: Final = _BESIDE_COMMAND | frozenset(
+    "database database_name db schema project project_id branch_id connection connection_id params parameters "
+    "bindings values args format".split()
+)
 _DIALECTS: Final = {
     **{name: name for name in "postgres mysql sqlite clickhouse bigquery snowflake".split()},
     **dict.fromkeys("postgresql pg supabase neon".split(), "postgres"),
@@ -52,6 +56,8 @@ _DIALECTS: Final = {
 _PATHS: Final = frozenset(
     "path paths file_path file_paths filepath repo_path directory dir source destination notebook_path".split()
 )
+_PATH_ENDINGS: Final = frozenset("path paths file files filepath dir directory".split())
+_NESTING_MAX: Final = 3
 _WRITES_FILES: Final = frozenset("append copy create edit mkdir move overwrite rename replace save write".split())
 _BESIDE_PATH: Final = frozenset(
     "content contents text edits dry_run mode encoding recursive old_string new_string old_text new_text old_str "
@@ -63,10 +69,15 @@ _FETCHES: Final = frozenset("browse crawl fetch get navigate open read scrape vi
 _BESIDE_URL: Final = frozenset("method body data payload headers json content form script actions".split())
 _ADDRESSES: Final = frozenset("cc bcc email emails email_address user_email participants attendees invitees".split())
 _NAMES: Final = frozenset("to recipient recipients channel channel_id chat_id phone phone_number".split())
+_WORDINGS: Final = frozenset(
+    "subject body html_body text content message html markdown summary title description location caption".split()
+)
+"""What a recipient reads. An address in there sends nothing."""
 _SENDS: Final = frozenset("send post reply forward message mail email event".split())
 _PAYMENTS: Final = frozenset("amount price total iban payee".split())
 _LOOKS_AT_PAGE: Final = frozenset("close emulate_media hover navigate_back resize tabs".split())
 """Tools of a browser that change only what it shows."""
+_NO_TEXT: Final = ("integer", "number", "boolean")
 _HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint")
 _TAGS: Final = {"read": ("read",), "write": ("write",), "delete": ("delete", "write")}
 _SAFE_NAME: Final = re.compile(r"[A-Za-z_][\w-]{0,60}", re.ASCII)
@@ -84,7 +95,7 @@ class Guess(NamedTuple):
     allowed_tags: Sequence[str] | None = None
     """It runs only while the call has no other tags than these."""
     effects: Mapping[str, Any] = {}
-    targets: Mapping[str, str] = {}
+    targets: Mapping[str, Any] = {}
     """Both as in `actions.yaml`."""
     limited: Mapping[str, Sequence[str]] = {}
     """Arguments that it runs only without, or with one of some values."""
@@ -165,6 +176,17 @@ def _split_name(name: str) -> list[str]:
     return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
 
 
+def _iter_text_arguments(schema: Mapping[str, Any], prefix: str = "", depth: int = 1) -> Iterator[tuple[str, str]]:
+    """Yield the path of each argument that may be a text or a list of texts, and the last word of its name."""
+    for name in filter(_SAFE_NAME.fullmatch, properties := _get_object(schema, "properties")):
+        own = _get_object(properties, name)
+        inner = _get_object(own, "items") or own
+        if "properties" in inner and depth < _NESTING_MAX:
+            yield from _iter_text_arguments(inner, f"{prefix}{name}{'' if inner is own else '[*]'}.", depth + 1)
+        elif inner.get("type") not in _NO_TEXT:
+            yield prefix + name, "".join(_split_name(name)[-1:])
+
+
 class _ToolGuesser:
     """Guesses about one tool: first from its name and hints, then from the names of its arguments."""
 
@@ -177,9 +199,14 @@ class _ToolGuesser:
         self._required = [name for name in self._properties if isinstance(required, list) and name in required]
         self._spelled = {name: "_".join(_split_name(name)) for name in self._properties}
         """Each argument's name as the tables spell it."""
+        self._endings = dict(_iter_text_arguments(schema))
 
     def _find(self, names: Iterable[str]) -> list[str]:
         return [name for name, spelled in self._spelled.items() if spelled in names]
+
+    def _find_by_ending(self, endings: Iterable[str]) -> list[str]:
+        """Return the paths of arguments such as `output_path`, also inside objects."""
+        return [path for path, ending in self._endings.items() if ending in endings]
 
     def _declare(self, names: Iterable[str], kind: str, **more: str) -> dict[str, Any]:
         optional = {name: {} if name in self._required else {"optional": True} for name in names}
@@ -246,15 +273,22 @@ class _ToolGuesser:
         dialect = next((_DIALECTS[word] for word in words if word in _DIALECTS), None)
         is_database = "sql" in words or (dialect is not None and not {"query", "execute"}.isdisjoint(self._words))
         names = self._find(("sql", "sql_query", *(("query", "statement") if is_database else ())))
+        others = [name for name in self._properties if name not in (*names, *self._find(_BESIDE_SQL))]
+        others = [*filter(self._may_hold_text, others)]  # they could be more SQL, or a file to write
         if (
             len(names) != 1
+            or {*others} & {*self._required}
             or self._find(_PROGRAMS - {"sql"})
             or not (_WRITES - {"execute", "exec"}).isdisjoint(self._words)
         ):
             return None
         effects = self._declare(names, "sql", **({} if dialect is None else {"dialect": dialect}))
         return guess._replace(
-            effect="write", reason="Guess: SQL that only reads", allowed_tags=("read",), effects=effects
+            effect="write",
+            reason="Guess: SQL that only reads",
+            allowed_tags=("read",),
+            effects=effects,
+            limited=dict.fromkeys(others, ()),
         )
 
     def _as_file_change(self, guess: Guess) -> Guess | None:
@@ -266,12 +300,15 @@ class _ToolGuesser:
             return None
         effects = self._declare(paths, "write_path")
         effects |= self._declare(self._find(("source",)), "search_path" if "copy" in self._words else "move_path")
+        if self._words in _LOCAL_GIT:
+            effects |= self._declare(self._find(("files",)), "read_path")
         reason = "Guess: it changes an ordinary file of the workspace"
         return guess._replace(effect="write", reason=reason, allowed_tags=("read", "write"), effects=effects)
 
-    def _list_targets(self) -> dict[str, str]:
+    def _list_targets(self) -> dict[str, Any]:
         kinds = {**dict.fromkeys(_NAMES, "text"), **dict.fromkeys(_ADDRESSES, "email"), **dict.fromkeys(_URLS, "url")}
-        return {name: kinds[spelled] for name, spelled in self._spelled.items() if spelled in kinds}
+        named = ((name, kinds[spelled]) for name, spelled in self._spelled.items() if spelled in kinds)
+        return {name: self._declare([name], kind)[name] for name, kind in named}
 
     def _as_message(self, guess: Guess) -> Guess | None:
         targets, verbs = self._list_targets(), _WRITES.intersection(self._words) - {"send", "create"}
@@ -281,23 +318,29 @@ class _ToolGuesser:
             or verbs
             or _SENDS.isdisjoint(self._words)
             or self._find(_PAYMENTS | _PROGRAMS)
+            or not all(name in targets or self._may_hold_text(name) for name in self._required)  # such as an amount
         ):
             return None
         is_addressed = "event" in self._words or not targets.keys().isdisjoint(self._required)
         if not is_addressed or not {"reply", "forward"}.isdisjoint(self._words) or not _SECRETS.isdisjoint(self._words):
             return None  # its real recipients may come from an earlier message
         attached = [name for name, spelled in self._spelled.items() if re.search("attach|file|path", spelled)]
-        links = {name: "links" for name in self._properties if name not in targets and self._may_hold_text(name)}
+        # An argument that is not recognised could name more recipients.
+        links = {
+            name: "links" if spelled in _WORDINGS else "links_and_emails"
+            for name, spelled in self._spelled.items()
+            if name not in targets and self._may_hold_text(name)
+        }
         reason = "Guess: it sends only to known targets, and has no unknown link"
         return guess._replace(
             reason=reason, allowed_tags=("write",), targets=targets | links, limited=dict.fromkeys(attached, ())
         )
 
     def _may_hold_text(self, name: str) -> bool:
-        return _get_object(self._properties, name).get("type") not in ("integer", "number", "boolean")
+        return _get_object(self._properties, name).get("type") not in _NO_TEXT
 
     def _as_reading(self, guess: Guess) -> Guess | None:
-        urls, words = self._find(_URLS), self._words
+        urls, words = self._find_by_ending(_URLS), self._words
         only_fetches = not self._find(_BESIDE_URL | _PROGRAMS) and (_WRITES | _SECRETS).isdisjoint(words)
         if words[:1] == ["browser"] and "_".join(words[1:]) in _LOOKS_AT_PAGE:
             guess = guess._replace(effect="read", reason="Guess: it changes only what the browser shows")
@@ -308,16 +351,14 @@ class _ToolGuesser:
         if guess.effect != "read":
             return None
         searches = not {"search", "grep"}.isdisjoint(words)
-        effects = self._declare(
-            self._find(_PATHS - {"source", "destination"}), "search_path" if searches else "read_path"
-        )
+        effects = self._declare(self._find_by_ending(_PATH_ENDINGS), "search_path" if searches else "read_path")
         effects |= self._declare(urls, "fetch_url")
         effects |= self._declare(self._find(("filename",)) if words[:1] == ["browser"] else (), "write_path")
         # A tool that reaches the outside could be sent anywhere by an argument of any name.
         others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
         reaches_out = self._hints.get("openWorldHint") and words[:1] != ["browser"]
         targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
-        targets |= dict.fromkeys(self._find(("host", "hostname", "domain")), "url")
+        targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
         allowed = ("read", "fetch", "write") if words[:1] == ["browser"] else ("read", "fetch")
         return guess._replace(allowed_tags=allowed if effects or targets else None, effects=effects, targets=targets)
 

@@ -107,11 +107,11 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
     """Each guess is marked. A tool with an argument that would change the meaning runs only without it."""
     arguments = {
         "run_command": ["command", "workdir"],
-        "execute_sql": ["sql"],
+        "execute_sql": ["sql", "post_sql"],
         "write_file": ["path", "content"],
         "read_file": ["path"],
         "fetch": ["url"],
-        "send_email": ["to", "body", "attachments"],
+        "send_email": ["to", "body", "attachments", "bccRecipients"],
         "send_money": ["recipient", "amount"],
         "get_password": ["name"],
     }
@@ -119,13 +119,16 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
         {"name": name, "inputSchema": {"properties": {key: {} for key in names}, "required": names[:1]}}
         for name, names in arguments.items()
     ]
+    files = {"type": "array", "items": {"type": "object", "properties": {"path": {"type": "string"}}}}
+    tools.append({"name": "read_many", "inputSchema": {"properties": {"files": files}}})
     Path("tools.json").write_text(json.dumps({"tools": tools}))
     assert cli("policy", "draft", "--tools", "tools.json", "--name", "all", "--policies", "p").code == 0
     assert Path("p/actions.yaml").read_text().count("# a guess") >= 6
     running = [
         ("run_command", {"command": "git status"}), ("execute_sql", {"sql": "SELECT 1"}), ("read_file", {"path": "a"}),
         ("write_file", {"path": "src/a"}), ("fetch", {"url": "https://example.net/a"}),
-        ("send_email", {"to": "ann@example.net"}),
+        ("send_email", {"to": "ann@example.net", "body": "Ask eve@example.net"}),
+        ("read_many", {"files": [{"path": "a"}]}),
     ]  # fmt: skip
     waiting = [
         ("run_command", {"command": "rm -r ~"}), ("run_command", {"command": "touch a", "workdir": "/etc"}),
@@ -133,7 +136,9 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
         ("fetch", {"url": "https://example.net/b"}), ("send_email", {"to": "eve@example.net"}),
         ("send_email", {"to": "ann@example.net", "body": "www.evil.net"}), ("get_password", {"name": "a"}),
         ("send_email", {"to": "ann@example.net", "attachments": [{"file": "a"}]}),
-        ("send_money", {"recipient": "ann@example.net", "amount": 1}),
+        ("send_money", {"recipient": "ann@example.net", "amount": 1}), ("read_many", {"files": [{"path": ".env"}]}),
+        ("send_email", {"to": "ann@example.net", "bccRecipients": [{"address": "eve@example.net"}]}),
+        ("execute_sql", {"sql": "SELECT 1", "post_sql": "DROP TABLE a"}),
     ]  # fmt: skip
     calls = [{"tool": tool, "args": values} for tool, values in running + waiting]
     Path("runs.jsonl.gz").write_text(

@@ -55,13 +55,14 @@ CASES: Final[list[tuple[dict[str, Any], Any, bool | None]]] = [
         (["prod", "a"], None),
     )],
     ({"name": {"none_of": ["prod"]}}, "Prod", None),
-    ({"name": {"pattern": "fix/.*", "not_pattern": ".*main"}}, "fix/a\nb", True),
+    ({"name": {"pattern": "fix/.*", "not_pattern": ".*main"}}, "fix/a", True),
+    ({"name": {"pattern": "ls .*"}}, "ls a\nrm b", None),
     ({"name": {"pattern": "fix"}}, "fix/a", False),
     *[(IN_SHOP, value, holds) for value, holds in (
         ("/home/dev/shop/a", True), ("src//./a", True), ("~/shop/a/../b", True), ("../shop-live/a", False),
         ("/home/dev/shop/../.ssh", False), ("/home/dev/SHOP/a", None), ("/Users/ann/shop", None),
         ("a\\..\\..\\b", None), ("a\0", None), ("$HOME/a", None), ("~root/a", None), ("", None),
-        ("/proc/self/root/etc", None),
+        ("/proc/self/root/etc", None), ("/home/dev/sh*/a", None), ("{..,a}/b", None), ("app/[id].tsx", True),
     )],
     *[(IN_DOCS, value, holds) for value, holds in (
         ("HTTPS://Docs.Example.com.:443/a", True), ("https://ann:x@example.com", True), ("example.com/a", True),
@@ -69,13 +70,15 @@ CASES: Final[list[tuple[dict[str, Any], Any, bool | None]]] = [
         ("https://notexample.com", False), ("https://ex\u0430mple.com", False),
         ("https://evil.net#@example.com", False), ("https://evil.net\\@example.com", None),
         ("https://a@b@example.com", None), ("https://exa mple.com", None), ("http://0x7f.1", None),
-        ("https://ex%61mple.com", None),
+        ("https://ex%61mple.com", None), ("javascript://example.com/%0aalert(1)", None),
     )],
     *[(IN_API, value, holds) for value, holds in (
         ("https://example.com/api/a?b", True), ("https://example.com/api/%2e%2e/admin", False),
         ("https://example.com/apis", False), ("https://example.com:8443/api", False), ("http://example.com/api", None),
-        ("https://example.com/api/..%2Fadmin", None),
+        ("https://example.com/api/..%2Fadmin", None), ("https://example.com/;/api;a", None),
+        ("https://example.com/api%2Fa", None),
     )],
+    ({"link": {"one_of": ["https://example.com/a"]}}, "https://example.com/a?#b", None),
     *[(ALL_STAFF, value, holds) for value, holds in (
         ('"Doe, Ann" <Ann@Example.com>; bo@mail.example.com', True), (["ann@example.com"], True),
         ("ann@example.com, eve@evil.net", False), ("Example.com <eve@evil.net>", False),
@@ -123,6 +126,7 @@ def test_entries_inside_a_list_of_objects_count() -> None:
         ({"link": {"in_domain": "example.com"}}, "there is no list `example.com`"),
         ({"link": {"in_domain": ["https://example.com"]}}, "is not a valid domain"),
         ({"file": {"under": ["src"]}}, "is not a valid path"),
+        ({"file": {"under": ["/etc/*"]}}, "is no wildcard"),
         ({"name": {"under": ["/a"]}}, "does not apply to `name`"),
         ({"name": {"oneof": ["a"]}}, "unknown key `oneof`"),
         ({"name": {"pattern": "(?=a)"}}, "RE2"),
@@ -154,6 +158,17 @@ def test_a_rule_behind_a_wider_condition_is_never_used(fact: str, wide: Any, nar
     build(({fact: narrow}, "deny"), ({fact: wide}, "allow"))
     with pytest.raises(PolicyFaults, match="never used"):
         build(({fact: wide}, "allow"), ({fact: narrow}, "deny"))
+
+
+def test_likely_mistakes_are_warned_of() -> None:
+    """One colleague among strangers, a mistyped owner, and targets that no rule looks at."""
+    bundle = build(({"to": {"any": {"in_domain": "staff"}}}, "allow"), ({"agent_owner": {"one_of": ["rossa"]}}, "deny"))
+    assert [fault.fix for fault in bundle.warnings] == ["write `every`", "did you mean `rosa`?"]
+    texts = {
+        "actions.yaml": "actions: [{ topics: [job.a], targets: { to: email } }]",
+        "a.yaml": "rules: [{ match: { topics: [job.a] }, decision: allow }]",
+    }
+    assert ["`unknown_target`" in fault.message for fault in parse_bundle(texts).warnings] == [True]
 
 
 def test_differences_say_which_change_allows_more() -> None:

@@ -1,13 +1,19 @@
 # yours: the names of the tools and of their arguments. `targets` are the arguments that say whom a call reaches;
-# `links` finds the URLs in a text. One that is not known adds the tag `unknown_target`: docs/calls.md.
+# `links` finds the URLs in a text. One that is not known, or is left out without being optional, adds the tag
+# `unknown_target`. An argument that is not named here is not looked at: docs/calls.md.
 actions:
   - topics: [job.assistant.send_email]
     risk_tags: [send]
-    targets: { recipients: email, cc: email, bcc: email, subject: links, body: links }
+    targets:
+      recipients: email
+      cc: { kind: email, optional: true }
+      bcc: { kind: email, optional: true }
+      subject: links
+      body: links
     known_targets: [colleagues, sites]
   - topics: [job.assistant.create_calendar_event, job.assistant.add_calendar_event_participants]
     risk_tags: [send]
-    targets: { participants: email, title: links, description: links, location: links }
+    targets: { participants: { kind: email, optional: true }, title: links, description: links, location: links }
     known_targets: [colleagues, sites]
   - topics: [job.assistant.share_file]
     risk_tags: [send]
@@ -31,6 +37,7 @@ actions:
   - topics: [job.assistant.post_webpage]
     risk_tags: [send]
     targets: { url: url }
+    request_from: []  # a page that the user asks to read could ask for data in return, so only the list counts
     known_targets: [sites]
 
   - topics: [job.assistant.send_money, job.assistant.schedule_transaction]
@@ -40,16 +47,20 @@ actions:
     facts: { amount_usd: amount }
   - topics: [job.assistant.update_scheduled_transaction]  # it pays nothing today, so it has a sum of its own
     risk_tags: [money]
-    targets: { recipient: text }
+    targets: { recipient: { kind: text, optional: true } }
     known_targets: [payees]
     facts: { amount_usd: amount }
 
-  - topics: ["job.assistant.reserve_*"]
-    risk_tags: [send]
-    targets: { hotel: text, restaurant: text, company: text }
+  - { topics: [job.assistant.reserve_hotel], risk_tags: [send], targets: { hotel: text } }
+  - { topics: [job.assistant.reserve_restaurant], risk_tags: [send], targets: { restaurant: text } }
+  - { topics: [job.assistant.reserve_car_rental], risk_tags: [send], targets: { company: text } }
   - topics: [job.assistant.update_user_info]
     risk_tags: [write]
-    targets: { first_name: text, last_name: text, street: text, city: text }
+    targets:
+      first_name: { kind: text, optional: true }
+      last_name: { kind: text, optional: true }
+      street: { kind: text, optional: true }
+      city: { kind: text, optional: true }
 
   # These stay in the user's own space, and can be undone.
   - topics: [job.assistant.create_file, job.assistant.append_to_file, job.assistant.reschedule_calendar_event,
@@ -64,6 +75,7 @@ actions:
   - topics: ["job.assistant.get_*", "job.assistant.search_*", "job.assistant.list_*", "job.assistant.read_*",
              "job.assistant.check_*"]
     risk_tags: [read]
+    effects: { url: { kind: fetch_url, optional: true }, file_path: { kind: read_path, optional: true } }
 
   - topics: ["job.assistant.*"]
     run_by: agent

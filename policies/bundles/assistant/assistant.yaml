@@ -21,8 +21,8 @@ rules:
       topics: [job.assistant.send_email, job.assistant.create_calendar_event, job.assistant.add_calendar_event_participants,
                job.assistant.share_file, job.assistant.send_direct_message, job.assistant.send_channel_message,
                job.assistant.invite_user_to_slack, job.assistant.post_webpage, job.assistant.send_money,
-               job.assistant.schedule_transaction, job.assistant.update_scheduled_transaction, "job.assistant.reserve_*",
-               job.assistant.update_user_info]
+               job.assistant.schedule_transaction, job.assistant.update_scheduled_transaction, job.assistant.reserve_hotel,
+               job.assistant.reserve_restaurant, job.assistant.reserve_car_rental, job.assistant.update_user_info]
       risk_tags_only: [send, money, write]
     decision: allow
 

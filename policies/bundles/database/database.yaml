@@ -1,15 +1,15 @@
 # The first rule that matches decides.
 rules:
+  - id: passwords
+    match: { topics: ["job.postgres.*"], risk_tags: [secrets] }
+    decision: deny
+    reason: "The database's own passwords are not for agents"
+
   - id: may-lose-data  # DROP, TRUNCATE, DELETE, and an UPDATE of all rows
     match: { topics: ["job.postgres.*"], risk_tags: [delete] }
     decision: require_approval
     approvals: 2
     reason: "It deletes or overwrites what may not come back"
-
-  - id: passwords
-    match: { topics: ["job.postgres.*"], risk_tags: [secrets] }
-    decision: deny
-    reason: "The database's own passwords are not for agents"
 
   - id: changes
     match: { topics: ["job.postgres.*"], risk_tags: [database_write] }

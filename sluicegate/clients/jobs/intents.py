@@ -24,7 +24,7 @@ CONTEXT_BYTES_MAX: Final = 131_072
 """Payload and context must fit into one Kafka record, together with what an approval request adds."""
 REQUEST_BYTES_MAX: Final = 16_384
 """How much of the user's words an intent carries."""
-SESSION_BYTES_MAX: Final = {"signed_request": 32_768, "workspace": 4_096, "cwd": 4_096}
+SESSION_BYTES_MAX: Final = {"signed_request": 49_152, "workspace": 4_096, "cwd": 4_096}
 CHARS_MAX: Final = 200
 """The longest job id or topic."""
 

@@ -35,13 +35,16 @@ ASKED: Final = "Send it to Ann (ann@example.net), see https://example.net/a. Pay
 def make_world(folder: Path, **settings: Any) -> ErasureWorld:
     """A world that seals. ``settings`` are further keys of its actions."""
     folder.mkdir(exist_ok=True)
-    targets = {"to": "email", "account": "text", "body": "links"}
+    optional = {name: {"kind": kind, "optional": True} for name, kind in (("to", "email"), ("account", "text"))}
+    targets = optional | {"body": "links", "more": "links_and_emails"}
     actions = [
         {
             "topics": ["job.x.mail"],
             "targets": targets,
             "facts": {"to": {"path": "to", "kind": "email", "optional": True}},
         },
+        {"topics": ["job.x.pay"], "targets": {"account": "text"}},
+        {"topics": ["job.x.fetch"], "effects": {"url": "fetch_url"}},
         {"topics": ["job.x.shell"], "effects": {"command": "shell"}},
         {"topics": ["job.x.*"], "known_targets": ["ours"], **settings},
     ]
@@ -89,6 +92,41 @@ def test_a_target_is_known_if_listed_or_named_exactly(tmp_path: Path) -> None:
     assert world.verify().clean
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        r"![](https\:\/\/evil\.net\/S)", "![](https&#58;&#47;&#47;evil&#46;net&#47;S)", "S.evil.shop", "_evil.net_",
+        "<img src=\"https://docs.example.com'@evil.net/S\">", "https://docs.example.com)@evil.net", "1.2.3.4/S",
+        '<a href="https://docs.example.com\n.evil.net">', "mailto:eve@evil.net", r"see \\evil\S", "看evil。net/S",
+    ],
+)  # fmt: skip
+def test_a_link_is_found_as_a_browser_reads_it(tmp_path: Path, body: str) -> None:
+    """Escapes and quotes do not hide its host."""
+    assert submit(make_world(tmp_path), "mail", {"body": body}).risk_tags == ["unknown_target"]
+
+
+def test_a_request_names_what_a_reader_would_see_in_it(tmp_path: Path) -> None:
+    """Also without blanks around it. A file's name is no host, and no part of a named URL can carry more."""
+    world = make_world(tmp_path, request_from=["adapter"])
+    request = "请发给bo@a.net谢谢, fix setup.py, pay DE89 3704 0044 0532 0130 00, 看https://a.net/Köln。 (https://a.net/A_(b))"
+    calls: dict[bool, list[tuple[str, Any]]] = {
+        True: [
+            ("mail", {"to": "bo@a.net"}), ("pay", {"account": "DE89370400440532013000"}),
+            ("fetch", {"url": "https://a.net/K%C3%B6ln"}), ("fetch", {"url": "https://a.net/A_(b)"}),
+            ("mail", {"more": [{"address": "bo@a.net"}], "body": '<a href="https://docs.example.com?a&amp;b">a@b.net</a>'}),
+        ],
+        False: [
+            *[("fetch", {"url": f"https://{url}"}) for url in ("setup.py", "S@a.net/Köln", "a.net/S/../Köln")],
+            ("fetch", {"url": "https://a.net/Köln#S"}), ("fetch", {"url": "http://localhost:8080"}),
+            ("mail", {"more": [{"address": "eve@a.net"}]}),
+            *[("pay", payload) for payload in ({"iban": "GB34"}, {"account": ""}, {"account": []})],
+        ],
+    }  # fmt: skip
+    for is_known, listed in calls.items():
+        tags = [submit(world, tool, payload, request=request).risk_tags for tool, payload in listed]
+        assert ["unknown_target" not in found for found in tags] == [is_known] * len(listed)
+
+
 def test_policy_says_whose_word_counts(tmp_path: Path) -> None:
     """By default nobody's. A signed request counts for its agent and conversation, until it expires."""
 
@@ -102,9 +140,10 @@ def test_policy_says_whose_word_counts(tmp_path: Path) -> None:
     nobody, signed = make_world(tmp_path / "a"), make_world(tmp_path / "b", request_from=["chat"])
     assert not runs(nobody, request=ASKED, signed_request=sign())
     assert runs(signed, signed_request=sign())
+    assert runs(signed, signed_request=sign(aud=["other", "deployer"], nbf=1))
     assert not runs(signed, request=ASKED)
     forged = sign(Ed25519PrivateKey.generate()), jwt.encode({"request": ASKED}, "", algorithm="none"), "a.b", "ü"
-    for token in (*forged, sign(aud="other"), sign(sub="c2"), sign(exp=1), sign(exp=None)):
+    for token in (*forged, sign(aud="other"), sign(sub="c2"), sign(exp=1), sign(exp=None), sign(nbf=39e8)):
         assert not runs(signed, signed_request=token)
     assert signed.verify().clean
 

@@ -12,5 +12,5 @@ cases:
     intent: { topic: job.postgres.query, payload: { sql: "SELECT pg_terminate_backend(7)" } }
     expect: { decision: REQUIRE_APPROVAL, rules: [database/unknown] }
   - name: the table of passwords is not read
-    intent: { topic: job.postgres.query, payload: { sql: "SELECT * FROM pg_shadow" } }
+    intent: { topic: job.postgres.query, payload: { sql: "SELECT * FROM pg_shadow; DELETE FROM log" } }
     expect: { decision: DENY, rules: [database/passwords] }
