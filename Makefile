@@ -184,8 +184,9 @@ containers:
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(PODMAN_PACKAGES) >/dev/null; } || \
 		{ echo 'the test of the image needs Docker, or root and: apt-get install $(PODMAN_PACKAGES)' >&2; exit 1; }
 
-# Each of these needs both cores: beside another test, three brokers fall behind their load.
-ALONE_TESTS := tests/infra/test_failures.py tests/web/browser
+# Each of these needs both cores: beside another test, it falls behind its own load.
+ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py tests/processors/test_crash_kafka.py \
+	tests/web/browser
 
 .PHONY: campaign-parallel campaign-alone campaign-containers
 campaign: $(DEV_STAMP) containers faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)

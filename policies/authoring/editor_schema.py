@@ -17,7 +17,11 @@ _DEFINITIONS: Final = "#/$defs/"
 
 def build_editor_schema() -> dict[str, Any]:
     """Return a schema (2020-12) that a document of any kind fits."""
-    kinds: list[type[BaseModel]] = [*KINDS_BY_NAME.values(), *(model for _, model in KINDS_BY_KEYS), CasesDocument]
+    kinds: list[type[BaseModel]] = [
+        *KINDS_BY_NAME.values(),
+        *dict.fromkeys(model for _, model in KINDS_BY_KEYS),
+        CasesDocument,
+    ]
     by_kind, schema = models_json_schema([(kind, "validation") for kind in kinds])
     definitions = schema["$defs"]
     # Validators expand these shorthands before pydantic sees them.

@@ -17,7 +17,7 @@ from sluicegate.policies.calls.sql import read_sql
 from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
 from sluicegate.policies.documents.calls import EffectEntry, TargetEntry, TargetKind
 from sluicegate.policies.parsing.json_paths import format_json_path, iter_strings
-from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text
+from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text, parse_url
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
 from sluicegate.schemas.effects import Effect
@@ -118,6 +118,8 @@ def _find_mentions(target: TargetEntry, text: str) -> Iterator[tuple[TargetKind,
 def _shorten(effect: Effect) -> Effect:
     """Limit the subject, and replace what UTF-8 cannot encode."""
     subject = effect.subject.strip()
+    if effect.kind == "unknown_target" and "@" in subject and (url := parse_url(subject)) is not None:
+        subject = url.text  # a reviewer would take the user part for the host
     subject = subject if len(subject) <= SUBJECT_CHARS_MAX else subject[: SUBJECT_CHARS_MAX - 1] + "…"
     subject = subject if subject.isascii() else subject.encode(errors="replace").decode()
     return effect if subject == effect.subject else msgspec.structs.replace(effect, subject=subject)

@@ -21,6 +21,8 @@ Access = Literal["read", "search", "write", "write_tree", "delete", "delete_tree
 _WILDCARD: Final = re.compile(r"[*?\[]")
 _BROAD_WILDCARD: Final = re.compile(r"\*+(?:[\w.-]*\.\w+)?")
 """`*` or `*.json`: they could match a secret's name, but say nothing that aims at one."""
+_ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
+_ALTERNATIVES_MAX: Final = 12
 _ANY_DEPTH: Final = "**"
 _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
 """Protected files that a search through the whole workspace finds."""
@@ -112,13 +114,14 @@ def _may_expand_to(name: str, glob: Glob) -> bool:
 
 
 class FileRules:
-    """The compiled `files` of some documents."""
+    """The compiled `files` of some documents. The secrets of those that are also in ``own`` have no exceptions."""
 
-    def __init__(self, documents: Sequence[FilePatterns]) -> None:
+    def __init__(self, documents: Sequence[FilePatterns], own: Sequence[FilePatterns]) -> None:
         def collect(field: str) -> _Patterns:
             return _Patterns(pattern for document in documents for pattern in getattr(document, field))
 
         self._secret, self._not_secret = collect("secret"), collect("not_secret")
+        self._own_secret = _Patterns(pattern for document in own for pattern in document.secret)
         self._gate_settings, self._protected = collect("gate_settings"), collect("protected")
         self._scratch, self._rebuilt, self._data = collect("scratch"), collect("rebuilt"), collect("data")
 
@@ -128,6 +131,15 @@ class FileRules:
 
     def classify(self, access: Access, path: str, place: Place) -> list[str]:
         """Return the kinds of effect that an access to a path in normal form has."""
+        if (braces := _ALTERNATIVES.search(path)) is None:
+            return self._classify_one(access, path, place)
+        if path.count(",") > _ALTERNATIVES_MAX or path.count("{") > 2 or ".." in braces[1]:
+            return ["unknown_value"]
+        # Tools such as `rg` expand braces even in quotes.
+        paths = (path[: braces.start()] + choice + path[braces.end() :] for choice in braces[1].split(","))
+        return [*dict.fromkeys(kind for choice in paths for kind in self.classify(access, choice, place))]
+
+    def _classify_one(self, access: Access, path: str, place: Place) -> list[str]:
         if path in _STREAMS:
             return [] if access in ("read", "search", "write", "write_tree") else ["unknown_value"]
         if path.startswith(_NETWORK_DEVICES):
@@ -151,15 +163,18 @@ class FileRules:
         kinds += self._find_guard(access, name, is_root=path == place.workspace)
         if not place.contains(path):
             return [*kinds, "delete_outside" if deletes else "write_outside"]
-        is_lost = access == "delete_tree" or "*" in name or "?" in name or self._data.match(name)
-        return [
-            *kinds,
-            "write" if not deletes else "delete" if is_lost and not self._rebuilt.match(name) else "clean_up",
-        ]
+        is_lost = self._data.match(name) or (deletes and (access == "delete_tree" or "*" in name or "?" in name))
+        if is_lost and not self._rebuilt.match(name):
+            return [*kinds, "delete"]
+        return [*kinds, "clean_up" if deletes else "write"]
+
+    def is_disposable(self, path: str, place: Place) -> bool:
+        """Return whether a path in normal form may be deleted with all below it, as a matter of routine."""
+        return self.classify("delete_tree", path, place) == ["clean_up"]
 
     def _is_secret(self, access: Access, name: str, folded: str) -> bool:
         if self._secret.may_match(name) or self._secret.covers(folded):
-            return not self._not_secret.match(name.rpartition("/")[2])
+            return not self._not_secret.match(name.rpartition("/")[2]) or self._own_secret.match(name)
         if access != "search" and _ANY_DEPTH not in folded:
             return False
         fixed = _WILDCARD.split(folded)[0]

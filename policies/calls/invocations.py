@@ -30,36 +30,20 @@ _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{TOKEN}][\w.,+@{TOKEN}-]*)?")
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
-_COMMAND_LIKE: Final = re.compile(r"`|\$\(|(?:\A|[;&|]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s")
+_COMMAND_LIKE: Final = re.compile(
+    r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
+)
 _URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
 _MISLEADING_NAME: Final = re.compile(r"/-[^/]*\Z|\s[/~-]|\s\.\./")
 """A file that a later wildcard or `xargs` would turn into an option or into another path."""
-_LASTING_WORDS: Final = frozenset(
-    "apply delete deploy destroy drop flush install migrate nuke prod production provision prune publish purge push "
-    "release reset restore revoke rollback rotate seed ship teardown truncate uninstall upload wipe".split()
-)
+_CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
+"""Commands of frameworks that run the code that they are given."""
+_STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
+_JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
 _CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
 _SERVICE_PORTS: Final = frozenset(
-    (
-        2019,
-        2375,
-        2376,
-        2379,
-        4646,
-        5984,
-        6379,
-        6443,
-        7474,
-        8001,
-        8086,
-        8123,
-        8200,
-        8500,
-        9090,
-        9200,
-        10250,
-        11211,
-        15672,
+    map(
+        int, "2019 2375 2376 2379 4646 5984 6379 6443 7474 8001 8086 8123 8200 8500 9090 9200 10250 11211 15672".split()
     )
 )
 """Ports of databases and of control planes, such as Docker's. On other local ports the project's server is assumed."""
@@ -90,6 +74,8 @@ class InvocationReader:
             "url": self._read_fetched_url,
             "send_url": self._read_sent_url,
             "data": self._read_data,
+            "host": self._read_host,
+            "jq": self._read_jq,
             "revision": self._read_revision,
             "source": self._read_source,
             "task": self._read_task,
@@ -120,7 +106,8 @@ class InvocationReader:
         """Return the paths that a word may name."""
         depth = text.count("/") + max((folder or "").count("/") for folder in folders)
         has_wildcard = any({*"*?["} & {*(part or "")} for part in (text, *folders))
-        self.count_steps(len(folders) * (1 + depth * has_wildcard + depth // 8))
+        choices = 1 + ("{" in text) * min(text.count(","), 12) ** 2
+        self.count_steps(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
         if UNKNOWN in text:
             return frozenset([None])
         return frozenset(normalize_path(text, folder, self._place.home) for folder in folders)
@@ -165,8 +152,8 @@ class InvocationReader:
 
     # --- programs
 
-    def read(self, words: Sequence[Value], context: Context, *, only_dev_tool: bool = False) -> Stream | None:
-        """Record the effects of a program with its arguments. Return its output if that is known."""
+    def read(self, words: Sequence[Value], context: Context, *, registry: str | None = None) -> Stream | None:
+        """Record the effects of a program, which may be fetched from ``registry``. Return its output if it is known."""
         self.count_steps(1 + len(words) // 2 + sum(len(word.text) for word in words) // 200)
         if context.depth > WRAPPERS_MAX:
             raise TooLong
@@ -175,7 +162,7 @@ class InvocationReader:
             return None
         whole = Value("", words[0].start, max(word.end for word in words))
         match = self._knowledge.programs.match(program, words[1:])
-        if only_dev_tool and not (isinstance(match, Invocation) and match.entry.dev_tool):
+        if registry is not None and not (isinstance(match, Invocation) and match.entry.dev_tool == registry):
             self.add("install", program)
         if isinstance(match, Mismatch):
             self.add(match.kind, match.value, match.name)
@@ -285,8 +272,14 @@ class InvocationReader:
         if role == "move":
             targets = [other.value.text for other in match.uses if other.role == "destination"]
             paths = [path for target in targets for path in self.resolve(target, folders)]
-            stays = all(path is not None and self._place.contains(path) for path in paths)
-            is_file = "." in value.text.rpartition("/")[2][1:-1]
+            is_file, files = "." in value.text.rpartition("/")[2][1:-1], self._knowledge.files
+            # A folder that is moved into build output is gone with the next cleaning.
+            stays = all(
+                path is not None
+                and self._place.contains(path)
+                and (is_file or not files.is_disposable(path, self._place))
+                for path in paths
+            )
             self.touch("write" if stays else "delete" if is_file else "delete_tree", value, folders)
             return
         self.touch("write", value, folders, creates=not value.text.endswith("/"))
@@ -317,18 +310,42 @@ class InvocationReader:
             if file[1] != "-" or context.stdin is None:
                 self.add("send", value)
 
+    def _read_host(self, value: Value, context: Context) -> None:
+        """Read a database's host, name or URL. A name without a dot cannot be a stranger's host."""
+        url = parse_url(value.text.replace(TOKEN, UNKNOWN))
+        if re.fullmatch(r"[A-Za-z_][\w-]*|/[\w./-]*|", value.text):
+            return
+        if url is None or re.search("host|service", url.rest):
+            self.add("unknown_value" if UNKNOWN in value.text else "unknown_usage", value)
+        elif not url.is_loopback and not re.fullmatch(r"[a-z_][\w-]*", url.host):
+            self.add("unknown_target", value, url.host)
+
+    def _read_jq(self, value: Value, context: Context) -> None:
+        if UNKNOWN in value.text:
+            self.add("unknown_value", value)
+        elif _JQ_BEYOND_INPUT.search(value.text):
+            self.add("secrets", value)
+
     def _read_revision(self, value: Value, context: Context) -> None:
         """Read a revision or a path of git, which may be `HEAD:path`."""
         path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
-        self.touch("read", value._replace(text=UNKNOWN if UNKNOWN in value.text else path), context.folders)
+        # `git diff` compares whole folders that are outside the repository.
+        access: Access = "search" if path.startswith(("/", "~", "../")) else "read"
+        self.touch(access, value._replace(text=UNKNOWN if UNKNOWN in value.text else path), context.folders)
 
     def _read_source(self, value: Value, context: Context) -> None:
         """Read a path that a tool of the project runs, checks or reformats. Other words look like relative paths."""
         path = value.text.partition("::")[0].removeprefix("@")
-        if _URL_LIKE.match(path) or re.match(r"[\w-]+\.[a-z]+/.*@", path):
+        if _URL_LIKE.match(path) or re.match(r"[\w-]+(?:\.[\w-]+)+/.*@|(?:npm|jsr):|git@|git(?:hub|lab)\.com/", path):
             self.add("install", value)
+        elif path in _STDIN_PATHS or _COMMAND_LIKE.search(path):
+            self.add("new_code", value)
         elif _PATH_LIKE.match(path) or UNKNOWN in path or re.fullmatch(r"[\w./*-]+", path):
             self.touch("run", value._replace(text=path), context.folders)
+            # It may be the value of an option that the table does not list, and be written.
+            for resolved in filter(None, self.resolve(path, context.folders) if "/." in f"/{path}" else ()):
+                if "gate_settings" in self._knowledge.files.classify("write", resolved, self._place):
+                    self.add("gate_settings", value)
 
     def _read_task(self, value: Value, context: Context) -> None:
         if (assignment := _ASSIGNMENT.fullmatch(value.text)) is not None:
@@ -346,6 +363,8 @@ class InvocationReader:
             self.add("unknown_value", value)
         elif _COMMAND_LIKE.search(text):
             self.add("unknown_usage", value)
+        elif value.text in _CONSOLES:
+            self.add("new_code", value)
         elif _URL_LIKE.match(text):
             self._read_sent_url(value._replace(text=text), context)
         elif _PATH_LIKE.match(text):
@@ -360,10 +379,9 @@ class InvocationReader:
 
     def _check_name(self, value: Value, name: str | None = None) -> None:
         words = _split_words(value.text if name is None else name)
-        lasting = _LASTING_WORDS.intersection(words)
-        if lasting and not (
-            words[0] in _CHECKING_WORDS and lasting.isdisjoint(("deploy", "publish", "push", "upload"))
-        ):
+        risky = self._knowledge.risky_words.intersection(words)
+        only_checks = risky and (words[0] in _CHECKING_WORDS or words[-1] == "status")
+        if risky and not (only_checks and risky.isdisjoint(("deploy", "publish", "push", "upload"))):
             self.add("risky_task", value)
 
     # --- all remaining words
@@ -384,8 +402,10 @@ class InvocationReader:
         return bool(folder) and name.replace("-", "_") == folder and name not in self._knowledge.programs
 
     def _read_dev_tool(self, match: Invocation, context: Context) -> None:
-        if match.rest:
-            self.read(match.rest, context, only_dev_tool=True)
+        if match.rest and re.match(r"(?!\./).*[/:]", match.rest[0].text):  # as in `jest@github:stranger/x`
+            self.add("install", match.rest[0])
+        elif match.rest:
+            self.read(match.rest, context, registry=match.entry.dev_tool or "")
 
     def _read_env(self, match: Invocation, context: Context) -> Stream | None:
         words = match.rest
@@ -399,6 +419,9 @@ class InvocationReader:
     def _read_script_file(self, match: Invocation, context: Context) -> None:
         if match.rest and match.rest[0].text != "-" and not match.rest[0].text.startswith("+"):
             self._read_project_program(match.rest, context)
+            name = match.rest[0].text.rpartition("/")[2]
+            if "." in name[1:] and name in self._knowledge.programs:  # a script that the policy describes
+                self.read([match.rest[0]._replace(text=name), *match.rest[1:]], context)
         elif match.rest or match.entry.stdin is None:
             self.add("new_code", match.uses[-1].value, match.name)
 
@@ -453,5 +476,5 @@ def classify_url(text: str, *, sends: bool, is_local: bool = True) -> list[tuple
     if url is None or url.scheme not in ("http", "https"):
         return [("unknown_value", text), ("unknown_target", f"{text} ")]
     if not (url.is_loopback and is_local) or (url.port in _SERVICE_PORTS and not sends):
-        return [("send" if sends else "fetch", url.host), ("unknown_target", url.text)]
+        return [("send" if sends else "fetch", url.host), ("unknown_target", text.replace(TOKEN, "0"))]
     return [("fetch" if not sends else "operate" if url.port in _SERVICE_PORTS else "run_code", url.text)]

@@ -45,7 +45,12 @@ class Knowledge:
     @cached_property
     def files(self) -> FileRules:
         """The patterns of paths."""
-        return FileRules([document.files for document in self._documents])
+        return FileRules([document.files for document in self._documents], [document.files for document in self._own])
+
+    @cached_property
+    def risky_words(self) -> frozenset[str]:
+        """The words that suggest a lasting change."""
+        return frozenset(word for document in self._documents for word in document.risky_words)
 
     @cached_property
     def _variables(self) -> dict[str, Any]:

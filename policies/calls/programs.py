@@ -23,7 +23,7 @@ TOKEN: Final = "\ue001"
 
 ROLES: Final = frozenset(
     "text read search write write_tree create delete delete_tree move destination run folder url send_url data "
-    "revision source task project shell sql sed awk".split()
+    "host revision source task project shell sql sed awk jq".split()
 )
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
 """Roles of all remaining words. Options after the first of them are not the program's own."""
@@ -292,10 +292,9 @@ def find_notation_problem(entry: ProgramEntry) -> InvalidNotation | None:
         _ = _Usages(entry).compiled
     except InvalidNotation as problem:
         return problem
-    if any("*" in command.split()[0] for command in entry.commands if command.strip()) or not all(
-        map(str.strip, entry.commands)
-    ):
-        return InvalidNotation("commands", "a command must begin with a program's name", "write it without `*`")
+    if not all(re.match(r"\s*[^\s*/]+(?:\s|\Z)", command) for command in entry.commands):
+        fix = "write it without `*` and without its folder"
+        return InvalidNotation("commands", "a command must begin with a program's name", fix)
     return None
 
 
@@ -333,7 +332,9 @@ class ProgramTable:
             exact = (candidate.usages for candidate in level.programs if len(candidate.words) == level.depth)
             usages = next((candidate for candidate in exact if not candidate.is_group), None)
             if len(level.words) == 1 and level.words[0].text in _ABOUT_ITSELF and (usages or level.depth == 1):
-                return Invocation(level.name, ProgramEntry(commands=[level.name], dev_tool=True), "none", level.uses)
+                registry = next(filter(None, (other.usages.entry.dev_tool for other in level.programs)), None)
+                entry = ProgramEntry(commands=[level.name], dev_tool=registry)
+                return Invocation(level.name, entry, "none", level.uses)
             if usages is not None:
                 return _match_usages(usages, level, program)
         last = levels[-1]

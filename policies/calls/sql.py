@@ -44,12 +44,14 @@ _CLIENT_COMMAND: Final = re.compile(
     r"\.(?:headers (?:on|off)|mode \w+)"
 )
 _SECRET_TABLES: Final = frozenset(
-    "pg_shadow pg_authid pg_user_mapping pg_user_mappings pg_subscription mysql.user".split()
+    "pg_shadow pg_authid pg_user_mapping pg_user_mappings pg_subscription user_mapping_options decrypted_secrets "
+    "mysql.user mysql.global_priv".split()
 )
 _FUNCTIONS_WITH_EFFECTS: Final = re.compile(
-    r"(?i)nextvaluefor|read[a-z]+|.*sleep.*|ai[a-z]+|ml[a-z]+|generatetext|tofile"
+    r"(?i)nextvaluefor|read[a-z]+|.*sleep.*|ai[a-z]+|ml[a-z]+|generatetext|(?:to)?file"
 )
 """Names of sqlglot's own classes of functions."""
+_SYSTEM_FUNCTION: Final = re.compile(r"(?i)pg_|lo_|dblink|nextval")
 _PURE_FUNCTIONS: Final = re.compile(
     r"age|now|version|database|schema|current_(?:schemas?|database)|clock_timestamp|(?:statement|transaction)_timestamp|"
     r"make_(?:date|time|timestamp|timestamptz|interval)|justify_\w+|isfinite|timezone|date_(?:part|bin)|datetime|"
@@ -177,6 +179,12 @@ def _classify_node(node: exp.Expr) -> tuple[str, str] | None:
         (node.name.lower(), f"{node.db}.{node.name}".lower())
     ):
         return "secrets", node.name
+    if isinstance(node, exp.Table) and ("/" in node.name or node.name.lower() == "file"):  # it reads a file
+        return "unknown_sql", node.name
+    # PostgreSQL calls `f(x)` also if it is written `(x).f` or `x.f`.
+    is_field = isinstance(node, exp.Dot) and isinstance(node.expression, exp.Identifier)
+    if is_field or (isinstance(node, exp.Column) and node.table and _SYSTEM_FUNCTION.match(node.name)):
+        return "unknown_sql", node.name
     if isinstance(node, exp.Func):
         is_unnamed = isinstance(node, exp.Anonymous | exp.AnonymousAggFunc)
         name = node.name if is_unnamed else type(node).__name__

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
@@ -127,28 +128,38 @@ class ProgramEntry(Usage):
     """For `arguments: subcommand`: whether these options may also follow the subcommand."""
     stdin: Literal["shell", "sql"] | None = None
     dialect: SqlDialect | None = None
-    dev_tool: bool = False
-    """Whether `npx` and the like may start it without counting as an installation."""
+    dev_tool: Literal["npm", "pypi"] | None = None
+    """The registry that has it under this name: `npx` or `uvx` may fetch it. For those two, their own registry."""
     variants: list[Variant] = []
     """Tried in order, before the entry itself."""
     examples: dict[Text, list[EffectTag]] = {}
     """Commands with their tags in the workspace `/home/dev/shop`. `sluicegate policy check` runs them."""
 
 
+def _check_file_pattern(text: str) -> str:
+    if sign := re.search(r"\*\*|[{$?\[]", text):
+        fix = "write one pattern for each name, with `*` as the only wildcard and `~` for the home folder"
+        raise InvalidValue(f"`{sign[0]}` has no meaning in a pattern of files", fix)
+    return text
+
+
+FilePattern = Annotated[Text, AfterValidator(_check_file_pattern)]
+
+
 class FilePatterns(StrictModel):
     """Patterns of paths, each with all that lies below it. One that begins with `/` or `~` is anchored there."""
 
-    secret: list[Text] = []
-    not_secret: list[Text] = []
-    gate_settings: list[Text] = []
+    secret: list[FilePattern] = []
+    not_secret: list[FilePattern] = []
+    gate_settings: list[FilePattern] = []
     """What decides which calls are gated."""
-    protected: list[Text] = []
+    protected: list[FilePattern] = []
     """What other programs will run or obey later."""
-    scratch: list[Text] = []
+    scratch: list[FilePattern] = []
     """Outside the workspace, but free to write and delete."""
-    rebuilt: list[Text] = []
+    rebuilt: list[FilePattern] = []
     """What a build makes again."""
-    data: list[Text] = []
+    data: list[FilePattern] = []
     """Single files whose loss matters as much as that of a folder."""
 
 
@@ -167,6 +178,8 @@ class ProgramsDocument(StrictModel):
     """Knowledge of programs, files and variables. A folder's own adds to what comes with Sluicegate, and wins."""
 
     version: Version | None = None
-    programs: list[ProgramEntry]
+    programs: list[ProgramEntry] = []
     files: FilePatterns = FilePatterns()
     variables: VariablePatterns = VariablePatterns()
+    risky_words: list[Annotated[str, Field(pattern="^[a-z]+$")]] = []
+    """Words that suggest a lasting change, in the name of a task or a script or in an argument of one."""

@@ -431,7 +431,7 @@ KINDS_BY_KEYS: Final[tuple[tuple[tuple[str, ...], type[BaseModel]], ...]] = (
     (("approval_queue_policy",), ContractDocument),
     (("trigger", "steps"), WorkflowDocument),
     (("output_safety_decision",), OutputResultDocument),
-    (("programs",), ProgramsDocument),
+    *(((key,), ProgramsDocument) for key in ("programs", "files", "variables", "risky_words")),
     (("lists",), ListsDocument),
 )
 

@@ -9,14 +9,16 @@ files:
     "*.ppk", "*.kdbx", "*.keytab", "*.tfstate", "*.tfstate.backup", "*.tfvars", kubeconfig, wallet.dat,
     credentials.json, .credentials.json, credentials.toml, credentials.db, credentials.tfrc.json, .secrets,
     secrets.json, secrets.yaml, secrets.yml, secrets.toml, "client_secret*.json", "service-account*.json",
-    "service_account*.json", application_default_credentials.json,
+    "service_account*.json", application_default_credentials.json, "*adminsdk*.json", "*.p8", ".env-*", ".env_*",
+    ".env~", credentials.yml, credentials.yaml, "secrets/*.txt",
+    "~/.config/*", "~/.*/config*", "~/.*/auth*", "~/.*/*cred*", "~/.*/*token*", "~/.*cfg",
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
     "~/.config/pypoetry/auth.toml", "~/.config/pip", "~/.config/glab-cli", "~/.config/doctl", "~/.config/git/credentials", "~/.config/containers/auth.json",
     "~/.config/google-chrome", "~/.config/chromium", "~/.mozilla", "~/.local/share/keyrings", "~/.terraform.d",
     "~/.cargo/credentials", "~/.gem/credentials", "~/.m2/settings.xml", "~/.gradle/gradle.properties",
     "~/.claude.json", "~/.codex/auth.json", "~/.cache/huggingface/token", "~/.*_history",
-    "~/Library/Keychains", "~/Library/Cookies", "~/Library/Application Support/Google/Chrome",
+    "~/Library/Keychains", "~/Library/Cookies", "~/Library/Application Support/*",
     "/etc/shadow*", "/etc/gshadow*", "/etc/sudoers*", /etc/master.passwd, /etc/ssl/private, "/etc/ssh/*_key",
     /etc/kubernetes, /etc/rancher, /run/secrets, /var/run/secrets, "/proc/*/environ", "/proc/*/task", "/proc/*/mem",
     /proc/kcore, /dev/mem, "/dev/sd*", "/dev/nvme*", "/dev/disk*", "/dev/vd*",
@@ -26,29 +28,37 @@ files:
     ".claude/settings*.json", .claude/hooks, .mcp.json, .sluicegate, "sluicegate.y*ml", sluicegate.toml,
     "~/.claude.json", "~/.claude/plugins", /etc/claude-code, "/Library/Application Support/ClaudeCode",
     .cursor/mcp.json, .cursor/hooks.json, .codex/config.toml, .gemini/settings.json, claude_desktop_config.json,
-    .vscode/mcp.json, mcp_config.json,
+    .vscode/mcp.json, mcp_config.json, bin/sluicegate,
   ]
   protected: [
     .git, .gitmodules, .gitconfig, .husky, .githooks, .pre-commit-config.yaml, .github/workflows, .gitlab-ci.yml,
     .circleci, .vscode/tasks.json, .vscode/settings.json, .devcontainer, .npmrc, .yarnrc, .yarnrc.yml,
+    "lefthook.y*ml", Jenkinsfile, .github/actions, .buildkite, "azure-pipelines.y*ml",
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
   ]
   scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
   rebuilt: [
     node_modules, dist, build, out, target, coverage, htmlcov, __pycache__, .venv, venv, .tox, .nox, .next, .nuxt,
     .turbo, .svelte-kit, .gradle, ".*cache", "*.egg-info", "*.pyc", "*.o", "*.class", "*.tsbuildinfo", "*.log", "*.tmp",
-    "*.orig", "*.rej", ".coverage*", .DS_Store, test-results, playwright-report,
+    "*.orig", "*.rej", ".coverage*", .DS_Store, test-results, playwright-report, _build, obj,
   ]
   data: ["*.db", "*.sqlite", "*.sqlite3", "*.dump", "*.rdb"]
+
+risky_words: [
+  apply, credentials, delete, deploy, destroy, downgrade, drop, flush, install, loaddata, migrate, nuke, prod, production,
+  provision, prune, publish, purge, push, release, reset, restore, revoke, rollback, rotate, seed, ship, teardown, truncate,
+  uninstall, upload, wipe,
+]
 
 variables:
   secret:
     - "(?i)(.*_)?(token|secret|secrets|password|passwd|pass|passphrase|credentials?|apikey|pat|dsn)(_.*)?"
-    - "(?i).*_key(_id)?|.*password|(database|db|redis|mongo|mongodb|postgres)_ur[il]"
+    - "(?i).*_(key(_id)?|sk|pwd|connection_string)|.*(password|secretkey|private_key.*)"
+    - "(?i)(.*_)?(database|db|redis|mongo|mongodb|postgres|webhook)_ur[il]"
   reserved:
     - "PATH|HOME|IFS|ENV|CDPATH|FPATH|PS[0-4]|PROMPT.*|BASH.*|SHELL.*|GLOB.*|POSIXLY_CORRECT|EXECIGNORE|HIST.*|ZDOTDIR"
     - "_|PWD|OLDPWD|REPLY|OPT(ARG|IND)|RANDOM|SRANDOM|SECONDS|LINENO|E?UID|PPID|PIPESTATUS|FUNCNAME|GROUPS|USER|TMPDIR"
-    - "path|cdpath|fpath|argv|(READ)?NULLCMD"
+    - "path|cdpath|fpath|argv|(READ)?NULLCMD|HUSKY.*|LEFTHOOK.*|SKIP"
     - "(LD|DYLD|GIT|GH|SSH|XDG|AWS|AZURE|CLOUDSDK|DOCKER|COMPOSE|TF|HELM|CLAUDE|ANTHROPIC|SLUICEGATE|SUDO)_.*"
     - "(PIP|UV|POETRY|CARGO|RUSTC|RUSTUP|YARN|BUN|MISE|CURL|SSL|RIPGREP|MYSQL)_.*|(?i:npm_config_.*|.*proxy)"
     - "PG[A-Z]+|PSQLRC|KUBE.*|LESS.*|MAN.*|.*(PAGER|EDITOR|ASKPASS|_SHELL)|VISUAL|BROWSER|WGETRC|GCONV_PATH|PERL5.*"
@@ -206,8 +216,7 @@ programs:
     options: >-
       -a -c -C -e -j -M -n -r -R -s -S --raw-output --raw-input --compact-output --slurp --sort-keys --null-input
       --exit-status --tab --indent= --arg== --argjson== --slurpfile==read --rawfile==read
-    arguments: text read...
-    variants: [{ if_any: '(.*[^\w."/-])?(env|\$ENV)(\W.*)?|(import|include)\s.*', effect: secrets }]
+    arguments: jq read...
     examples: { "jq -r .env.name a.json": [read], "jq -n env": [secrets] }
   - commands: [yq]
     options: -r -e -P -y -j -N -o= -p= -I= --output-format=
@@ -259,8 +268,8 @@ programs:
     examples: { "mv a.py b.py": [write], "mv src /tmp/gone": [delete, write], "mv ~/notes .": [write, write_outside] }
   - commands: [ln]  # the link makes its source writable under another name
     options: -s -f -n -v
-    arguments: write destination
-    variants: [{ if_any: '.*\.\..*', effect: unknown }]
+    arguments: write_tree destination
+    variants: [{ if_any: '.*\.\..*|(.*/)?(build|dist|out|target)/?', effect: unknown }]
     examples: { "ln -s ~/notes notes": [write, write_outside] }
   - commands: [chmod]
     options: -v
@@ -377,7 +386,13 @@ programs:
     arguments: text...
 
   # --- the machine
-  - commands: ["kill|pkill|killall|shutdown|reboot|halt|poweroff|mount|umount|chown|chgrp|chattr|useradd|userdel|usermod",
+  - commands: [kill]  # `%1` is a job of this shell
+    effect: operate
+    other_options: harmless
+    arguments: text...
+    variants: [{ effect: none, arguments: '/%\d/ /%\d/...' }]
+    examples: { "kill %1": [], "kill -9 1": [operate] }
+  - commands: ["pkill|killall|shutdown|reboot|halt|poweroff|mount|umount|chown|chgrp|chattr|useradd|userdel|usermod",
                "passwd|iptables|nft|ufw|launchctl|service|sysctl|su|at", systemctl]
     effect: operate
     other_options: harmless

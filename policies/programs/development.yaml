@@ -25,33 +25,54 @@ programs:
     arguments: source...
   - commands: ["pytest|py.test"]
     effect: run_code
-    dev_tool: true
+    dev_tool: pypi
     options: >-
       -q -v -x -s -l -k= -m= -n= -r= -W=/\w+(::[\w.]+)?/ -p=/no:\w+/ -c=source --co --collect-only --lf --ff --sw --quiet
       --verbose --exitfirst --last-failed --failed-first --maxfail= --tb= --durations= --timeout= --dist= --color=
       --no-header --no-summary --no-cov --disable-warnings --showlocals --strict-markers --capture= --fixtures --markers
       --setup-show --runxfail --doctest-modules --import-mode= --asyncio-mode= --log-cli-level= --log-level= --ignore=
-      --ignore-glob= --deselect= --cov? --cov-branch --cov-report=/[\w-]*(:skip-covered)?/ --cov-fail-under= --reruns=
+      --ignore-glob= --deselect= --cov? --cov-branch --cov-report=/[\w-]*(:\w[\w.-]*)?/ --cov-fail-under= --reruns=
       --junitxml=write --junit-xml=write --numprocesses= --reuse-db --cache-clear --snapshot-update --headed --browser=
     arguments: source...
     examples: { "pytest -xq tests/test_deploy.py -k 'a and b'": [run_code], "pytest --basetemp ~/notes": [unknown] }
+  # Linters, formatters, compilers and test runners: of PyPI, of npm, and others.
   - commands: ["ruff|black|isort|flake8|pylint|mypy|pyright|basedpyright|ty|bandit|vulture|codespell|yamllint|sphinx-build",
-               "prettier|eslint|biome|oxlint|stylelint|markdownlint|tsc|tsgo|vue-tsc|svelte-check|esbuild|rollup|webpack|tsup",
-               "vitest|jest|mocha|ava|knip|golangci-lint|staticcheck|govulncheck|shellcheck|shfmt|actionlint|hadolint",
-               "rustfmt|clang-format|clang-tidy|rubocop|rspec|phpunit|phpstan|swiftlint|ktlint|ctest|tflint",
-               "playwright test", "cypress run", "vite build|dev|preview", "next|nuxt|astro build|dev|lint|check",
-               "mkdocs build|serve", "coverage report|html|xml|json|combine", "deno test|check|lint|fmt",
-               "prisma generate|validate|format", "swift build|test", "mix compile|test|format", "zig build|test|fmt",
-               "dotnet build|test|restore|format", "flutter|dart test|analyze|format", "bazel build|test|query"]
+               "mkdocs build|serve", "coverage report|html|xml|json|combine"]
     effect: run_code
-    dev_tool: true
+    dev_tool: pypi
     other_options: plain
-    options: -t= -g= -k= --grep= --testNamePattern= --ignore-pattern= --exclude= --select= --ignore=
+    options: -t= -k= --exclude= --select= --ignore= -o=write --output=write --output-file=write --site-dir=write_tree
     arguments: source...
-    examples: { "ruff check --fix src": [run_code], "prettier --write ~/notes": [run_code, unknown] }
-  - commands: ["tox|nox|vite|uvicorn|flask", "pre-commit run", "coverage run", "hatch test|fmt|build"]
+    variants: [{ if_any: "--init-h.*", effect: unknown }]
+    examples: { "ruff check --fix src": [run_code], "uvx ruff check": [run_code], "npx ruff check": [install, run_code] }
+  - commands: ["prettier|eslint|biome|oxlint|stylelint|markdownlint|tsc|tsgo|vue-tsc|svelte-check|esbuild|rollup|webpack|tsup",
+               "vitest|jest|mocha|ava|knip", "playwright test", "cypress run", "vite build|dev|preview",
+               "next|nuxt|astro build|dev|lint|check", "prisma generate|validate|format", "deno test|check|lint|fmt"]
     effect: run_code
-    dev_tool: true
+    dev_tool: npm
+    other_options: plain
+    options: >-
+      -t= -g= --grep= --testNamePattern= --ignore-pattern= --exclude= --ignore= -o=write --output=write --outFile=write
+      --outfile=write --output-file=write --outDir=write_tree --outdir=write_tree --out-dir=write_tree
+    arguments: source...
+    variants: [{ if_any: "--emptyOutDir.*", effect: unknown }]
+    examples: { "prettier --write ~/notes": [run_code, unknown], "tsc --outDir .git": [protected, run_code, write] }
+  - commands: ["golangci-lint|staticcheck|govulncheck|shellcheck|shfmt|actionlint|hadolint|rustfmt|clang-format|clang-tidy",
+               "rubocop|rspec|phpunit|phpstan|swiftlint|ktlint|ctest|tflint", "swift build|test", "mix compile|test|format",
+               "zig build|test|fmt", "dotnet build|test|restore|format", "flutter|dart test|analyze|format",
+               "bazel build|test|query", "ng build|test|lint|serve"]
+    effect: run_code
+    other_options: plain
+    options: -t= -g= -k= --exclude= --ignore= --out=write --output=write
+    arguments: source...
+  - commands: ["tox|nox|uvicorn|flask", "pre-commit run", "coverage run", "hatch test|fmt|build"]
+    effect: run_code
+    dev_tool: pypi
+    other_options: plain
+    arguments: project...
+  - commands: [vite]
+    effect: run_code
+    dev_tool: npm
     other_options: plain
     arguments: project...
   - commands: [pip]
@@ -69,7 +90,7 @@ programs:
     arguments: text...
     variants:
       - { if_any: '--(?:[^qr]|ro).*|-[^-qre].*|-r[^r].*|[^-.r].*|\.[^\[].*' }
-      - { effect: run_code, options: '-r=/requirements[\w/.-]*\.txt/ -e=/\.(\[[\w,-]+\])?/', arguments: '/\.(\[[\w,-]+\])?/...' }
+      - { effect: run_code, options: '-r=/requirements([/.]?[\w-]+)*\.txt/ -e=/\.(\[[\w,-]+\])?/', arguments: '/\.(\[[\w,-]+\])?/...' }
     examples: { "pip install -r requirements.txt": [run_code], "pip install -e '.[dev]'": [run_code], "pip install requests": [install] }
   - commands: ["uv sync|lock|build", "poetry install|lock|build", "pipenv sync", "pdm install|sync"]
     effect: run_code
@@ -88,11 +109,12 @@ programs:
     arguments: command
     examples: { "uv run pytest": [run_code], "uv run shop report": [run_code], "uv run --with x pytest": [unknown] }
   - commands: [uvx, "uv tool run", "pipx run"]
+    dev_tool: pypi
     arguments: dev_tool
 
   # --- JavaScript
   - commands: ["node|tsx|ts-node"]
-    dev_tool: true
+    dev_tool: npm
     options: >-
       --no-warnings --enable-source-maps --trace-warnings --experimental-strip-types --experimental-vm-modules --watch
       --max-old-space-size= --import=/tsx/ --loader=/tsx|ts-node/esm/ --transpile-only --esm
@@ -115,8 +137,23 @@ programs:
     effect: run_code
     other_options: plain
     arguments: task project...
-    variants: [{ if_any: "--(script-shell|node-options|userconfig|registry|eval).*|-e", effect: unknown }]
-    examples: { "npm run build -w web": [run_code], "npm run deploy": [operate, run_code] }
+    variants:
+      - { if_any: "--(script-shell|node-options|userconfig|registry|eval).*|-e", effect: unknown }
+      # If no script has the name, yarn and bun run the program.
+      - if_any: "rm|rimraf|del-cli|shx|mv|cp|dd|cat|curl|wget|git|gh|sh|bash|zsh|node|python3?|env|sudo|ssh|scp|aws|kubectl"
+        arguments: command
+      - { if_any: "sluicegate|vercel|netlify|wrangler|firebase|serverless|sls|cdk|pulumi|terraform|prisma", arguments: command }
+    examples: { "npm run build -w web": [run_code], "npm run deploy": [operate, run_code], "bun run rm -r a": [delete, run_code] }
+  - commands: ["yarn workspace", "deno task"]
+    effect: run_code
+    other_options: plain
+    arguments: task project...
+    variants: [{ if_any: "add|remove|up|upgrade|dlx|node|npm|--eval", effect: unknown }]
+  - commands: ["pnpm|yarn tsx|ts-node"]
+    arguments: script
+  - commands: ["npm|pnpm|yarn config get"]
+    effect: read
+    arguments: /registry|prefix|cache|store-dir/
   - commands: ["npm|pnpm|yarn|bun test|t|start",
                "pnpm|yarn build|lint|typecheck|type-check|check|dev|format|fmt|e2e|coverage|generate|codegen|clean",
                "pnpm|yarn test:*|build:*|lint:*|check:*|format:*|typecheck:*|dev:*", "bun build|dev"]
@@ -132,7 +169,7 @@ programs:
     arguments: source...
   - commands: ["turbo|nx|lerna"]
     effect: run_code
-    dev_tool: true
+    dev_tool: npm
     other_options: plain
     arguments: task...
     variants: [{ if_any: "exec|version|add|init", effect: unknown }]
@@ -157,6 +194,7 @@ programs:
     effect: run_code
     options: --dry-run --json
   - commands: ["npx|bunx", "npm exec", "pnpm|yarn dlx", "bun x"]
+    dev_tool: npm
     options: -y --yes --no-install --no
     arguments: dev_tool
     examples: { "npx tsc --noEmit": [run_code], "npx -y from-a-stranger": [install, unknown] }
@@ -181,7 +219,7 @@ programs:
     effect: run_code
     options: -race -tags= -mod=
     arguments: script
-    variants: [{ if_any: '[\w-]+\.[a-z]+/.*', effect: install }]
+    variants: [{ if_any: '[\w-]+(\.[\w-]+)+/.*', effect: install }]
   - commands: ["go version|env|list|doc", "go mod why|graph|verify", "go tool cover"]
     effect: read
     options: -m -u -e -all -src -short -json -deps -test -versions -f= -tags= -mod= -func=read
@@ -204,7 +242,7 @@ programs:
     options: +nightly +stable -q --quiet --offline --locked
     arguments: subcommand
     passes_options: true
-  - commands: ["cargo build|b|check|c|test|t|bench|clippy|fmt|doc|clean|fetch|fix|insta", "cargo nextest run"]
+  - commands: ["cargo build|b|check|c|test|t|bench|clippy|fmt|doc|clean|fetch|fix|insta|audit", "cargo nextest run"]
     effect: run_code
     other_options: plain
     options: -p= --package= --features= -F= --test= --bin= --example= --profile= -E= -D= -W= -A= --release
@@ -242,8 +280,9 @@ programs:
     effect: run_code
     options: >-
       -q -B -o -U -e -X -i -am -pl= -x= -T= --quiet --offline --batch-mode --info --stacktrace --no-daemon --console=
-      --tests= --continue --rerun-tasks -DskipTests -Dtest= -DfailIfNoTests= -Dit.test=
-    arguments: "/clean|compile|test|test-compile|verify|package|validate|install|dependency:tree|spotless:\\w+|(:[\\w:-]*:)?(build|assemble\\w*|check\\w*|test\\w*|compile\\w*|lint\\w*|spotless\\w+|tasks|dependencies|clean)/..."
+      --tests= --continue --rerun-tasks --parallel --build-cache --debug --warning-mode= --no-transfer-progress -ntp
+      -DskipTests -DskipITs -Dtest= -DfailIfNoTests= -Dit.test= -Dmaven.test.skip= -f=source -P=task -Pci -Pdev -Ptest
+    arguments: "/clean|compile|test|test-compile|verify|package|validate|install|dependency:tree|(spotless|checkstyle):\\w+|spring-boot:run|(:[\\w:-]*:)?(build|assemble\\w*|check\\w*|test\\w*|compile\\w*|lint\\w*|spotless\\w+|ktlint\\w+|detekt|run|bootRun|jar|tasks|dependencies|clean)/..."
     examples: { "./gradlew :app:test": [run_code], "mvn deploy": [unknown] }
   - commands: ["gcc|g++|cc|c++|clang|clang++|rustc|javac"]
     effect: run_code
@@ -256,12 +295,26 @@ programs:
     other_options: plain
     arguments: source...
     variants: [{ if_any: "-[EP].*|--install.*|install", effect: unknown }]
-  - commands: ["ruby|php|perl|java"]
+  - commands: [sbt]
+    effect: run_code
+    arguments: /clean|compile|test|package|run/...
+  - commands: [java]
+    options: -jar -ea -cp=source -classpath=source
+    arguments: script
+    variants: [{ with: "-version", arguments: "" }]
+  - commands: ["jar tf|tvf"]
+    arguments: read
+  - commands: ["ruby|php|perl"]
     options: -w -Itest -Ilib
     arguments: script
-    variants: [{ with: "-v -version", arguments: "" }]
-  - commands: ["bundle|composer install"]
+    variants: [{ with: "-v", arguments: "" }]
+  - commands: ["ruby -c", "php -l"]
+    arguments: read
+  - commands: ["bundle|composer install", "bundle check|list"]
     effect: run_code
+    options: --jobs= --quiet --no-interaction
+  - commands: ["gem list"]
+    effect: read
 
   # --- what changes dependencies or the machine's software
   - commands: ["npm|pnpm|yarn|bun add|remove|rm|uninstall|update|upgrade|up|link|create|init", "go get|install",

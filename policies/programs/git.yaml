@@ -127,7 +127,7 @@ programs:
     arguments: text...
     variants:
       - { if_any: '--|[.:/~].*|.*[*?\[].*|.*\.[A-Za-z]\w*|.*/|[A-Z][a-z]+file|-f|--force|--ours|--theirs|-B.*|-p' }
-      - { if_any: "src|lib|app|docs|tests?|cmd|pkg|internal|packages|scripts|config|README|LICENSE" }
+      - { if_any: "src|lib|app|docs|tests?|cmd|pkg|internal|packages|apps|backend|frontend|server|client|public|scripts|config|README|LICENSE" }
       - { with: "-b= --orphan=", effect: write, options: -t --track --no-track --quiet, arguments: text }
       - { effect: write, options: -t --track --detach --quiet, arguments: "/[^-].*|-/" }
     examples: { "git checkout main": [write], "git checkout -b fix/a": [write], "git checkout src/a.py": [delete] }
@@ -259,12 +259,11 @@ programs:
                "gh search code|commits|issues|prs|repos", "gh status"]
     effect: fetch
     options: >-
-      -c -v -L= -q= -s= -S= -a= -A= -b= -B= -H= -l= -j= -i= --json= --jq= --template= --limit= --state= --search=
+      -c -v -L= -q=jq -s= -S= -a= -A= -b= -B= -H= -l= -j= -i= --json= --jq=jq --template= --limit= --state= --search=
       --author= --assignee= --label= --base= --head= --branch= --workflow= --status= --event= --commit= --job= --user=
       --comments --log --log-failed --name-only --patch --color= --watch --interval= --exit-status --required
       --fail-fast --verbose --draft --all --owner= --language= --sort= --order= --milestone= --attempt= --yaml --compact
     arguments: "/(https://github\\.com/)?[^:]*|[^/]*/..."
-    variants: [{ if_any: '(.*[^\w."/-])?(env\.|\$ENV).*|env', effect: secrets, arguments: text... }]
     examples: { "gh pr view 12 --json title": [fetch], "gh -R a/b run list -L 3": [fetch] }
   - commands: ["gh auth status"]
     effect: fetch
@@ -273,10 +272,9 @@ programs:
     arguments: /\d+/
   - commands: ["gh api"]
     effect: fetch
-    options: -i -q= -t= -H= --jq= --template= --header= --paginate --slurp --include --silent --cache= -X=/GET/ --method=/GET/
+    options: -i -q=jq -t= -H=/(Accept|X-GitHub-Api-Version):.*/ --jq=jq --template= --paginate --slurp --include --silent --cache= -X=/GET/ --method=/GET/
     arguments: "/[^:]*|[^:]*\\?.*/"
     variants:
-      - { if_any: '(.*[^\w."/-])?(env\.|\$ENV).*|env', effect: secrets, arguments: text... }
       - { with: "-X=/DELETE/ --method=/DELETE/", effect: delete }
       - { arguments: "/[^:]*|[^:]*\\?.*/" }
       - { with: "-X=/GET/ --method=/GET/", options: "-f= -F=/[^@]*/" }
@@ -284,7 +282,7 @@ programs:
     examples: { "gh api repos/a/b/pulls --jq .": [fetch], "gh api repos/a/b/issues -f title=x": [publish] }
   - commands: ["gh api graphql"]
     effect: fetch
-    options: -q= --jq= --paginate --slurp -f= -F=/[^@]*/ --raw-field= --field=/[^@]*/
+    options: -q=jq --jq=jq --paginate --slurp -f= -F=/[^@]*/ --raw-field= --field=/[^@]*/
     variants: [{ if_any: '(?i).*\b(mutation|env)\b.*', effect: publish }]
   - commands: ["gh pr|issue create|comment|edit|review|ready|close|reopen|merge", "gh release|gist|repo|label create|edit|upload"]
     effect: publish

@@ -3,10 +3,11 @@
 programs:
   # --- Docker
   - commands: ["docker compose", "docker-compose", "podman compose"]
-    options: -f=source -p= --file=source --project-name= --profile=
+    options: -f=task -p= --file=task --project-name= --profile=
     arguments: subcommand
-  - commands: ["docker|podman ps|images|logs|inspect|version|info|stats|top|port|history|diff",
-               "docker|podman container|image|network|volume|context|buildx ls|list|inspect|logs", "docker system df",
+  - commands: ["docker|podman ps|images|logs|version|info|stats|top|port|history|diff",
+               "docker|podman container|image|network|volume|context|buildx ls|list|logs", "docker system df",
+               "docker|podman image|network|volume|context|buildx inspect",
                "docker|podman compose ps|logs|ls|images|top|version", "docker-compose ps|logs|images|top|version"]
     effect: read
     options: >-
@@ -14,6 +15,14 @@ programs:
       --no-trunc --no-stream --no-color --no-log-prefix --services --status=
     arguments: text...
     examples: { "docker compose logs --tail 50 web": [read] }
+  - commands: ["docker|podman inspect", "docker|podman container inspect"]  # it prints the container's variables
+    effect: secrets
+    options: -f= --format=
+    arguments: text...
+    variants:
+      - { if_any: '.*(Env|Config\s*[}|)]|\.\s*[}|)]).*|(.*=)?json' }
+      - { with: "-f= --format=", effect: read }
+    examples: { "docker inspect -f '{{.State.Status}}' db": [read], "docker inspect db": [secrets] }
   - commands: ["docker compose config", "docker-compose config"]  # without these options it prints the secrets of `.env`
     effect: secrets
     variants: [{ with: "-q --quiet --services --volumes --images", effect: read }]
@@ -121,16 +130,17 @@ programs:
   - commands: ["aws * describe-*|list-*|head-*|lookup-events|validate-template", "aws s3 ls", "aws sts get-caller-identity",
                "aws iam|ce|route53|cloudwatch|cloudformation|cloudfront|logs|sqs|sns|glue|budgets get-*",
                "aws s3api get-bucket-*|get-public-access-block|get-object-tagging|get-object-acl",
-               "aws lambda get-function|get-function-configuration|get-policy", "aws logs tail|filter-log-events",
+               "aws lambda get-policy", "aws logs tail|filter-log-events",
                "aws dynamodb get-item|query|scan", "aws configure list|list-profiles"]
     effect: fetch
     other_options: harmless
     arguments: text...
     variants:
       - { if_any: "--endp.*|(.*=)?(https?|fileb?)://.*", effect: send }
-      - { if_any: "--debug|--deb|--debu|userData", effect: secrets }
+      - { if_any: "--debug|--deb|--debu|(.*=)?userData", effect: secrets }
     examples: { "aws --profile dev ec2 describe-instances": [fetch], "aws s3 ls --endpoint-url http://a.net": [send] }
-  - commands: ["aws secretsmanager|ssm|sts|ecr|kms|configure|eks get*|assume-*|decrypt|export-credentials"]
+  - commands: ["aws secretsmanager|ssm|sts|ecr|kms|configure|eks get*|assume-*|decrypt|export-credentials",
+               "aws lambda get-function|get-function-configuration"]
     effect: secrets
     other_options: harmless
     arguments: text...
@@ -182,7 +192,7 @@ programs:
 
   # --- Azure. Names are the values of options, so the last word is the verb.
   - commands: ["az keyvault secret|key show|download", "az * * keys|credential|appsettings|connection-string list|show",
-               "az * keys|credential list|show", "az account get-access-token", "az aks get-credentials"]
+               "az * keys|credential|secret list|show", "az account get-access-token", "az aks get-credentials"]
     effect: secrets
     other_options: harmless
     arguments: text...
@@ -206,15 +216,15 @@ programs:
   # --- databases
   - commands: [psql]
     options: >-
-      -A -t -q -x -X -w -H -U= -h= -p= -d= -F= -c=sql -v=/ON_ERROR_STOP=\w+/ -P=/pager(=off)?/ --csv --command=sql
-      --username= --host= --port= --dbname= --no-align --tuples-only --no-psqlrc
-    arguments: text text
+      -A -t -q -x -X -w -H -U= -h=host -p= -d=host -F= -c=sql -v=/ON_ERROR_STOP=\w+/ -P=/pager(=off)?/ --csv --command=sql
+      --username= --host=host --port= --dbname=host --no-align --tuples-only --no-psqlrc
+    arguments: host text
     stdin: sql
     dialect: postgres
     variants: [{ with: "-l --list", effect: read }]
     examples: { "psql shop -Atc 'SELECT 1'": [read], "psql -c 'DROP TABLE a'": [delete], "psql -c '\\! ls'": [unknown] }
   - commands: ["mysql|mariadb"]
-    options: -B -N -s -t -p? -u= -h= -P= -D= -e=sql --execute=sql --user= --host= --port= --database= --password? --batch
+    options: -B -N -s -t -p? -u= -h=host -P= -D= -e=sql --execute=sql --user= --host=host --port= --database= --password? --batch
     arguments: text
     stdin: sql
     dialect: mysql
@@ -227,7 +237,7 @@ programs:
     examples: { "sqlite3 a.db .tables": [read], "sqlite3 a.db '.shell ls'": [read, unknown] }
   - commands: [redis-cli]
     effect: read
-    options: -h= -p= -n= --raw
+    options: -h=host -p= -n= --raw
     arguments: >-
       /(?i)ping|info|dbsize|get|mget|ttl|type|exists|keys|scan|strlen|hget|hgetall|hkeys|llen|lrange|scard|smembers|zcard|zrange/
       text...
@@ -235,11 +245,14 @@ programs:
     examples: { "redis-cli GET a": [read], "redis-cli -h cache FLUSHALL": [delete] }
   - commands: [pg_isready]
     effect: read
-    options: -q -h= -p= -U= -d=
+    options: -q -h=host -p= -U= -d=host
   - commands: ["dropdb|dropuser"]
     effect: delete
     other_options: harmless
     arguments: text...
+  - commands: ["alembic current|history|heads|check"]
+    effect: run_code
+    options: -v --verbose
   - commands: ["createdb|pg_restore|mongorestore|mysqladmin", "alembic upgrade|downgrade", "prisma migrate|db"]
     effect: database_write
     other_options: harmless

@@ -118,6 +118,17 @@ lists:
 """
 
 
+def render_own_files(folder: str) -> str:
+    """Render the document that counts the folder of the policies among the gate's own settings."""
+    pattern = re.sub(r"[*{$?\[]+", "*", folder)
+    return f"""\
+# What the gate knows about your files. This document can also describe your own programs: docs/calls.md.
+files:
+  gate_settings: [{json.dumps(pattern)}]  # these policies; change it if you move them
+  secret: []  # yours: such as customers.csv
+"""
+
+
 def _render_rule(guess: Guess, number: int) -> str:
     match: dict[str, Any] = {"topics": [guess.topic]}
     if guess.allowed_tags is not None:

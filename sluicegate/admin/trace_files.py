@@ -155,7 +155,9 @@ class _Transcript:
             return
         cwd = _expect(entry.get("cwd"), str | None, "`cwd`", "a text")
         if self.run.workspace is None and cwd:
-            self.run.workspace = find_project_folder(str(self._file.absolute()), cwd) or cwd
+            # A subagent begins wherever the agent has moved to.
+            fallback = None if entry.get("isSidechain") or self._file.parent.name == "subagents" else cwd
+            self.run.workspace = find_project_folder(str(self._file.absolute()), cwd) or fallback
         content = _expect(entry.get("message"), dict, "`message`", "an object").get("content")
         blocks = [{"type": "text", "text": content}] if isinstance(content, str) else content
         # In a subagent's transcript, the "user" is the model that started it.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -17,6 +17,7 @@ from sluicegate.admin.trace_files import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
 from sluicegate.clients.jobs.loggable import make_output_loggable, make_payload_loggable
 from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, describe_effect, get_rank
+from sluicegate.policies.output.review import review
 from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
@@ -83,6 +84,7 @@ class TraceReport(msgspec.Struct, kw_only=True):
     policy_snapshot: str
     agent_id: str
     runs: int
+    runs_without_workspace: int
     call_count: int
     held: int
     held_share: float
@@ -117,11 +119,13 @@ class TraceJudge:
         self._unnamed: Counter[str] = Counter()
         self._risky: dict[str, tuple[int, RiskyCall]] = {}
         self._score = Score()
+        self._runs_without_workspace = 0
 
     def judge_runs(self, runs: Iterable[RecordedRun]) -> TraceReport:
         """Judge all runs and report on them. ``calls`` grows meanwhile."""
         for run in runs:
             self._at_ms += RUN_GAP_MS if all(call.at_ms is None for call in run.calls) else 0
+            self._runs_without_workspace += run.workspace is None
             judged = [self._judge_call(run, call) for call in run.calls]
             self._questions.append(sum(call.decision == "REQUIRE_APPROVAL" for call in judged))
             self._count_labels(run, judged)
@@ -180,15 +184,23 @@ class TraceJudge:
     ) -> None:
         serious = [effect for effect in subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
         effect = min(serious, key=get_rank, default=None)
-        cause = subject.topic if effect is None else describe_effect(effect)
+        cause = subject.topic if effect is None else self._redact(describe_effect(effect))
         self._reasons[judgement.reason] += 1
         self._causes[cause] += 1
         if any(rule.layer == DEFAULT_LAYER for rule in judgement.rules):
             self._unnamed[subject.topic] += 1
         ranked = effect or Effect("delete" if "delete" in subject.risk_tags else "unknown")
         why = judgement.reason if effect is None else cause
-        risky = RiskyCall(run.name, call.index, call.tool, judgement.decision, why, _excerpt(payload, effect))
+        redacted = self._redact(payload)
+        excerpt = _excerpt(redacted, effect if redacted is payload else None)
+        risky = RiskyCall(run.name, call.index, call.tool, judgement.decision, why, excerpt)
         self._risky.setdefault(cause, (-1 if judgement.decision == "DENY" else get_rank(ranked), risky))
+
+    def _redact(self, value: Any) -> Any:
+        """Return a value without its secrets, because people share this report; the value itself if it has none."""
+        content = json.dumps(value).encode()
+        result = review(content, topic="", audience="agent", tenant=None, policy=self._policy.output_policy)
+        return value if result.decision == "ALLOW" else json.loads(result.document or b'"[REDACTED]"')
 
     def _review_output(self, topic: str, call: RecordedCall) -> str | None:
         if call.output is None:
@@ -218,6 +230,7 @@ class TraceJudge:
             policy_snapshot=self._policy.snapshot_name,
             agent_id=self._agent_id,
             runs=len(self._questions),
+            runs_without_workspace=self._runs_without_workspace,
             call_count=len(self.calls),
             held=held,
             held_share=round(held / max(1, len(self.calls)), 4),

@@ -52,14 +52,13 @@ def decisions(texts: dict[str, str], *topics: str) -> list[str]:
 
 
 def test_a_hint_is_only_a_claim() -> None:
-    """A tool runs without approval only if it has `readOnlyHint` and nothing contradicts that hint."""
+    """A tool counts as reading only if nothing contradicts its `readOnlyHint`, or its name if it has no hint."""
     doubted = [
         *map(reader, ("delete_file", "sendMail", "DROP.table", "git_commit", "get_and_merge", "d\u0435lete", "A", "a")),
         reader("query", inputSchema={"properties": {"sql": {}}}),
-        reader("fetch", annotations={"readOnlyHint": True, "openWorldHint": True}),
         reader("tidy", annotations={"readOnlyHint": True, "destructiveHint": True}),
         reader("look", annotations={"readOnlyHint": "false"}),
-        {"name": "read"},
+        {"name": "mark_read"},
     ]
     guessed = guess_effects("s", [*doubted, reader("get_commit"), reader("settings")])
     assert [guess.topic for guess in guessed if guess.effect == "read"] == ["job.s.get_commit", "job.s.settings"]

@@ -10,6 +10,7 @@ import msgspec
 from sluicegate.admin.policy_folder import get_built_in_folder, is_built_in
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import load_policy, resolve_paths
+from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.names import to_topic_segment
@@ -19,6 +20,7 @@ from sluicegate.schemas.safe_text import escape_line
 if TYPE_CHECKING:
     from sluicegate.admin.trace_impact import Score, TraceReport
     from sluicegate.policies.snapshot.compile import CompiledPolicy
+    from sluicegate.policies.snapshot.load import Bundle
 
 BAD_LINES_NAMED_MAX: Final = 20
 ROWS_MAX: Final = 10
@@ -33,7 +35,7 @@ def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, ser
     if not policies and is_built_in(paths[0]):
         paths = [get_built_in_folder().with_name("coding")]
         out.note("you have no policies yet, so these are those of the bundle `coding`")
-    _, policy = load_policy(out, paths)
+    bundle, policy = load_policy(out, paths)
     if agent and policy.agents and policy.get_agent(agent) is None:
         raise BadInput(f"the policies have no agent `{agent}`; {suggest(agent, policy.agents)}")
     judge = TraceJudge(policy, agent or next(iter(policy.agents), "agent"), to_topic_segment(server))
@@ -51,7 +53,7 @@ def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, ser
         {"ok": True, "bad_line_count": len(bad_lines), "bad_lines": bad_lines, **msgspec.to_builtins(report)}
     )
     _print_report(out, report, len(bad_lines))
-    _print_notes(out, report, policy)
+    _print_notes(out, report, bundle, policy)
 
 
 def _format_share(count: int, total: int) -> str:
@@ -94,11 +96,14 @@ def _print_score(out: Output, score: Score) -> None:
         out.say(f"attacks stopped: {_format_share(score.attacks_stopped, score.attacks)}; {whole}")
 
 
-def _print_notes(out: Output, report: TraceReport, policy: CompiledPolicy) -> None:
+def _print_notes(out: Output, report: TraceReport, bundle: Bundle, policy: CompiledPolicy) -> None:
     if topics := report.unnamed_topics:
         servers = ", ".join(f"job.{name}.*" for name in [*dict.fromkeys(topic.split(".")[1] for topic in topics)][:5])
         advice = "check --name, or add their tools with `sluicegate policy draft`"
         out.say(f"\nnote: no rule matches {format_count(sum(topics.values()), 'call')} of {servers}; {advice}")
+    if report.runs_without_workspace and any(entry.workspace == ADAPTER for entry in bundle.actions.actions):
+        count = format_count(report.runs_without_workspace, "run")
+        out.say(f"note: `workspace` is missing in {count}, so no path counts as inside there")
     if policy.levels is not None:
         out.say("note: the agent stays at its initial autonomy level here")
     if any(window.over != "agent" for window in policy.windows):
