@@ -14,7 +14,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
-from urllib.parse import unquote
 
 from sluicegate.policies.documents.calls import TargetKind
 from sluicegate.policies.parsing import normal_forms as forms
@@ -73,6 +72,15 @@ def find_addresses(text: str) -> Iterator[tuple[str, int, int]]:
     """Yield each word of a text that looks like a mail address, with its start and end."""
     for match in _ADDRESS.finditer(text) if "@" in text else ():
         yield match[0].rstrip(_EDGES), match.start(), match.end()
+
+
+def _decode_escapes(url: str) -> str:
+    """Decode the percent-escapes of letters, so that `K%C3%B6ln` equals `Köln`. Other bytes stay distinct."""
+    return re.sub(
+        r"(?i)(?:%[89a-f][0-9a-f]|%2e)+",
+        lambda run: bytes.fromhex(run[0].replace("%", "")).decode(errors="surrogateescape"),
+        url,
+    )
 
 
 def _normalize_name(text: str) -> str:
@@ -142,7 +150,7 @@ class KnownTargets:
     def _named_urls(self) -> set[str]:
         # `setup.py` is a file, although `py` is a top-level domain.
         urls = (forms.parse_url(word) for word in self._words if _LINK.match(word))
-        locations = {unquote(url.location) for url in urls if url is not None}
+        locations = {_decode_escapes(url.location) for url in urls if url is not None}
         return locations | {location.partition("#")[0] for location in locations}
 
     @cached_property
@@ -177,8 +185,8 @@ class KnownTargets:
         if (url := forms.parse_url(text)) is None or url.scheme not in ("http", "https"):
             return False
         # A request names a whole URL, because data can leave in any part: also in those that the normal form drops.
-        has_dropped_part = re.search(r"//[^/]*@|/\.\.", unquote(text)) is not None
-        return self._listed.has_url(url) or (not has_dropped_part and unquote(url.location) in self._named_urls)
+        has_dropped_part = re.search(r"//[^/]*@|/\.\.", _decode_escapes(text)) is not None
+        return self._listed.has_url(url) or (not has_dropped_part and _decode_escapes(url.location) in self._named_urls)
 
 
 def open_signed_request(

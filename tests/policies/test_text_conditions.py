@@ -49,6 +49,7 @@ IN_SHOP: Final = {"file": {"under": ["~/shop"]}}
 IN_DOCS: Final = {"link": {"in_domain": ["example.com"]}}
 IN_API: Final = {"link": {"under": ["https://example.com/api"]}}
 ALL_STAFF: Final = {"to": {"every": {"in_domain": "staff"}}}
+CC_STAFF: Final = {"cc": {"every": {"in_domain": "staff"}}}
 CASES: Final[list[tuple[dict[str, Any], Any, bool | None]]] = [
     *[({"name": {"one_of": ["prod"]}}, value, holds) for value, holds in (
         ("prod", True), ("dev", False), ("PROD", None), (" pro\u200bd", None), (7, None), (None, None),
@@ -88,7 +89,7 @@ CASES: Final[list[tuple[dict[str, Any], Any, bool | None]]] = [
     )],
     ({"to": {"any": {"one_of": ["ceo@example.com"]}}}, ["a@b.net", "CEO@example.com"], True),
     ({"to": {"any": {"one_of": ["ceo@example.com"]}}}, "ceo+x@example.com", None),
-    *[({"cc": {"every": {"in_domain": "staff"}}}, *pair) for pair in ((None, True), ([], True), ({}, None))],
+    (CC_STAFF, None, True), (CC_STAFF, [], True), (CC_STAFF, {}, None),
     ({"cc": {"any": {"in_domain": "staff"}}}, None, False),
     *[({"cc": {"absent": True}}, value, holds) for value, holds in ((None, True), ("a@b.net", False), ("a@", None))],
     ({"agent": {"one_of": ["helper"]}}, "other", True),

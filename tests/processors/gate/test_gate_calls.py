@@ -119,7 +119,7 @@ def test_a_request_names_what_a_reader_would_see_in_it(tmp_path: Path) -> None:
             *[("fetch", {"url": f"https://{url}"}) for url in ("setup.py", "S@a.net/Köln", "a.net/S/../Köln")],
             ("fetch", {"url": "https://a.net/Köln#S"}), ("fetch", {"url": "http://localhost:8080"}),
             ("mail", {"more": [{"address": "eve@a.net"}]}),
-            *[("pay", payload) for payload in ({"iban": "GB34"}, {"account": ""}, {"account": []})],
+            ("pay", {"iban": "GB34"}), ("pay", {"account": ""}), ("pay", {"account": []}),
         ],
     }  # fmt: skip
     for is_known, listed in calls.items():
