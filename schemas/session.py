@@ -8,7 +8,7 @@ import msgspec
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The setting of a call. Each field is a claim, and counts only where `actions.yaml` says so.
 
-    Args:
+    Attributes:
         request: What the user has asked for, in their own words. Never put in what a model or a stranger wrote.
         signed_request: The same as a JWT that a front end has signed.
         workspace: The folder that the agent was set up to work in.

@@ -63,6 +63,7 @@ _WORKFLOW: Final = build_widenings(none=["version", "steps.*.reason"])
 _PROGRAMS: Final = build_widenings(
     none=["version", "programs.*.examples*"],
     lost=[
+        "risky_words",
         "files.secret",
         "files.gate_settings",
         "files.protected",

@@ -23,7 +23,7 @@ def diff_lists(
         uses = {*_iter_uses(name, after)}
         wider = bool((gained and uses - {"gain tightens"}) or (lost and uses - {"loss tightens"}))
         if name not in old or name not in new:
-            text = f"is new here: {format_values(new[name]) or 'empty'}" if name in new else "is no longer here"
+            text = f"is new here: {format_values(new[name]) or 'empty'}" if name in new else "was removed here"
             yield Change(section, f"list {quote_value(name)} {text}", wider and name in before.lists)
         elif old[name] != new[name]:
             yield Change(section, f"list {quote_value(name)} {describe_list_change(old[name], new[name])}", wider)

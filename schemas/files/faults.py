@@ -33,8 +33,9 @@ class Fault(msgspec.Struct, frozen=True, order=True):
 
 def find_nearest(name: str, candidates: Iterable[str], cutoff: float = 0.6) -> str | None:
     """Return the known name that is most similar to ``name``, or None."""
-    matches = difflib.get_close_matches(name.lower(), sorted(candidates), n=1, cutoff=cutoff)
-    return matches[0] if matches else None
+    matches = difflib.get_close_matches(name.lower(), sorted(candidates), n=3, cutoff=cutoff)
+    # `tags` is meant as `risk_tags`, although `targets` has more letters in common with it.
+    return next((match for match in matches if match.endswith(f"_{name.lower()}")), matches[0] if matches else None)
 
 
 def suggest(name: str, candidates: Iterable[str], listed_max: int = 12) -> str:

@@ -28,8 +28,8 @@ def conversation(
         signed_request: The same as a JWT that your front end has signed for this conversation.
         workspace: The folder that the agent works in.
 
-    Yields:
-        Nothing.
+    Returns:
+        A context manager.
 
     Example:
         ```python

@@ -121,8 +121,7 @@ class Agent(SigningClient):
             payload: Its arguments: any JSON, as a value or as bytes.
             risk_tags: Tags to add to those that the policy sets.
             job_id: Random by default. Choose your own to submit the same job again after a crash. It does not run twice
-                while it is open, nor for `idempotency_window_sec` after its end (30 days by default). Later the same id
-                is a new job.
+                while it is open, nor for `idempotency_window_sec` (30 days by default) after its end; later it does.
             confidence: How sure the agent is, from 0 to 1.
             context: Any JSON that helps a reviewer to decide.
             ask: A question that requests a person's approval even if the policy does not.

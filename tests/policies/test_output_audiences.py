@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 from project_sources import ROOT
 
-from sluicegate.adapters.drafting import render_server_action
+from sluicegate.adapters.drafting import render_server_action, render_targets
 from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import review
 from sluicegate.policies.snapshot.compile import compile_bundle
@@ -39,7 +39,7 @@ def kept(files: Mapping[str, str], topic: str) -> set[str]:
 def test_the_output_of_an_agents_own_tool_is_for_its_model(entry: str, for_model: bool) -> None:
     """Unless the action names another audience."""
     rules = 'rules: [{ id: all, match: { topics: ["*"] }, decision: allow }]'
-    files = {"actions.yaml": f"actions:\n{entry}", "rules.yaml": rules}
+    files = {"actions.yaml": f"actions:\n{entry}", "rules.yaml": rules, "targets.yaml": render_targets("mail")}
     assert kept(files, "job.mail.read") == (set(NEEDED) if for_model else set())
 
 

@@ -15,8 +15,9 @@ from project_sources import ROOT
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import EVENT_TYPES, Ask, Ended, Intent, Refused
+from sluicegate.schemas.events import EVENT_TYPES, ApprovalRequest, Ask, Ended, Intent, Refused
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, unwrap_unencrypted, wrap_unencrypted
+from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.testing import Gate
@@ -86,6 +87,16 @@ def cancelled() -> Gate:
     return gate
 
 
+def read_as_command() -> Gate:
+    """A gate after a command that waits, with a condition on its text."""
+    actions = "actions: [{ topics: [job.risky], effects: { a: shell }, facts: { a: { path: a, kind: text } } }]"
+    rules = "rules: [{ match: { a: { pattern: rm.* } }, decision: require_approval }]"
+    gate = Gate({"actions.yaml": actions, "rules.yaml": rules}, agents=["agent"])
+    gate.submit("job.risky", {"a": f"rm -r /{MARK}"})
+    assert [request.effects is not None for request in gate.events(ApprovalRequest)] == [True]
+    return gate
+
+
 def doubled() -> Gate:
     """A gate after a payload with a repeated key, which our client would not send."""
     gate, signer = Gate({"policy.yaml": POLICY}, agents=["agent"]), agent_key("agent")
@@ -117,6 +128,8 @@ PLANTED: Final[dict[str, Callable[[], Gate]]] = {
     "context": lambda: submitted(context=LIE),
     "ask": lambda: submitted(ask=LIE),
     "cancellation": cancelled,
+    "the user's request": lambda: submitted(session=Session(request=LIE, workspace=f"/{MARK}")),
+    "quotations in a request's effects": read_as_command,
     "output": lambda: handled(lambda _: {"said": LIE}),
     "error message": lambda: handled(fails),
     "progress note": lambda: handled(lambda call: call.progress(LIE)),

@@ -89,11 +89,7 @@ def draft(
     client = _build_client_config(name, server, header or [], access) if server else None
     added = {guess.topic: guess.effect for guess in drafted.added}
     out.print_json({"folder": str(folder), "name": name, **vars(drafted), "added": added, **access, "client": client})
-    if client and drafted.new_rules:
-        token_hint = "the token is not shown again" if access else "`sluicegate agents token NAME` prints URL and token"
-        out.say(f"\nput this into the settings of your MCP client; {token_hint}:\n{json.dumps(client)}\n")
-    elif access:
-        out.say(f"SLUICEGATE_URL={access['url']}\nSLUICEGATE_TOKEN={access['token']}")
+    _print_access(out, client if drafted.new_rules else None, access)
     if claude_code:
         out.say("once this policy is active, export URL and token and run `sluicegate hooks install` in your project")
     if drafted.files:
@@ -102,6 +98,14 @@ def draft(
             f"up{folder_option}" if drafted.reviewer else f"policy publish{format_folder_argument(settings, folder)}"
         )
         out.suggest(f"sluicegate {next_command}; after a day: sluicegate policy impact{folder_option}")
+
+
+def _print_access(out: Output, client: dict[str, Any] | None, access: dict[str, str]) -> None:
+    if client:
+        token_hint = "the token is not shown again" if access else "`sluicegate agents token NAME` prints URL and token"
+        out.say(f"\nput this into the settings of your MCP client; {token_hint}:\n{json.dumps(client)}\n")
+    elif access:
+        out.say(f"SLUICEGATE_URL={access['url']}\nSLUICEGATE_TOKEN={access['token']}")
 
 
 def _load_tools(server_args: list[str], headers: list[str], file: Path | None) -> list[dict[str, Any]]:

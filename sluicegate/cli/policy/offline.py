@@ -350,11 +350,11 @@ def score(
     out.print_table(("at", "agent", "level", "change", "reason"), rows, "no level changes")
 
 
-def schema() -> None:
+def schema(*, as_json: JsonOption = False) -> None:
     """Print the JSON Schema of policy files, so that an editor can complete and check them.
 
     Save it outside the folder of policies, and begin a file with `# yaml-language-server: $schema=PATH`.
     """
     from sluicegate.policies.authoring.editor_schema import build_editor_schema
 
-    typer.echo(json.dumps(build_editor_schema(), indent=1))
+    typer.echo(json.dumps(build_editor_schema(), indent=None if as_json else 1))

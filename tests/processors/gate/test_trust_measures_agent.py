@@ -163,7 +163,9 @@ def test_drafts_excuse_the_failures_of_shells_and_lookups_only() -> None:
     guessed = [*list_claude_code_tools(), *guess_effects("s", tools)]
     entries = [yaml.safe_load(render_action(guess, {}))[0] for guess in guessed]
     excused = {entry["topics"][0].split(".")[-1].lower() for entry in entries if entry.get("failures_count") is False}
-    assert excused == {"bash", "powershell", "monitor", "webfetch", "websearch", "run_shell", "start_process"}
+    assert excused == {"bash", "powershell", "monitor", "run_shell", "start_process"}
+    # These only read, so their failures do not count by default.
+    assert [entry["risk_tags"] for entry in entries if ".web" in entry["topics"][0]] == [["read"]] * 2
 
 
 @pytest.mark.parametrize(("keys", "wider"), [({"failures_count": False}, True), ({"failures_count": True}, False)])
