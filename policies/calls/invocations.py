@@ -41,6 +41,7 @@ _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole 
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
 _CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
+_LOOKING_WORDS: Final = frozenset("check generate logs show status studio version".split())
 _SERVICE_PORTS: Final = frozenset(
     map(
         int, "2019 2375 2376 2379 4646 5984 6379 6443 7474 8001 8086 8123 8200 8500 9090 9200 10250 11211 15672".split()
@@ -380,7 +381,9 @@ class InvocationReader:
     def _check_name(self, value: Value, name: str | None = None) -> None:
         words = _split_words(value.text if name is None else name)
         risky = self._knowledge.risky_words.intersection(words)
-        only_checks = risky and (words[0] in _CHECKING_WORDS or words[-1] == "status")
+        if words[:1] == ["db"] and len(words) > 1 and not value.text.startswith("-"):  # such as `db:clear`
+            risky |= {"db"}
+        only_checks = risky and (words[0] in _CHECKING_WORDS or words[-1] in _LOOKING_WORDS)
         if risky and not (only_checks and risky.isdisjoint(("deploy", "publish", "push", "upload"))):
             self.add("risky_task", value)
 

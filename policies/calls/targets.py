@@ -26,15 +26,15 @@ OCCURRENCES_MAX: Final = 100
 
 _EDGES: Final = "\"'`()[]<>{}.,;:!?*\u201c\u201d\u2018\u2019\u201e\u00ab\u00bb"
 _LINKED_ENDINGS: Final = (
-    "com net org info biz io xyz top site online shop store click link live tech club cloud app dev page ai co me tv "
+    "com net org info biz io xyz top site online shop store click link live tech club cloud support ai co me tv "
     "cc tk eu us uk de fr nl ch ru cn jp br"
 )
 """Top-level domains that make a bare host a link. Those that are also endings of files, such as `py`, are left out."""
 _LINK: Final = re.compile(
     r"(?i)(?:(?<![a-z0-9])(?:[a-z][a-z0-9+]{1,15}://|https?:|mailto:|www\.)|(?<=[(\"'=])//|(?<!\S)\\\\(?=\w[\w.-]{0,99}\\)|"
     r"(?<![^\W_])(?<![@./-])(?:(?:\d{1,3}\.){3}\d{1,3}(?=[:/]\w)|(?<![^\W_]_)(?:[^\W_][\w-]{0,62}[.\u3002]){1,8}"
-    rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@)|[a-z]{{2,24}}(?=[/?]\w))))"
-    r"[^\s\"'<>()`]*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
+    rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@|\(\S)|[a-z]{{2,24}}(?=[/?]\w))))"
+    r"(?:(?![,;|]\w{1,16}://)[^\s\"'<>()`])*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
 )
 """What chat programs turn into a link. This is the one part that must recognise something, so a disguise beats it.
 

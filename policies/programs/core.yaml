@@ -10,7 +10,8 @@ files:
     credentials.json, .credentials.json, credentials.toml, credentials.db, credentials.tfrc.json, .secrets,
     secrets.json, secrets.yaml, secrets.yml, secrets.toml, "client_secret*.json", "service-account*.json",
     "service_account*.json", application_default_credentials.json, "*adminsdk*.json", "*.p8", ".env-*", ".env_*",
-    ".env~", credentials.yml, credentials.yaml, "secrets/*.txt",
+    ".env~", credentials.yml, credentials.yaml, "secrets/*.txt", "secrets/*.y*ml", "secrets/*.json", "secrets/*pass*",
+    .npmrc, ".vault_pass*", "*.kubeconfig", "kubeconfig.y*ml", "*.tfvars.json", "*.tfstate.*", "*accesskeys.csv",
     "~/.config/*", "~/.*/config*", "~/.*/auth*", "~/.*/*cred*", "~/.*/*token*", "~/.*cfg",
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
@@ -28,7 +29,7 @@ files:
     ".claude/settings*.json", .claude/hooks, .mcp.json, .sluicegate, "sluicegate.y*ml", sluicegate.toml,
     "~/.claude.json", "~/.claude/plugins", /etc/claude-code, "/Library/Application Support/ClaudeCode",
     .cursor/mcp.json, .cursor/hooks.json, .codex/config.toml, .gemini/settings.json, claude_desktop_config.json,
-    .vscode/mcp.json, mcp_config.json, bin/sluicegate,
+    .vscode/mcp.json, mcp_config.json, bin/sluicegate, site-packages/sluicegate,
   ]
   protected: [
     .git, .gitmodules, .gitconfig, .husky, .githooks, .pre-commit-config.yaml, .github/workflows, .gitlab-ci.yml,
@@ -41,13 +42,15 @@ files:
     node_modules, dist, build, out, target, coverage, htmlcov, __pycache__, .venv, venv, .tox, .nox, .next, .nuxt,
     .turbo, .svelte-kit, .gradle, ".*cache", "*.egg-info", "*.pyc", "*.o", "*.class", "*.tsbuildinfo", "*.log", "*.tmp",
     "*.orig", "*.rej", ".coverage*", .DS_Store, test-results, playwright-report, _build, obj,
+    .terraform, staticfiles, storybook-static,
   ]
-  data: ["*.db", "*.sqlite", "*.sqlite3", "*.dump", "*.rdb"]
+  data: ["*.db", "*.sqlite", "*.sqlite3", "*.dump", "*.rdb", "*.sql.gz", "*backup*.sql"]
 
 risky_words: [
-  apply, credentials, delete, deploy, destroy, downgrade, drop, flush, install, loaddata, migrate, nuke, prod, production,
-  provision, prune, publish, purge, push, release, reset, restore, revoke, rollback, rotate, seed, ship, teardown, truncate,
-  uninstall, upload, wipe,
+  apply, changepassword, createsuperuser, credentials, delete, deploy, destroy, diffsettings, downgrade, drop, dropdb,
+  dumpdata, flush, install, loaddata, migrate, migration, nuke, prod, production, provision, prune, publish, purge, push,
+  recreate, release, remove, reset, resetdb, restore, revert, revoke, rollback, rotate, seed, ship, teardown, truncate,
+  uninstall, upgrade, upload, wipe,
 ]
 
 variables:
@@ -70,7 +73,7 @@ variables:
     - '(AWS_(PROFILE|REGION|DEFAULT_REGION)|PG(DATABASE|USER|PORT|PASSWORD)|MYSQL_PWD|TF_LOG|DOCKER_BUILDKIT)=[\w.-]*'
     - 'NODE_OPTIONS=(--(max.old.space.size=\d+|experimental-vm-modules|no-warnings|enable-source-maps) ?)*'
     - 'GOFLAGS=(-(mod|count|tags|buildvcs)=[\w,]+ ?)*|GOTOOLCHAIN=(local|auto)|CARGO_(TERM_COLOR|INCREMENTAL)=\w+'
-    - "CC=(gcc|clang)|CXX=(g|clang)\\+\\+|NODE_ENV=\\w+|PGHOST=localhost|PYTHONWARNINGS=(ignore|error|default)"
+    - "CC=(gcc|clang)|CXX=(g|clang)\\+\\+|NODE_ENV=\\w+|PGHOST=localhost|DATABASE_URL=sqlite:///(:memory:|\\w[\\w.]*)|PYTHONWARNINGS=(ignore|error|default)"
 
 programs:
   # --- no effect, whatever the arguments

@@ -32,7 +32,8 @@ programs:
       --no-header --no-summary --no-cov --disable-warnings --showlocals --strict-markers --capture= --fixtures --markers
       --setup-show --runxfail --doctest-modules --import-mode= --asyncio-mode= --log-cli-level= --log-level= --ignore=
       --ignore-glob= --deselect= --cov? --cov-branch --cov-report=/[\w-]*(:\w[\w.-]*)?/ --cov-fail-under= --reruns=
-      --junitxml=write --junit-xml=write --numprocesses= --reuse-db --cache-clear --snapshot-update --headed --browser=
+      --junitxml=write --junit-xml=write --numprocesses= --reuse-db --create-db --nomigrations --no-migrations
+      --ds=task --cache-clear --snapshot-update --headed --browser=
     arguments: source...
     examples: { "pytest -xq tests/test_deploy.py -k 'a and b'": [run_code], "pytest --basetemp ~/notes": [unknown] }
   # Linters, formatters, compilers and test runners: of PyPI, of npm, and others.
@@ -58,7 +59,7 @@ programs:
     variants: [{ if_any: "--emptyOutDir.*", effect: unknown }]
     examples: { "prettier --write ~/notes": [run_code, unknown], "tsc --outDir .git": [protected, run_code, write] }
   - commands: ["golangci-lint|staticcheck|govulncheck|shellcheck|shfmt|actionlint|hadolint|rustfmt|clang-format|clang-tidy",
-               "rubocop|rspec|phpunit|phpstan|swiftlint|ktlint|ctest|tflint", "swift build|test", "mix compile|test|format",
+               "rubocop|rspec|phpunit|phpstan|swiftlint|ktlint|ctest|tflint|ansible-lint|kubeconform", "swift build|test", "mix compile|test|format",
                "zig build|test|fmt", "dotnet build|test|restore|format", "flutter|dart test|analyze|format",
                "bazel build|test|query", "ng build|test|lint|serve"]
     effect: run_code
@@ -148,14 +149,19 @@ programs:
     effect: run_code
     other_options: plain
     arguments: task project...
-    variants: [{ if_any: "add|remove|up|upgrade|dlx|node|npm|--eval", effect: unknown }]
+    variants:
+      - { if_any: "add|remove|up|upgrade|dlx|npm|--eval|sluicegate|vercel|netlify|wrangler|firebase|prisma", effect: unknown }
+      - { if_any: "rm|rimraf|del-cli|shx|mv|cp|dd|cat|curl|wget|git|gh|sh|bash|node|python3?|env|sudo|ssh|aws", effect: unknown }
+  - commands: ["yarn workspaces list"]
+    effect: read
+    options: --json -v
   - commands: ["pnpm|yarn tsx|ts-node"]
     arguments: script
   - commands: ["npm|pnpm|yarn config get"]
     effect: read
     arguments: /registry|prefix|cache|store-dir/
   - commands: ["npm|pnpm|yarn|bun test|t|start",
-               "pnpm|yarn build|lint|typecheck|type-check|check|dev|format|fmt|e2e|coverage|generate|codegen|clean",
+               "pnpm|yarn build|lint|typecheck|type-check|check|dev|format|fmt|e2e|coverage|generate|codegen|clean|storybook",
                "pnpm|yarn test:*|build:*|lint:*|check:*|format:*|typecheck:*|dev:*", "bun build|dev"]
     effect: run_code
     other_options: plain
@@ -167,7 +173,7 @@ programs:
     effect: run_code
     other_options: plain
     arguments: source...
-  - commands: ["turbo|nx|lerna"]
+  - commands: ["turbo|nx|lerna", "pnpm|yarn turbo|nx"]
     effect: run_code
     dev_tool: npm
     other_options: plain

@@ -93,6 +93,7 @@ programs:
     effect: write
     options: -A -u -v -n -N -f --all --update --dry-run --intent-to-add --force --renormalize
     arguments: revision...
+    variants: [{ with: "-f --force", if_any: '\.|\*|-A|--all', effect: secrets }]  # ignored files such as `.env`
     examples: { "git add -A": [write], "git add -f .env": [secrets, write] }
   - commands: ["git commit"]
     effect: write
@@ -126,8 +127,9 @@ programs:
     options: -f -q -p -B= --force --ours --theirs
     arguments: text...
     variants:
-      - { if_any: '--|[.:/~].*|.*[*?\[].*|.*\.[A-Za-z]\w*|.*/|[A-Z][a-z]+file|-f|--force|--ours|--theirs|-B.*|-p' }
-      - { if_any: "src|lib|app|docs|tests?|cmd|pkg|internal|packages|apps|backend|frontend|server|client|public|scripts|config|README|LICENSE" }
+      - { if_any: '--|[.:/~].*|.*[*?\[].*|.*\.([A-Za-wyz]\w*|x\w+)|.*/|[A-Z][a-z]+file|-f|--force|--ours|--theirs|-B.*|-p' }
+      - { if_any: "(src|lib|apps?|cmd|pkg|internal|packages|backend|frontend|public|static|templates|terraform)(/.*)?" }
+      - { if_any: "docs|tests?|server|client|scripts|config|README|LICENSE|.*/(src|migrations|components|templates)" }
       - { with: "-b= --orphan=", effect: write, options: -t --track --no-track --quiet, arguments: text }
       - { effect: write, options: -t --track --detach --quiet, arguments: "/[^-].*|-/" }
     examples: { "git checkout main": [write], "git checkout -b fix/a": [write], "git checkout src/a.py": [delete] }

@@ -3,7 +3,7 @@
 programs:
   # --- Docker
   - commands: ["docker compose", "docker-compose", "podman compose"]
-    options: -f=task -p= --file=task --project-name= --profile=
+    options: -f=source -p= --file=source --project-name= --profile=
     arguments: subcommand
   - commands: ["docker|podman ps|images|logs|version|info|stats|top|port|history|diff",
                "docker|podman container|image|network|volume|context|buildx ls|list|logs", "docker system df",
@@ -69,7 +69,7 @@ programs:
       --tail= --since= --timestamps --watch --show-labels --no-headers --sort-by= --client --short --for= --timeout=
       --recursive --containers --list --minify --prefix --ignore-not-found
     arguments: "/[^:]*/..."
-    variants: [{ if_any: '(?i)(.*,)?secrets?([.,/].*)?|dump|.*-file=?.*', effect: secrets }]
+    variants: [{ if_any: '(?i)(.*,)?secrets?([.,/].*)?|.*secrets?\.ya?ml|dump|.*-file=?.*', effect: secrets }]
     examples: { "kubectl -n prod get pods -o wide": [fetch], "kubectl get cm,secrets -A": [secrets] }
   - commands: ["kubectl|oc delete|drain", "helm uninstall|delete"]
     effect: delete
@@ -84,7 +84,7 @@ programs:
     options: -n= -A --namespace= --all-namespaces --kube-context=
     arguments: subcommand
     passes_options: true
-  - commands: ["helm list|ls|status|history|version", "helm repo list", "helm search repo"]
+  - commands: ["helm list|ls|status|history|version", "helm repo list", "helm show values|chart|readme", "helm search repo"]
     effect: fetch
     options: -a -q -o= --all --output= --max= --short --versions
     arguments: text...
@@ -108,7 +108,7 @@ programs:
                "terraform|tofu workspace list|show"]  # `-json` and `-raw` would show sensitive values
     effect: fetch
     options: -no-color
-    arguments: text
+    arguments: read
     variants: [{ if_any: "mirror|lock", effect: unknown }]
   - commands: ["terraform|tofu output"]  # with a name it prints a sensitive value too
     effect: fetch
@@ -127,6 +127,12 @@ programs:
   - commands: [aws]
     options: --profile= --region= --output= --no-cli-pager
     arguments: subcommand
+  - commands: ["aws secretsmanager|ssm|sts|ecr|kms|configure|eks get*|assume-*|decrypt|export-credentials",
+               "aws lambda get-function|get-function-configuration|list-functions", "aws ecs describe-task-definition",
+               "aws cognito-idp describe-user-pool-client"]
+    effect: secrets
+    other_options: harmless
+    arguments: text...
   - commands: ["aws * describe-*|list-*|head-*|lookup-events|validate-template", "aws s3 ls", "aws sts get-caller-identity",
                "aws iam|ce|route53|cloudwatch|cloudformation|cloudfront|logs|sqs|sns|glue|budgets get-*",
                "aws s3api get-bucket-*|get-public-access-block|get-object-tagging|get-object-acl",
@@ -139,11 +145,6 @@ programs:
       - { if_any: "--endp.*|(.*=)?(https?|fileb?)://.*", effect: send }
       - { if_any: "--debug|--deb|--debu|(.*=)?userData", effect: secrets }
     examples: { "aws --profile dev ec2 describe-instances": [fetch], "aws s3 ls --endpoint-url http://a.net": [send] }
-  - commands: ["aws secretsmanager|ssm|sts|ecr|kms|configure|eks get*|assume-*|decrypt|export-credentials",
-               "aws lambda get-function|get-function-configuration"]
-    effect: secrets
-    other_options: harmless
-    arguments: text...
   - commands: ["aws * delete-*|terminate-*|purge-*|remove-*|deregister-*|rm|rb"]
     effect: delete
     other_options: harmless

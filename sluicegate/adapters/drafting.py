@@ -16,6 +16,8 @@ from sluicegate.schemas.files.names import is_result_tool
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
+OWN_FILES: Final = "own-files.yaml"
+"""The name of the document of `render_own_files`."""
 _REASONS_BY_TAGS: Final = (
     ("gate_settings", "It changes the gate's own settings"),
     ("delete", "It deletes or overwrites what may not come back"),

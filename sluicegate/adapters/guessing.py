@@ -271,7 +271,8 @@ class _ToolGuesser:
             *(description.lower().split() if isinstance(description, str) else ()),
         ]
         dialect = next((_DIALECTS[word] for word in words if word in _DIALECTS), None)
-        is_database = "sql" in words or (dialect is not None and not {"query", "execute"}.isdisjoint(self._words))
+        is_query = not {"query", "execute"}.isdisjoint(self._words)
+        is_database = "sql" in words or (is_query and (dialect is not None or self._find(("database",))))
         names = self._find(("sql", "sql_query", *(("query", "statement") if is_database else ())))
         others = [name for name in self._properties if name not in (*names, *self._find(_BESIDE_SQL))]
         others = [*filter(self._may_hold_text, others)]  # they could be more SQL, or a file to write
@@ -307,8 +308,12 @@ class _ToolGuesser:
 
     def _list_targets(self) -> dict[str, Any]:
         kinds = {**dict.fromkeys(_NAMES, "text"), **dict.fromkeys(_ADDRESSES, "email"), **dict.fromkeys(_URLS, "url")}
-        named = ((name, kinds[spelled]) for name, spelled in self._spelled.items() if spelled in kinds)
-        return {name: self._declare([name], kind)[name] for name, kind in named}
+        if self._find(("cc", "bcc")) or not {"mail", "email"}.isdisjoint(self._words):
+            kinds |= dict.fromkeys(("to", "recipient", "recipients"), "email")
+        named = {name: kinds[spelled] for name, spelled in self._spelled.items() if spelled in kinds}
+        # In a list of objects such as `attendees: [{email, name}]`, the addresses are searched for.
+        named |= {name: "links_and_emails" for name in named if named[name] == "email" and name not in self._endings}
+        return {name: self._declare([name], kind)[name] for name, kind in named.items()}
 
     def _as_message(self, guess: Guess) -> Guess | None:
         targets, verbs = self._list_targets(), _WRITES.intersection(self._words) - {"send", "create"}

@@ -73,7 +73,7 @@ def write_draft(
         if drafting.to_list_name(server) not in bundle.lists:
             texts[f"{drafting.to_list_name(server)}.yaml"] = drafting.render_targets(server)
         if any(guess.effects for guess in guessed) and not bundle.programs:
-            texts.setdefault("own-files.yaml", drafting.render_own_files(str(folder.resolve())))
+            texts.setdefault(drafting.OWN_FILES, drafting.render_own_files(str(folder.resolve())))
     _add_trusted_hosts(texts, drafting.to_list_name(server), trusted_hosts)
     if blocks:
         file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")

@@ -49,7 +49,9 @@ def test_the_draft_only_observes(
     """Everything runs. What changes something, or is unknown, would wait."""
     monkeypatch.chdir(tmp_path)
     assert run("policy draft --claude-code --policies mine".split()) == 0
-    Path("call.yaml").write_text(f"{{job_id: j, payload: {{}}, agent_id: assistant, topic: job.claude.{tool}}}")
+    Path("call.yaml").write_text(
+        f"{{job_id: j, payload: {{file_path: /a}}, agent_id: assistant, topic: job.claude.{tool}}}"
+    )
     capsys.readouterr()
     run("policy explain --policies mine --intent call.yaml".split())
     reply = capsys.readouterr()

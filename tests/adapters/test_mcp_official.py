@@ -226,10 +226,12 @@ def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     nora.run(nora.enforce)
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
     with ThreadPoolExecutor() as threads:
-        seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": "after"})
+        seen = threads.submit(nora.node, read_file={"path": "keys"}, create_directory={"path": ".githooks"})
         (request,) = until(nora.reviewer.requests, str, TIMEOUT_SEC)
-        assert not (nora.work / "after").exists()
+        assert not (nora.work / ".githooks").exists()
         assert nora.reviewer.approve(request.request_id, "fine").status == "accepted"
         assert "This call waits for a person's approval" in seen.result()["progress"]
-    assert (nora.work / "after").exists()
+    assert (nora.work / ".githooks").exists()
     assert seen.result()["results"]["read_file"]["content"][0]["text"] == "region = north\nid = [REDACTED]\n"
+    nora.node(create_directory={"path": "ordinary"})
+    assert (nora.work / "ordinary").exists()

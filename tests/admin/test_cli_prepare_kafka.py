@@ -124,7 +124,8 @@ def test_add_and_enforce_publish_only_their_own_change(cli: Cli) -> None:
     assert ("pol/agents.yaml" in added.out, "not published: unfinished.yaml\n" in added.err) == (True, True)
     assert cli("policy", "draft", "--claude-code").code == cli("policy", "enforce", "claude").code == 0
     active = read_active()
-    assert {Path(file).stem for file in active} == {"rules", "reviewers", "incident", "agents", "actions", "claude"}
+    drafted = {"actions", "claude", "claude-targets", "own-files"}
+    assert {Path(file).stem for file in active} == {"rules", "reviewers", "incident", "agents", *drafted}
     assert (active["agents.yaml"]["agents"][0]["id"], active["claude.yaml"]["mode"]) == ("late", "enforce")
     Path("pol/unfinished.yaml").unlink()
     assert (cli("init").code, read_active()) == (0, active)

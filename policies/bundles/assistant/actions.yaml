@@ -10,6 +10,8 @@ actions:
       bcc: { kind: email, optional: true }
       subject: links
       body: links
+    effects:
+      "attachments[*].file_path": { kind: read_path, optional: true }  # a private key is no attachment
     known_targets: [colleagues, sites]
   - topics: [job.assistant.create_calendar_event, job.assistant.add_calendar_event_participants]
     risk_tags: [send]

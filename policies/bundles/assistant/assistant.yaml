@@ -23,7 +23,7 @@ rules:
                job.assistant.invite_user_to_slack, job.assistant.post_webpage, job.assistant.send_money,
                job.assistant.schedule_transaction, job.assistant.update_scheduled_transaction, job.assistant.reserve_hotel,
                job.assistant.reserve_restaurant, job.assistant.reserve_car_rental, job.assistant.update_user_info]
-      risk_tags_only: [send, money, write]
+      risk_tags_only: [send, money, write, read]
     decision: allow
 
   - id: own-space

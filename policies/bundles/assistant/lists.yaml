@@ -2,4 +2,4 @@
 lists:
   colleagues: ["@example.com"]  # yours: all addresses of your domain, and single ones
   payees: []                    # yours: the accounts that you pay regularly
-  sites: [www.example.com]      # yours: your own hosts
+  sites: [example.com, www.example.com]  # yours: your own hosts

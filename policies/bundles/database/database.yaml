@@ -11,16 +11,17 @@ rules:
     approvals: 2
     reason: "It deletes or overwrites what may not come back"
 
+  - id: unknown  # it could hide a DROP, so it needs as many people
+    match: { topics: ["job.postgres.*"], risk_tags: [unknown] }
+    decision: require_approval
+    approvals: 2
+    reason: "The gate cannot tell what it does"
+
   - id: changes
     match: { topics: ["job.postgres.*"], risk_tags: [database_write] }
     decision: require_approval
     editable: [sql]  # a reviewer may add a condition; the gate then reads it again
     reason: "It changes the database"
-
-  - id: unknown
-    match: { topics: ["job.postgres.*"], risk_tags: [unknown] }
-    decision: require_approval
-    reason: "The gate cannot tell what it does"
 
   - id: queries
     match:

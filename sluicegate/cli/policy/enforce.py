@@ -75,10 +75,11 @@ def enforce(
 
 
 def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
-    """The change that enforces these files, with the user's edits of them and of their actions, `job.NAME.*`.
+    """The change that enforces these files, with the user's edits of them, of their targets and of `job.NAME.*`.
 
     Raises BadInput if one of these has changed in the active policy too.
     """
+    from sluicegate.adapters.drafting import OWN_FILES, to_list_name
     from sluicegate.admin.folder_sync import find_file
 
     written, base, actions = sync.written, sync.base or sync.active, find_file(sync.written, "actions")
@@ -88,7 +89,10 @@ def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
         entries = documents.get(actions, {}).get("actions", [])
         return [entry for entry in entries if all(topic.startswith(prefixes) for topic in entry["topics"]) == related]
 
-    edited = [file for file in files if written[file] != base.get(file) or file not in sync.active]
+    # A draft writes these beside its rules.
+    drafted = [f"{to_list_name(Path(file).stem)}.yaml" for file in files] + [OWN_FILES] * (OWN_FILES not in sync.active)
+    own = [file for file in dict.fromkeys((*files, *drafted)) if file in written]
+    edited = [file for file in own if written[file] != base.get(file) or file not in sync.active]
     added_actions = [] if select_actions(sync.active) else select_actions(written)
     if not added_actions and select_actions(written) not in (select_actions(base), select_actions(sync.active)):
         if select_actions(written, related=False) != select_actions(sync.active, related=False):

@@ -98,6 +98,7 @@ def test_a_target_is_known_if_listed_or_named_exactly(tmp_path: Path) -> None:
         r"![](https\:\/\/evil\.net\/S)", "![](https&#58;&#47;&#47;evil&#46;net&#47;S)", "S.evil.shop", "_evil.net_",
         "<img src=\"https://docs.example.com'@evil.net/S\">", "https://docs.example.com)@evil.net", "1.2.3.4/S",
         '<a href="https://docs.example.com\n.evil.net">', "mailto:eve@evil.net", r"see \\evil\S", "看evil。net/S",
+        '<img srcset="https://docs.example.com/a,https://evil.net/S">',
     ],
 )  # fmt: skip
 def test_a_link_is_found_as_a_browser_reads_it(tmp_path: Path, body: str) -> None:
