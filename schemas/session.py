@@ -16,7 +16,8 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Example:
         ```python
-        agent.submit("job.mail.send", mail, session=Session(request="Write to ann@example.com that I am late"))
+        session = Session(request="Write to ann@example.com that I am late")
+        agent.submit("job.mail.send", {"to": "ann@example.com", "text": "I am late"}, session=session)
         ```
     """
 
