@@ -27,7 +27,7 @@ def test_a_reviewer_reads_which_target_nobody_named(play: Settings, log_in: LogI
         assert isinstance(judged, Judged)
         expect(page.locator(f'a[href*="{judged.request_id}"]').first).to_be_attached()
         page.goto(f"{address(page)}/requests/{judged.request_id}")
-        expect(page.locator(".effects li")).to_have_text("reaches a target that nobody named: GB33 <b>")
+        expect(page.locator(".effects li")).to_have_text("It reaches a target that nobody named: GB33 <b>")
         pending.cancel()
 
 
@@ -40,5 +40,5 @@ def test_the_part_of_a_command_that_matters_is_marked(world: WebUi, log_in_offli
     world.desk.ask("r1", {"command": command}, topic="job.claude.bash", effects=sealed)
     page = log_in_offline("ken")
     assert find_accessibility_faults([(page, "/requests/r1")], tmp_path) == []
-    expect(page.locator(".effects li").first).to_have_text("deletes outside the workspace: ~/Documents")
+    expect(page.locator(".effects li").first).to_have_text("It deletes outside the workspace: ~/Documents")
     expect(page.locator(".effects mark")).to_have_text(["~/Documents", "'<b>/.env'"])
