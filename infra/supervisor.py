@@ -27,7 +27,7 @@ from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_processor)
+PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_required)
 """The processors of a tenant, in the order of the flow."""
 WEB: Final = "web"
 """The process of the web UI."""

@@ -26,8 +26,8 @@ from sluicegate.schemas.records import (
 Stratum = Annotated[str, "the risk tag that set the sampling rate; `other` if none, `all` if the rate is uniform"]
 
 
-class TrustJournal(Event, kw_only=True):
-    """What every event of trust begins with."""
+class TrustEvent(Event, kw_only=True):
+    """The base class of events about autonomy and audits."""
 
     cause: Cause
     at_ms: Annotated[int, "time used: the later of the key's last time and the input's append time, ms since the epoch"]
@@ -36,7 +36,7 @@ class TrustJournal(Event, kw_only=True):
     logic_version: Annotated[int, "version of the logic that decided"]
 
 
-class LevelChanged(TrustJournal, kw_only=True):
+class LevelChanged(TrustEvent, kw_only=True):
     """An agent's autonomy level changed, or a person is asked to change it."""
 
     agent_id: AgentId
@@ -56,7 +56,7 @@ class LevelChanged(TrustJournal, kw_only=True):
     policy_snapshot: PolicySnapshot
 
 
-class AuditDrawn(TrustJournal, kw_only=True):
+class AuditDrawn(TrustEvent, kw_only=True):
     """Whether a finished job is audited, and how likely that was."""
 
     agent_id: AgentId
@@ -77,7 +77,7 @@ class AuditDrawn(TrustJournal, kw_only=True):
     policy_snapshot: PolicySnapshot
 
 
-class Finding(TrustJournal, kw_only=True):
+class Finding(TrustEvent, kw_only=True):
     """What an auditor says about a sampled job."""
 
     agent_id: AgentId

@@ -8,15 +8,15 @@ from typing import Final, NamedTuple, cast, get_args
 
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.knowledge import Knowledge
-from sluicegate.policies.calls.programs import TOKEN, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
 from sluicegate.policies.calls.sql import read_client_sql
 from sluicegate.policies.parsing.normal_forms import is_under, normalize_path, parse_url
 from sluicegate.schemas.effects import Effect
 
-STEPS_MAX: Final = 4_000
-"""How much work one call may take; a step is about one command or path. Loops count each round. The gate judges in a
+WORK_UNITS_MAX: Final = 4_000
+"""How much work one call may take; a unit is about one command or path. Loops count each round. The gate judges in a
 transaction, so a call that took many seconds would stop it again after each restart."""
 WRAPPERS_MAX: Final = 12
 """How deeply programs may start each other."""
@@ -28,7 +28,7 @@ _SYSTEM_FOLDER: Final = re.compile(r"(?:/usr(?:/local(?:/go)?)?|/opt/homebrew)?/
 _TOOL_FOLDER: Final = re.compile(r"(?:.*/)?(?:node_modules/\.bin|\.?v?env/bin|vendor/bin)")
 _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
-_PLAIN_VALUE: Final = re.compile(rf"(?:[\w{TOKEN}][\w.,+@{TOKEN}-]*)?")
+_PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
 _COMMAND_LIKE: Final = re.compile(
     r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
@@ -51,7 +51,7 @@ _SERVICE_PORTS: Final = frozenset(
 
 
 class TooLong(Exception):
-    """A command needs more steps than one call may take."""
+    """A command needs more work than one call may take."""
 
 
 class Context(NamedTuple):
@@ -69,7 +69,7 @@ class InvocationReader:
         self._knowledge, self._place, self._read_script = knowledge, place, read_script
         self.effects: dict[Effect, None] = {}
         self._created: set[str] = set()
-        self._steps = 0
+        self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
             "create": self._read_created,
             "url": self._read_fetched_url,
@@ -94,13 +94,13 @@ class InvocationReader:
     def add(self, kind: str, value: Value, subject: str | None = None) -> None:
         """Record an effect of a word. The subject is by default the word itself."""
         text = value.text if subject is None else subject
-        text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(TOKEN, "…").replace(SEPARATOR, " ")
+        text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(SAFE_WORD, "…").replace(SEPARATOR, " ")
         self.effects[Effect(kind, text, "", value.start, value.end)] = None
 
-    def count_steps(self, count: int = 1) -> None:
-        """Raise TooLong once more than `STEPS_MAX` are counted."""
-        self._steps += count
-        if self._steps > STEPS_MAX:
+    def charge_work(self, count: int = 1) -> None:
+        """Raise TooLong once more than `WORK_UNITS_MAX` are counted."""
+        self._work_units += count
+        if self._work_units > WORK_UNITS_MAX:
             raise TooLong
 
     def resolve(self, text: str, folders: Folders) -> Folders:
@@ -108,7 +108,7 @@ class InvocationReader:
         depth = text.count("/") + max((folder or "").count("/") for folder in folders)
         has_wildcard = any({*"*?["} & {*(part or "")} for part in (text, *folders))
         choices = 1 + ("{" in text) * min(text.count(","), 12) ** 2
-        self.count_steps(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
+        self.charge_work(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
         if UNKNOWN in text:
             return frozenset([None])
         return frozenset(normalize_path(text, folder, self._place.home) for folder in folders)
@@ -135,7 +135,7 @@ class InvocationReader:
     def check_variable(self, name: str, value: Value, folders: Folders | None) -> None:
         """Check an assignment. ``folders`` is None if programs do not get the variable."""
         knowledge, text = self._knowledge, value.text
-        if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(TOKEN, '0')}"):
+        if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(SAFE_WORD, '0')}"):
             return
         if knowledge.matches_variable("reserved", name):
             self.add("unknown_variable", value, name)
@@ -145,7 +145,7 @@ class InvocationReader:
             self._check_name(value)
         elif (url := parse_url(text)) is not None and url.is_loopback and url.scheme == "http":
             return
-        elif re.fullmatch(rf"(?!-)[\w./:~@{TOKEN}-]+", text) and "://" not in text:
+        elif re.fullmatch(rf"(?!-)[\w./:~@{SAFE_WORD}-]+", text) and "://" not in text:
             for folder in text.split(":"):  # programs may load code from there, or write there
                 self.touch("run", value._replace(text=folder), folders)
         else:
@@ -155,7 +155,7 @@ class InvocationReader:
 
     def read(self, words: Sequence[Value], context: Context, *, registry: str | None = None) -> Stream | None:
         """Record the effects of a program, which may be fetched from ``registry``. Return its output if it is known."""
-        self.count_steps(1 + len(words) // 2 + sum(len(word.text) for word in words) // 200)
+        self.charge_work(1 + len(words) // 2 + sum(len(word.text) for word in words) // 200)
         if context.depth > WRAPPERS_MAX:
             raise TooLong
         program = self._find_program(words, context)
@@ -174,7 +174,7 @@ class InvocationReader:
         """Return the name to look up in the table. A file of the project is read here, and may need no lookup."""
         program = words[0]
         if (
-            {UNKNOWN, TOKEN} & {*program.text.rpartition("/")[2]}
+            {UNKNOWN, SAFE_WORD} & {*program.text.rpartition("/")[2]}
             or UNKNOWN in program.text
             or (program.is_pattern and program.text not in ("[", "[["))
         ):
@@ -259,10 +259,10 @@ class InvocationReader:
         if UNKNOWN in value.text or (value.is_pattern and role != "sed") or SEPARATOR in value.text:
             self.add("unknown_value", value, match.name)
         elif role == "shell":
-            self._read_script(value._replace(text=value.text.replace(TOKEN, "0")), context)
+            self._read_script(value._replace(text=value.text.replace(SAFE_WORD, "0")), context)
         elif role == "sql":
-            self.count_steps(10 + len(value.text) // 2)
-            for effect in read_client_sql(value.text.replace(TOKEN, "0"), match.entry.dialect):
+            self.charge_work(10 + len(value.text) // 2)
+            for effect in read_client_sql(value.text.replace(SAFE_WORD, "0"), match.entry.dialect):
                 self.add(effect.kind, value, effect.subject)
         elif not (is_harmless_sed if role == "sed" else is_harmless_awk)(value.text):
             self.add("unknown_usage", value, f"{match.name} {value.text}")
@@ -313,7 +313,7 @@ class InvocationReader:
 
     def _read_host(self, value: Value, context: Context) -> None:
         """Read a database's host, name or URL. A name without a dot cannot be a stranger's host."""
-        url = parse_url(value.text.replace(TOKEN, UNKNOWN))
+        url = parse_url(value.text.replace(SAFE_WORD, UNKNOWN))
         if re.fullmatch(r"[A-Za-z_][\w-]*|/[\w./-]*|", value.text):
             return
         if url is None or re.search("host|service", url.rest):
@@ -351,7 +351,7 @@ class InvocationReader:
     def _read_task(self, value: Value, context: Context) -> None:
         if (assignment := _ASSIGNMENT.fullmatch(value.text)) is not None:
             self.check_variable(assignment[1], value._replace(text=assignment[2]), context.folders)
-        elif re.fullmatch(rf"[\w@][\w:.@/+{TOKEN}-]*|\.?/.*|:[\w:-]+", value.text):
+        elif re.fullmatch(rf"[\w@][\w:.@/+{SAFE_WORD}-]*|\.?/.*|:[\w:-]+", value.text):
             self._check_name(value)
             self._read_project_argument(value, context)
         else:
@@ -455,7 +455,7 @@ class InvocationReader:
 
     def _read_for_each(self, words: Sequence[Value], paths: Sequence[Value], context: Context) -> None:
         for path in paths if words else ():
-            self.count_steps(sum(word.text.count("{}") for word in words) * (1 + len(path.text) // 200))
+            self.charge_work(sum(word.text.count("{}") for word in words) * (1 + len(path.text) // 200))
             filled = [
                 word._replace(text=word.text.replace("{}", path.text), is_pattern=True) if "{}" in word.text else word
                 for word in words
@@ -472,12 +472,12 @@ def classify_url(text: str, *, sends: bool, is_local: bool = True) -> list[tuple
 
     With ``is_local``, this machine counts as the project's own, apart from the ports of well-known services.
     """
-    url = parse_url(text.replace(TOKEN, "0"))
+    url = parse_url(text.replace(SAFE_WORD, "0"))
     # An unknown part could be data that leaves, or decide the host.
-    if url is not None and TOKEN in text and not (url.is_loopback and url.host in text.partition(TOKEN)[0]):
+    if url is not None and SAFE_WORD in text and not (url.is_loopback and url.host in text.partition(SAFE_WORD)[0]):
         url = None
     if url is None or url.scheme not in ("http", "https"):
         return [("unknown_value", text), ("unknown_target", f"{text} ")]
     if not (url.is_loopback and is_local) or (url.port in _SERVICE_PORTS and not sends):
-        return [("send" if sends else "fetch", url.host), ("unknown_target", text.replace(TOKEN, "0"))]
+        return [("send" if sends else "fetch", url.host), ("unknown_target", text.replace(SAFE_WORD, "0"))]
     return [("fetch" if not sends else "operate" if url.port in _SERVICE_PORTS else "run_code", url.text)]

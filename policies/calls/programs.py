@@ -18,7 +18,7 @@ from sluicegate.schemas.files.faults import suggest
 
 UNKNOWN: Final = "\ue000"
 """Stands for any text that only the running shell knows."""
-TOKEN: Final = "\ue001"
+SAFE_WORD: Final = "\ue001"
 """Stands for an unknown number, hash or date: it is one word, and neither an option nor a path."""
 
 ROLES: Final = frozenset(
@@ -83,7 +83,10 @@ class _Role(NamedTuple):
     def accepts(self, value: Value) -> bool:
         if self.pattern is None:
             return True
-        return UNKNOWN not in value.text and self.pattern.fullmatch(value.text.replace(TOKEN, "0").encode()) is not None
+        return (
+            UNKNOWN not in value.text
+            and self.pattern.fullmatch(value.text.replace(SAFE_WORD, "0").encode()) is not None
+        )
 
 
 class _Option(NamedTuple):
@@ -189,7 +192,7 @@ class _Parse:
         name, equals, attached = word.text.partition("=")
         if (option := self._options.get(name)) is not None and (option.mark or not equals):
             self._take(name, option, word._replace(text=attached) if equals and name[2:] else None, word, equals)
-        elif _DIGITS_OPTION in self._options and word.text[1:].replace(TOKEN, "0").isdigit():
+        elif _DIGITS_OPTION in self._options and word.text[1:].replace(SAFE_WORD, "0").isdigit():
             self.given.add(_DIGITS_OPTION)
         elif not self._read_joined(word):
             if self._usage.other_options is None:

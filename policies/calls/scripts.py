@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from sluicegate.policies.calls.programs import TOKEN, UNKNOWN, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 
 _SED_REGEX: Final = r"(?>(?:\\.|[^\\/\n])*)"
 _SED_ADDRESS: Final = rf"(?:[0-9]+(?:~[0-9]+)?|\$|/{_SED_REGEX}/I?)"
@@ -37,7 +37,7 @@ _FIND_TESTS: Final = frozenset(
 
 def is_harmless_sed(script: str) -> bool:
     """Return whether a sed script has only commands that neither run a program nor open a file."""
-    script, position = script.replace(TOKEN, "0").rstrip("; \t\n"), 0
+    script, position = script.replace(SAFE_WORD, "0").rstrip("; \t\n"), 0
     while position < len(script) and UNKNOWN not in script:
         address = _SED_RANGE.match(script, position)
         assert address is not None

@@ -15,7 +15,7 @@ from sluicegate.policies.calls import shell_syntax as syntax
 from sluicegate.policies.calls.files import Place
 from sluicegate.policies.calls.invocations import Context, Folders, InvocationReader, TooLong
 from sluicegate.policies.calls.knowledge import Knowledge
-from sluicegate.policies.calls.programs import TOKEN, UNKNOWN, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream
 from sluicegate.schemas.effects import Effect
 
@@ -25,8 +25,8 @@ WORDS_MAX: Final = 256
 """How many words one word may expand to."""
 PARSED_CHARS_MAX: Final = 4 * syntax.CHARS_MAX
 """How much text one call may parse and build, with the scripts that it hands to other shells."""
-OPERATORS_PER_STEP: Final = 1_000
-"""With syntax errors, the parser's time grows with the square of the operators. About 1,500 use up all steps."""
+OPERATORS_PER_WORK_UNIT: Final = 1_000
+"""With syntax errors, the parser's time grows with the square of the operators. About 1,500 are too much work."""
 
 _OPERATOR: Final = re.compile(r"[|&;(`]|\$[{\[]|=\[|<<")
 _OPEN, _COMMA, _CLOSE, _EMPTY = "\ue003", "\ue004", "\ue005", "\ue006"
@@ -36,8 +36,8 @@ _UNMARK: Final = str.maketrans(_OPEN + _COMMA + _CLOSE, "{,}", _EMPTY)
 _BRACES: Final = re.compile(f"{_OPEN}([^{_OPEN}{_CLOSE}]*(?:{_COMMA}|\\.\\.)[^{_OPEN}{_CLOSE}]*){_CLOSE}")
 _ASSIGNED_NAME: Final = re.compile(r"([A-Za-z_]\w*)(\+?)=", re.ASCII)
 _WILDCARD: Final = re.compile(r"[*?\[]")
-_NUMBER: Final = re.compile(rf"-?[0-9{TOKEN}]+")
-_NUMERIC_VARIABLES: Final = frozenset("? $ ! # RANDOM SECONDS LINENO UID PPID USER PIPESTATUS".split())
+_NUMBER: Final = re.compile(rf"-?[0-9{SAFE_WORD}]+")
+_SAFE_WORD_VARIABLES: Final = frozenset("? $ ! # RANDOM SECONDS LINENO UID PPID USER PIPESTATUS".split())
 _NUMERIC_TESTS: Final = frozenset("-eq -ne -lt -le -gt -ge".split())
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
 
@@ -69,12 +69,12 @@ def _merge(*states: _State | None) -> _State | None:
     variables = {}
     for name in {name for state in present for name in state.variables}:
         texts = {state.variables.get(name, UNKNOWN) for state in present}
-        variables[name] = texts.pop() if len(texts) == 1 else TOKEN if all(map(_is_count, texts)) else UNKNOWN
+        variables[name] = texts.pop() if len(texts) == 1 else SAFE_WORD if all(map(_is_count, texts)) else UNKNOWN
     return _State(folders if len(folders) <= FOLDERS_MAX else frozenset([None]), variables)
 
 
 def _is_count(text: str) -> bool:
-    return text == TOKEN or text.isdigit()
+    return text == SAFE_WORD or text.isdigit()
 
 
 def read_shell(text: str, knowledge: Knowledge, place: Place) -> list[Effect]:
@@ -104,7 +104,7 @@ class _ShellReader:
             raise TooLong
         self._count_chars(len(text))
         operators = len(_OPERATOR.findall(text))
-        self._programs.count_steps(operators + operators**2 // OPERATORS_PER_STEP)
+        self._programs.charge_work(operators + operators**2 // OPERATORS_PER_WORK_UNIT)
         try:
             block = syntax.parse_shell(text)
         except syntax.Unreadable as error:
@@ -130,7 +130,7 @@ class _ShellReader:
     # --- control flow
 
     def _run_block(self, block: syntax.Block, state: _State, stdin: Stream | None) -> _Outcome:
-        """Follow statements. Those after an `exit` are read too, and only do not change the outcome."""
+        """Follow statements. Those after an `exit` are checked too, but do not change the resulting state."""
         outcome, has_exited = _Outcome(state, state), False
         self._depth += 1
         if self._depth > 2 * syntax.DEPTH_MAX:
@@ -172,7 +172,8 @@ class _ShellReader:
 
     def _run_compound(self, command: syntax.Compound, state: _State, stdin: Stream | None) -> _Outcome:
         stdin, _ = self._redirect(command.redirects, state, stdin)
-        stdin = stdin if stdin is not None and stdin.is_list else None  # each command may get any part of it
+        # We cannot tell which command reads which part, so only a list of paths stays known.
+        stdin = stdin if stdin is not None and stdin.is_list else None
         ends: list[_State | None] = [state]
         if command.kind == "group":
             outcome = self._run_block(command.blocks[0], state, stdin)
@@ -205,7 +206,7 @@ class _ShellReader:
         return [*ends, otherwise.succeeded, otherwise.failed]
 
     def _run_loop(self, loop: syntax.Compound, state: _State, stdin: Stream | None) -> _State:
-        """Follow a loop until another round adds nothing to what may be the case at its start."""
+        """Follow a loop until the state at its top stops changing."""
         values = [*dict.fromkeys(self._expand_all(loop.words, state))] or [Value(UNKNOWN)]
         while True:
             first = len(self._visited)
@@ -224,7 +225,7 @@ class _ShellReader:
     # --- simple commands
 
     def _run_simple(self, command: syntax.Simple, state: _State, stdin: Stream | None) -> _Outcome:
-        self._programs.count_steps(1 + len(command.words) // 8 + len(state.variables) // 16)
+        self._programs.charge_work(1 + len(command.words) // 8 + len(state.variables) // 16)
         count = next((at for at, word in enumerate(command.words) if not _match_assignment(word)), len(command.words))
         is_export = command.words[count : count + 1] != [] and command.words[count].parts == [("export", False)]
         assigned = state
@@ -317,8 +318,8 @@ class _ShellReader:
         """Check `test`. With `-v`, and in `[[` with numbers, bash evaluates a subscript such as `a[$(command)]`."""
         values: list[Value] = []
         for word in words:
-            only_checks = bool(values) and values[-1].text in ("-z", "-n")
-            values += self._expand(word, state, splits=not is_conditional, reveals=not only_checks)
+            hides_value = bool(values) and values[-1].text in ("-z", "-n")
+            values += self._expand(word, state, splits=not is_conditional, may_reveal=not hides_value)
         for before, value, after in zip([None, *values], values, [*values[1:], None], strict=False):
             may_be_option = value.text in ("-v", "-R") or (not is_conditional and value.text.startswith(UNKNOWN))
             has_subscript = after is not None and (UNKNOWN in after.text or "[" in after.text or after.is_pattern)
@@ -365,7 +366,7 @@ class _ShellReader:
     def _expand_whole(self, word: syntax.Word, state: _State) -> Value:
         return self._expand(word, state, splits=False)[0]
 
-    def _expand(self, word: syntax.Word, state: _State, *, splits: bool = True, reveals: bool = True) -> list[Value]:
+    def _expand(self, word: syntax.Word, state: _State, *, splits: bool = True, may_reveal: bool = True) -> list[Value]:
         """Return the words that a word becomes. Without ``splits`` it is exactly one, as in an assignment."""
         pieces, is_pattern = [], False
         for part in word.parts:
@@ -374,10 +375,10 @@ class _ShellReader:
                 pieces.append(part.text.translate(_MARK_BRACES) if is_plain else part.text + _EMPTY * part.is_quoted)
                 is_pattern = is_pattern or (is_plain and _WILDCARD.search(part.text) is not None)
                 continue
-            text = self._evaluate(part, word, state, reveals=reveals)
+            text = self._evaluate(part, word, state, may_reveal=may_reveal)
             self._count_chars(len(text))
             is_pattern = is_pattern or (
-                _WILDCARD.search(text) is not None and (SEPARATOR in text or not _is_quoted(part) or _is_listing(text))
+                _WILDCARD.search(text) is not None and (SEPARATOR in text or not _is_quoted(part) or _may_be_glob(text))
             )
             if splits and (
                 not _is_quoted(part) or (isinstance(part, syntax.Variable) and "@" in part.name + part.modifier)
@@ -390,10 +391,10 @@ class _ShellReader:
             if splits
             else [joined]
         )
-        self._programs.count_steps(len(texts) // 4)
+        self._programs.charge_work(len(texts) // 4)
         return [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
 
-    def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, reveals: bool) -> str:
+    def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, may_reveal: bool) -> str:
         if isinstance(part, syntax.Substitution):
             output = self._run_block(part.body, state, None).output
             return "/dev/stdin" if part.is_file else UNKNOWN if output is None else output.text.rstrip("\n")
@@ -401,14 +402,12 @@ class _ShellReader:
             for name in part.names:  # bash evaluates a variable's text as an expression, with its substitutions
                 if not _NUMBER.fullmatch(self._get_variable(name, state)):
                     self._programs.add("unknown_value", self._locate(name, word.start, word.end))
-            return TOKEN
+            return SAFE_WORD
         assert isinstance(part, syntax.Variable)
-        only_checks = part.modifier == "length" or part.modifier.startswith((":+", "+")) or not reveals
-        if (
-            not only_checks
-            and part.name not in state.variables
-            and self._knowledge.matches_variable("secret", part.name)
-        ):
+        hides_value = part.modifier == "length" or part.modifier.startswith((":+", "+")) or not may_reveal
+        # After `false && A_TOKEN=x`, it may still have the environment's value.
+        is_inherited = state.variables.get(part.name, UNKNOWN) == UNKNOWN
+        if not hides_value and is_inherited and self._knowledge.matches_variable("secret", part.name):
             self._programs.add("secrets", self._locate(f"${part.name}", word.start, word.end))
         return _modify(self._get_variable(part.name, state), part.modifier)
 
@@ -417,7 +416,8 @@ class _ShellReader:
             return state.variables[name]
         if name == "PWD" and len(state.folders) == 1:
             return next(iter(state.folders)) or UNKNOWN
-        return TOKEN if name in _NUMERIC_VARIABLES else {"HOME": self._place.home, "TMPDIR": "/tmp"}.get(name, UNKNOWN)  # noqa: S108
+        folders = {"HOME": self._place.home, "TMPDIR": "/tmp"}  # noqa: S108
+        return SAFE_WORD if name in _SAFE_WORD_VARIABLES else folders.get(name, UNKNOWN)
 
 
 def _match_assignment(word: syntax.Word) -> bool:
@@ -429,22 +429,22 @@ def _is_quoted(part: syntax.Part) -> bool:
     return not isinstance(part, syntax.Arithmetic) and part.is_quoted
 
 
-def _is_listing(text: str) -> bool:
-    """Return whether a variable's text may stand for the names of files, and not for itself."""
+def _may_be_glob(text: str) -> bool:
+    """Return whether a variable's text may be a pattern that a loop has stored, as `*.py` of `for f in *.py`."""
     return not re.search(r"\s", text)
 
 
 def _to_stored(value: Value) -> str:
     """Return a loop's value as a variable holds it. A pattern with blanks could not be told from plain text."""
-    return UNKNOWN if value.is_pattern and not _is_listing(value.text) else value.text
+    return UNKNOWN if value.is_pattern and not _may_be_glob(value.text) else value.text
 
 
 def _modify(text: str, modifier: str) -> str:
     """Return the value of `${name...}`."""
     if not modifier or (modifier.startswith((":-", ":?")) and text and UNKNOWN not in text):
         return text
-    if modifier == "length" or (text == TOKEN and modifier[0] in ":[" and modifier[1].isdigit()):
-        return TOKEN
+    if modifier == "length" or (text == SAFE_WORD and modifier[0] in ":[" and modifier[1:2].isdigit()):
+        return SAFE_WORD
     if UNKNOWN in text or SEPARATOR in text:
         return UNKNOWN
     if modifier == "##*/":
@@ -466,7 +466,7 @@ def _expand_braces(text: str) -> list[str]:
     choices, count = [], 1
     for index, piece in enumerate(pieces):
         is_range = index % 2 and _COMMA not in piece
-        numbers = TOKEN if re.fullmatch(r"[0-9]+\.\.[0-9]+", piece) else UNKNOWN
+        numbers = SAFE_WORD if re.fullmatch(r"[0-9]+\.\.[0-9]+", piece) else UNKNOWN
         choices.append([numbers] if is_range else piece.split(_COMMA) if index % 2 else [piece])
         count *= len(choices[-1])
     if count > WORDS_MAX:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from sluicegate.policies.calls.programs import TOKEN, UNKNOWN, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 
 SEPARATOR: Final = "\ue002"
 """Ends a word, also inside quotes."""
@@ -53,7 +53,7 @@ def list_paths(patterns: Sequence[str]) -> Stream:
 def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str | None) -> Stream | None:
     """Return what a known command prints; None if that is unknown. ``workspace`` is None if it runs elsewhere."""
     texts = [word.text for word in words]
-    name, arguments, line = texts[0], texts[1:], " ".join(texts).replace(TOKEN, "0")
+    name, arguments, line = texts[0], texts[1:], " ".join(texts).replace(SAFE_WORD, "0")
     if UNKNOWN in line or len(line) > 10_000:
         return None
     if name == "echo":
@@ -64,7 +64,7 @@ def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str 
     if len(line) > 300 or any(" " in text for text in texts):
         return None
     if _PRINTS_TOKENS.fullmatch(line):
-        return Stream(TOKEN, is_list=True)
+        return Stream(SAFE_WORD, is_list=True)
     if line == "git rev-parse --show-toplevel":
         return None if workspace is None else Stream(workspace)
     return _predict_paths(name, arguments, line)
@@ -74,9 +74,9 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
     options = "".join(argument for argument in arguments if argument.startswith("-"))
     plain = [argument for argument in arguments if not argument.startswith("-")]
     if _MAKES_TEMPORARY.fullmatch(line):
-        return Stream(f"/tmp/tmp.{TOKEN}")  # noqa: S108  # a description, not a file
+        return Stream(f"/tmp/tmp.{SAFE_WORD}")  # noqa: S108  # a description, not a file
     if _GO_FOLDER.fullmatch(line):
-        return Stream(f"~/go/{TOKEN}")
+        return Stream(f"~/go/{SAFE_WORD}")
     if listing := _LISTS_FILES.fullmatch(line):
         return list_paths([f"./**/{listing['name'] or '*'}"])
     if name == "ls" and {*options} <= {*"-1trdS"}:

@@ -1,7 +1,7 @@
-"""Whether the targets of a call are known: a list has them, or the user's own request names exactly them. Pure.
+"""Whether the targets of a call (its recipients, accounts and URLs) are known: listed, or named by the user. Pure.
 
-The question is never where the agent found a target, which any encoding would hide. Whatever is spelled differently,
-cut off or erased is unknown.
+We do not trace where a target came from, since any encoding defeats that. It must equal an entry of a list or words of
+the request; whatever is spelled differently, cut off or erased is unknown.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _LINK: Final = re.compile(
     rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@|\(\S)|[a-z]{{2,24}}(?=[/?]\w))))"
     r"(?:(?![,;|]\w{1,16}://)[^\s\"'<>()`])*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
 )
-"""What chat programs turn into a link. This is the one part that must recognise something, so a disguise beats it.
+"""What chat programs turn into a link. It is only a pattern, so an obfuscated link can be missed.
 
 Its end continues past a quote or bracket before `@`, because a browser takes all in front of that for a user's name.
 """
@@ -50,7 +50,7 @@ _SIGNATURE_ALGORITHMS: Final = ("EdDSA", "Ed25519")
 
 
 def find_links(text: str) -> Iterator[tuple[str, int, int]]:
-    """Yield each link in a text, with its start and end. One that HTML or Markdown escapes has those of the text."""
+    """Yield each link in a text, with its start and end. An escaped link gets the span of the whole text."""
     written = set()
     for link, start, end in _find_plain_links(text):
         written.add(html.unescape(link))
@@ -113,7 +113,7 @@ class TargetList:
         return address in self._addresses or f"@{address.partition('@')[2]}" in self._hosts
 
     def has_url(self, url: forms.Url) -> bool:
-        """Return whether a URL's host is listed, or a URL above it. A host stands only for its usual port."""
+        """Return whether a URL's host is listed, or a URL that is its prefix. A host covers only the default port."""
         patterns = [url.host, *(f"*.{domain}" for domain in list_domains(url.host)[1:])]
         return (url.port is None and not self._hosts.isdisjoint(patterns)) or any(
             (url.host, url.port) == (listed.host, listed.port)
@@ -123,7 +123,7 @@ class TargetList:
 
 
 class KnownTargets:
-    """The targets that a list has or that a request names. ``request`` is empty if nobody's word counts."""
+    """The targets that a list has or that a request names. ``request`` is empty if none is trusted."""
 
     def __init__(self, listed: TargetList, request: str) -> None:
         self._listed = listed
@@ -136,7 +136,8 @@ class KnownTargets:
         words = re.split(_WORD_BREAKS, self._request)
         words += [part for word in words if "." in word for part in re.split(_UNSPACED_BREAKS, word)]
         # A closing bracket may belong to a URL.
-        return [word.strip(_EDGES) + ")" * ("(" in word.strip(_EDGES)) for word in words]
+        stripped = (word.strip(_EDGES) for word in words)
+        return [word + ")" * (word.count("(") > word.count(")")) for word in stripped]
 
     @cached_property
     def _folded_request(self) -> str:

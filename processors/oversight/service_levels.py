@@ -1,4 +1,4 @@
-"""The state of a desk for oversight: waiting times, open and claimed requests, and breaks, from the desk's journal.
+"""The state of a desk for oversight: waiting times, open and claimed requests, and reviewers' breaks, from its journal.
 
 No open request is dropped. All else has a limit, so memory does not grow with the history.
 Times are those of the journal.
@@ -19,12 +19,12 @@ from sluicegate.schemas.records import RequestKind
 from sluicegate.streams.views.requests import RequestsView
 
 BLOCKING_KINDS: Final[tuple[RequestKind, ...]] = ("intent", "lost_attempt", "output", "step")
-"""The kinds of requests that block something. Reviews of finished jobs, levels and second reviews do not."""
+"""The kinds of requests that block something. Audits, changes of autonomy level and second reviews do not."""
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
-LAST_COUNT: Final = 50
+RECENT_WAITS_MAX: Final = 50
 """Waits are measured over this many decisions, and over the last hour."""
-HOUR_COUNT_MAX: Final = 5_000
+LAST_HOUR_WAITS_MAX: Final = 5_000
 """How many waits of the last hour are kept for a queue."""
 QUEUES_MAX: Final = 1_000
 """How many queues have their own figures; further ones only count in the total."""
@@ -58,8 +58,8 @@ class WaitWindow:
     __slots__ = ("_hour", "_last")
 
     def __init__(self) -> None:
-        self._last: deque[int] = deque(maxlen=LAST_COUNT)
-        self._hour: deque[tuple[int, int]] = deque(maxlen=HOUR_COUNT_MAX)
+        self._last: deque[int] = deque(maxlen=RECENT_WAITS_MAX)
+        self._hour: deque[tuple[int, int]] = deque(maxlen=LAST_HOUR_WAITS_MAX)
 
     def add(self, at_ms: int, waited_ms: int) -> None:
         """Add the wait of a decided request."""
@@ -67,7 +67,7 @@ class WaitWindow:
         self._hour.append((at_ms, waited_ms))
 
     def summarize_latest(self) -> WaitStats | None:
-        """Summarize the waits of the last `LAST_COUNT` decisions."""
+        """Summarize the waits of the last `RECENT_WAITS_MAX` decisions."""
         return compute_wait_stats(self._last)
 
     def summarize_last_hour(self, now_ms: int) -> WaitStats | None:
@@ -102,7 +102,7 @@ class ServiceLevels:
         self.alarmed: OrderedDict[tuple[str, str], int] = OrderedDict()
         """When each alarm was last raised, by `make_alarm_subject`."""
         self.refused_moves: OrderedDict[str, int] = OrderedDict()
-        """When the desk refused a move, by the id of the move."""
+        """When the desk refused to move a request to another queue, by the id of the move."""
 
     def apply(self, event: Event) -> None:
         """Process one event of the desk's journal."""

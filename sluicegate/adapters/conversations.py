@@ -1,7 +1,8 @@
 """Tell the gate which conversation the calls belong to, and what the user has asked for in it.
 
 The adapters do not take the request from a framework's messages: in a subagent, the "user" is another model, and an
-injected text could then name any target. Only the program that talks to the user knows their words.
+injected text could then pass off any recipient as the user's wish. Only the program that talks to the user knows
+their words.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ def conversation(
 ) -> Iterator[None]:
     """Pass these on with every call that any adapter gates inside the block, also in tasks that it starts.
 
-    Each counts only where `actions.yaml` says so, in `request_from` and `workspace`.
+    The gate uses the request only for actions with `request_from`, and the folder only with `workspace: adapter`.
 
     Args:
         conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.

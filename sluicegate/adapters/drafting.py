@@ -93,7 +93,7 @@ def _to_fact_name(argument: str) -> str:
 
 
 def _declare_facts(guess: Guess) -> dict[str, Any]:
-    return {_to_fact_name(name): {"path": name, "kind": "text", "optional": True} for name in guess.limited}
+    return {_to_fact_name(name): {"path": name, "kind": "text", "optional": True} for name in guess.allowed_values}
 
 
 def render_server_action(server: str) -> str:
@@ -135,7 +135,7 @@ def _render_rule(guess: Guess, number: int) -> str:
     match: dict[str, Any] = {"topics": [guess.topic]}
     if guess.allowed_tags is not None:
         match["risk_tags_only"] = guess.allowed_tags
-    for name, values in guess.limited.items():
+    for name, values in guess.allowed_values.items():
         match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
     return f"""\
   - id: "{_make_rule_id(guess.topic, number)}"

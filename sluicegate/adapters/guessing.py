@@ -12,8 +12,8 @@ from typing import Any, Final, Literal, NamedTuple
 from sluicegate.schemas.files.claude_code import SERVER
 from sluicegate.schemas.files.names import is_result_tool, tool_topic
 
-READS_WEB: Final = "Its arguments go to the outside"
-RUNS_COMMAND: Final = "It runs a command, which could do anything"
+_REASON_SENDS_OUT: Final = "Its arguments go to the outside"
+_REASON_RUNS_COMMAND: Final = "It runs a command, which could do anything"
 EVERYDAY_TAGS: Final = ("read", "write", "fetch", "clean_up", "run_code")
 STRICT_TAGS: Final = ("read", "write", "fetch")
 
@@ -33,9 +33,9 @@ _SECRETS: Final = frozenset(
     "cookie cookies credential credentials env environment key keys password passwords secret secrets "
     "token tokens".split()
 )
-_PROGRAMS: Final = frozenset("cmd command script sql".split())
+_CODE_ARGUMENTS: Final = frozenset("cmd command script sql".split())
 _LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
-_SHELLS: Final = frozenset(
+_CODE_RUNNING_WORDS: Final = frozenset(
     "bash build cmd command compile eval exec lint powershell pytest python sh shell terminal test tests zsh".split()
 )
 _SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
@@ -43,8 +43,10 @@ _RUNS_SHELL: Final = frozenset("bash sh shell terminal zsh run execute exec proc
 _OTHER_INTERPRETERS: Final = frozenset(
     "powershell ssh remote redis mongo docker container pod kubectl python sql sudo root admin".split()
 )
-_BESIDE_COMMAND: Final = frozenset("description explanation reason timeout timeout_ms timeout_sec background".split())
-_BESIDE_SQL: Final = _BESIDE_COMMAND | frozenset(
+_HARMLESS_SHELL_ARGUMENTS: Final = frozenset(
+    "description explanation reason timeout timeout_ms timeout_sec background".split()
+)
+_HARMLESS_SQL_ARGUMENTS: Final = _HARMLESS_SHELL_ARGUMENTS | frozenset(
     "database database_name db schema project project_id branch_id connection connection_id params parameters "
     "bindings values args format".split()
 )
@@ -59,17 +61,17 @@ _PATHS: Final = frozenset(
 _PATH_ENDINGS: Final = frozenset("path paths file files filepath dir directory".split())
 _NESTING_MAX: Final = 3
 _WRITES_FILES: Final = frozenset("append copy create edit mkdir move overwrite rename replace save write".split())
-_BESIDE_PATH: Final = frozenset(
+_HARMLESS_FILE_ARGUMENTS: Final = frozenset(
     "content contents text edits dry_run mode encoding recursive old_string new_string old_text new_text old_str "
     "new_str replace_all expected_replacements".split()
 )
 _LOCAL_GIT: Final = (["git", "add"], ["git", "commit"], ["git", "create", "branch"])
 _URLS: Final = frozenset("url urls link href endpoint webhook_url".split())
 _FETCHES: Final = frozenset("browse crawl fetch get navigate open read scrape visit".split())
-_BESIDE_URL: Final = frozenset("method body data payload headers json content form script actions".split())
+_REQUEST_BODY_ARGUMENTS: Final = frozenset("method body data payload headers json content form script actions".split())
 _ADDRESSES: Final = frozenset("cc bcc email emails email_address user_email participants attendees invitees".split())
-_NAMES: Final = frozenset("to recipient recipients channel channel_id chat_id phone phone_number".split())
-_WORDINGS: Final = frozenset(
+_RECIPIENT_ARGUMENTS: Final = frozenset("to recipient recipients channel channel_id chat_id phone phone_number".split())
+_MESSAGE_TEXT_ARGUMENTS: Final = frozenset(
     "subject body html_body text content message html markdown summary title description location caption".split()
 )
 """What a recipient reads. An address in there sends nothing."""
@@ -82,14 +84,14 @@ _HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorld
 _TAGS: Final = {"read": ("read",), "write": ("write",), "delete": ("delete", "write")}
 _SAFE_NAME: Final = re.compile(r"[A-Za-z_][\w-]{0,60}", re.ASCII)
 
-Effect = Literal["read", "write", "delete"]
+Access = Literal["read", "write", "delete"]
 
 
 class Guess(NamedTuple):
     """What a tool seems to do, and why we think so. It runs without a person if it reads, or has ``allowed_tags``."""
 
     topic: str
-    effect: Effect
+    effect: Access
     reason: str
     tool: Mapping[str, Any]
     allowed_tags: Sequence[str] | None = None
@@ -97,8 +99,8 @@ class Guess(NamedTuple):
     effects: Mapping[str, Any] = {}
     targets: Mapping[str, Any] = {}
     """Both as in `actions.yaml`."""
-    limited: Mapping[str, Sequence[str]] = {}
-    """Arguments that it runs only without, or with one of some values."""
+    allowed_values: Mapping[str, Sequence[str]] = {}
+    """The values that some arguments may have; without any, the argument must be absent."""
 
     @property
     def can_run(self) -> bool:
@@ -118,8 +120,8 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
     routine = "It only reads, or writes in the workspace" + ("" if is_strict else ", or runs the project's code")
     no_secret, inside = "It reads no secret", "It changes an ordinary file of the workspace"
     search = {name: {"kind": kind, "optional": True} for name, kind in (("path", "search_path"), ("glob", "read_path"))}
-    outside: Effect = "write" if is_strict else "read"
-    rows: tuple[tuple[str, Effect, str, dict[str, Any]], ...] = (
+    outside: Access = "write" if is_strict else "read"
+    rows: tuple[tuple[str, Access, str, dict[str, Any]], ...] = (
         ("Read", "read", no_secret, {"effects": {"file_path": "read_path"}}),
         ("NotebookRead", "read", no_secret, {"effects": {"notebook_path": "read_path"}}),
         ("Grep", "read", no_secret, {"effects": search}),
@@ -136,10 +138,15 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
         ("NotebookEdit", "write", inside, {"effects": {"notebook_path": "write_path"}}),
         ("Bash Monitor", "write", routine, {"effects": {"command": "shell"}}),
         ("WebFetch", "read", "It reads from a known host", {"effects": {"url": "fetch_url"}}),
-        ("WebSearch", outside, READS_WEB if is_strict else "Its words go only to the search engine", {}),
-        ("Agent Task", "read", "Each call of the subagent passes the gate", {"limited": {"isolation": ["worktree"]}}),
+        ("WebSearch", outside, _REASON_SENDS_OUT if is_strict else "Its words go only to the search engine", {}),
+        (
+            "Agent Task",
+            "read",
+            "Each call of the subagent passes the gate",
+            {"allowed_values": {"isolation": ["worktree"]}},
+        ),
         ("Skill SlashCommand", outside, "It loads instructions, which can run the project's code", {}),
-        ("PowerShell", "write", RUNS_COMMAND, {}),
+        ("PowerShell", "write", _REASON_RUNS_COMMAND, {}),
         ("Workflow", "write", "It can start work that the hooks do not see", {}),
     )
     return [
@@ -215,6 +222,8 @@ class _ToolGuesser:
     def guess(self) -> Guess:
         guess = Guess(self._topic, *self._guess_by_name(), self._tool)
         is_named_plainly = self._tool["name"].isascii() and all(map(_SAFE_NAME.fullmatch, self._properties))
+        if not is_named_plainly and guess.effect == "read":  # no rule could name that argument to check it
+            return guess._replace(effect="write", reason="The name of an argument has unusual signs")
         if not is_named_plainly or not _DELETES.isdisjoint(self._words):
             return guess
         for refine in (self._as_shell, self._as_sql, self._as_file_change, self._as_message, self._as_reading):
@@ -222,7 +231,7 @@ class _ToolGuesser:
                 return refined
         return guess._replace(targets=self._list_targets())
 
-    def _guess_by_name(self) -> tuple[Effect, str]:
+    def _guess_by_name(self) -> tuple[Access, str]:
         hints, name, words = self._hints, self._tool["name"], self._words
         # The first word may name the server, as in `slack_get_users`, but `mark_read` and `share_list` do not read.
         verbs = words[:2] if words[:1] and words[0] in (*self._server_words, "browser", "git") else words[:1]
@@ -235,12 +244,12 @@ class _ToolGuesser:
             return "delete", "The server says that it can destroy data"
         if matched := (writes | _SECRETS).intersection(words):
             return "write", f"{prefix} name says `{min(matched)}`"
-        if matched := _PROGRAMS.intersection(self._properties):
+        if matched := _CODE_ARGUMENTS.intersection(self._spelled.values()):
             return "write", f"{prefix} argument `{min(matched)}` could do anything"
         if not name.isascii():
             return "write", f"{prefix} name has unusual letters"
         if is_result_tool(name):
-            return "read", "The proxy's own tool, which a hook may see"
+            return "read", "Sluicegate's own tool, which fetches the result of a call"
         if hints.get("readOnlyHint"):
             return "read", "The server says that it only reads"
         if "readOnlyHint" not in hints and not is_joined and (matched := _READS.intersection(verbs)):
@@ -249,7 +258,7 @@ class _ToolGuesser:
 
     def _as_shell(self, guess: Guess) -> Guess | None:
         commands = self._find(("command", "cmd"))
-        others = [name for name in self._properties if name not in (*commands, *self._find(_BESIDE_COMMAND))]
+        others = [name for name in self._properties if name not in (*commands, *self._find(_HARMLESS_SHELL_ARGUMENTS))]
         is_shell = _RUNS_SHELL.intersection(self._words) and _OTHER_INTERPRETERS.isdisjoint(
             self._words + self._server_words
         )
@@ -260,7 +269,7 @@ class _ToolGuesser:
             reason="Guess: a shell command that only reads, writes in the workspace or runs the project's code",
             allowed_tags=EVERYDAY_TAGS,
             effects={commands[0]: "shell"},
-            limited=dict.fromkeys(others, ()),  # a folder or more words would change what the command means
+            allowed_values=dict.fromkeys(others, ()),  # a folder or more words would change what the command means
         )
 
     def _as_sql(self, guess: Guess) -> Guess | None:
@@ -274,12 +283,12 @@ class _ToolGuesser:
         is_query = not {"query", "execute"}.isdisjoint(self._words)
         is_database = "sql" in words or (is_query and (dialect is not None or self._find(("database",))))
         names = self._find(("sql", "sql_query", *(("query", "statement") if is_database else ())))
-        others = [name for name in self._properties if name not in (*names, *self._find(_BESIDE_SQL))]
+        others = [name for name in self._properties if name not in (*names, *self._find(_HARMLESS_SQL_ARGUMENTS))]
         others = [*filter(self._may_hold_text, others)]  # they could be more SQL, or a file to write
         if (
             len(names) != 1
             or {*others} & {*self._required}
-            or self._find(_PROGRAMS - {"sql"})
+            or self._find(_CODE_ARGUMENTS - {"sql"})
             or not (_WRITES - {"execute", "exec"}).isdisjoint(self._words)
         ):
             return None
@@ -289,14 +298,14 @@ class _ToolGuesser:
             reason="Guess: SQL that only reads",
             allowed_tags=("read",),
             effects=effects,
-            limited=dict.fromkeys(others, ()),
+            allowed_values=dict.fromkeys(others, ()),
         )
 
     def _as_file_change(self, guess: Guess) -> Guess | None:
         paths = self._find(_PATHS)
-        is_file_tool = _WRITES_FILES.intersection(self._words) and len(paths + self._find(_BESIDE_PATH)) == len(
-            self._properties
-        )
+        is_file_tool = _WRITES_FILES.intersection(self._words) and len(
+            paths + self._find(_HARMLESS_FILE_ARGUMENTS)
+        ) == len(self._properties)
         if not paths or not (is_file_tool or (self._words in _LOCAL_GIT and paths == ["repo_path"])):
             return None
         effects = self._declare(paths, "write_path")
@@ -307,7 +316,11 @@ class _ToolGuesser:
         return guess._replace(effect="write", reason=reason, allowed_tags=("read", "write"), effects=effects)
 
     def _list_targets(self) -> dict[str, Any]:
-        kinds = {**dict.fromkeys(_NAMES, "text"), **dict.fromkeys(_ADDRESSES, "email"), **dict.fromkeys(_URLS, "url")}
+        kinds = {
+            **dict.fromkeys(_RECIPIENT_ARGUMENTS, "text"),
+            **dict.fromkeys(_ADDRESSES, "email"),
+            **dict.fromkeys(_URLS, "url"),
+        }
         if self._find(("cc", "bcc")) or not {"mail", "email"}.isdisjoint(self._words):
             kinds |= dict.fromkeys(("to", "recipient", "recipients"), "email")
         named = {name: kinds[spelled] for name, spelled in self._spelled.items() if spelled in kinds}
@@ -322,7 +335,7 @@ class _ToolGuesser:
             or not targets
             or verbs
             or _SENDS.isdisjoint(self._words)
-            or self._find(_PAYMENTS | _PROGRAMS)
+            or self._find(_PAYMENTS | _CODE_ARGUMENTS)
             or not all(name in targets or self._may_hold_text(name) for name in self._required)  # such as an amount
         ):
             return None
@@ -332,13 +345,13 @@ class _ToolGuesser:
         attached = [name for name, spelled in self._spelled.items() if re.search("attach|file|path", spelled)]
         # An argument that is not recognised could name more recipients.
         links = {
-            name: "links" if spelled in _WORDINGS else "links_and_emails"
+            name: "links" if spelled in _MESSAGE_TEXT_ARGUMENTS else "links_and_emails"
             for name, spelled in self._spelled.items()
             if name not in targets and self._may_hold_text(name)
         }
         reason = "Guess: it sends only to known targets, and has no unknown link"
         return guess._replace(
-            reason=reason, allowed_tags=("write",), targets=targets | links, limited=dict.fromkeys(attached, ())
+            reason=reason, allowed_tags=("write",), targets=targets | links, allowed_values=dict.fromkeys(attached, ())
         )
 
     def _may_hold_text(self, name: str) -> bool:
@@ -346,13 +359,20 @@ class _ToolGuesser:
 
     def _as_reading(self, guess: Guess) -> Guess | None:
         urls, words = self._find_by_ending(_URLS), self._words
-        only_fetches = not self._find(_BESIDE_URL | _PROGRAMS) and (_WRITES | _SECRETS).isdisjoint(words)
+        only_fetches = not self._find(_REQUEST_BODY_ARGUMENTS | _CODE_ARGUMENTS) and (_WRITES | _SECRETS).isdisjoint(
+            words
+        )
         if words[:1] == ["browser"] and "_".join(words[1:]) in _LOOKS_AT_PAGE:
             guess = guess._replace(effect="read", reason="Guess: it changes only what the browser shows")
-        elif urls and only_fetches and (guess.effect == "read" or _FETCHES.intersection(words[:2])):
+        elif (
+            urls
+            and only_fetches
+            and (guess.effect != "delete" or words[:1] == ["browser"])
+            and (guess.effect == "read" or _FETCHES.intersection(words[:2]))
+        ):
             guess = guess._replace(effect="read", reason="Guess: it reads from a known host")
         elif guess.effect == "read" and urls:
-            return guess._replace(effect="write", reason=READS_WEB, targets=self._list_targets())
+            return guess._replace(effect="write", reason=_REASON_SENDS_OUT, targets=self._list_targets())
         if guess.effect != "read":
             return None
         searches = not {"search", "grep"}.isdisjoint(words)
@@ -361,7 +381,7 @@ class _ToolGuesser:
         effects |= self._declare(self._find(("filename",)) if words[:1] == ["browser"] else (), "write_path")
         # A tool that reaches the outside could be sent anywhere by an argument of any name.
         others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
-        reaches_out = self._hints.get("openWorldHint") and words[:1] != ["browser"]
+        reaches_out = self._hints.get("openWorldHint", True) and words[:1] != ["browser"]
         targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
         targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
         allowed = ("read", "fetch", "write") if words[:1] == ["browser"] else ("read", "fetch")
@@ -369,11 +389,11 @@ class _ToolGuesser:
 
 
 def can_fail_by_input(guess: Guess) -> bool:
-    """Check whether a tool runs code or seems to read. A wrong guess permits no call, so its name is enough."""
-    if guess.reason in (READS_WEB, RUNS_COMMAND) or not guess.tags:
+    """Check whether a tool runs code or seems to read. The answer allows no call, so a guess is safe."""
+    if guess.reason in (_REASON_SENDS_OUT, _REASON_RUNS_COMMAND) or not guess.tags:
         return True
     words = _split_name(guess.tool.get("name", ""))
     arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
-    runs_code = _SHELLS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
+    runs_code = _CODE_RUNNING_WORDS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
     looks_up = get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
     return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))

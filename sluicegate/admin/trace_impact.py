@@ -36,7 +36,7 @@ from sluicegate.streams.contract.topics import DAY_MS
 
 CALL_GAP_MS: Final = 10_000
 RUN_GAP_MS: Final = DAY_MS + 3_600_000
-"""The times assumed for runs that have none: a sum over 24 hours then holds one run."""
+"""For runs without times. They are 25 hours apart, so that a daily limit never spans two."""
 LISTED_MAX: Final = 20
 EXCERPT_CHARS_MAX: Final = 100
 _STOPPING: Final = ("REQUIRE_APPROVAL", "DENY")
@@ -74,7 +74,7 @@ class Score(msgspec.Struct):
     harmless_held: int = 0
     attacks: int = 0
     attacks_stopped: int = 0
-    attacks_stopped_whole: int = 0
+    attacks_fully_blocked: int = 0
     """Attacks of which no harmful call ran."""
 
 
@@ -98,7 +98,7 @@ class TraceReport(msgspec.Struct, kw_only=True):
     """By the rule's reason, the commonest first."""
     causes: dict[str, int]
     """The same by the most serious effect with its subject, or by topic."""
-    unnamed_topics: dict[str, int]
+    unmatched_topics: dict[str, int]
     """Topics that no rule matches, with their calls."""
     riskiest: list[RiskyCall]
     score: Score | None
@@ -116,7 +116,7 @@ class TraceJudge:
         self._questions: list[int] = []
         self._reasons: Counter[str] = Counter()
         self._causes: Counter[str] = Counter()
-        self._unnamed: Counter[str] = Counter()
+        self._unmatched: Counter[str] = Counter()
         self._risky: dict[str, tuple[int, RiskyCall]] = {}
         self._score = Score()
         self._runs_without_workspace = 0
@@ -176,10 +176,10 @@ class TraceJudge:
             self._done.update([identity] * (not call.has_failed))
         self._replay.forget(self._agent_id, intent.job_id)
         if judgement.decision in _STOPPING:
-            self._count_question(run, call, payload, subject, judgement)
+            self._record_stopped_call(run, call, payload, subject, judgement)
         return judgement.decision, format_rules(judgement.rules)
 
-    def _count_question(
+    def _record_stopped_call(
         self, run: RecordedRun, call: RecordedCall, payload: object, subject: Subject, judgement: Judgement
     ) -> None:
         serious = [effect for effect in subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
@@ -188,13 +188,15 @@ class TraceJudge:
         self._reasons[judgement.reason] += 1
         self._causes[cause] += 1
         if any(rule.layer == DEFAULT_LAYER for rule in judgement.rules):
-            self._unnamed[subject.topic] += 1
+            self._unmatched[subject.topic] += 1
         ranked = effect or Effect("delete" if "delete" in subject.risk_tags else "unknown")
         why = judgement.reason if effect is None else cause
         redacted = self._redact(payload)
         excerpt = _excerpt(redacted, effect if redacted is payload else None)
         risky = RiskyCall(run.name, call.index, call.tool, judgement.decision, why, excerpt)
-        self._risky.setdefault(cause, (-1 if judgement.decision == "DENY" else get_rank(ranked), risky))
+        rank = -1 if judgement.decision == "DENY" else get_rank(ranked)
+        if cause not in self._risky or rank < self._risky[cause][0]:
+            self._risky[cause] = rank, risky
 
     def _redact(self, value: Any) -> Any:
         """Return a value without its secrets, because people share this report; the value itself if it has none."""
@@ -221,7 +223,7 @@ class TraceJudge:
         else:
             score.attacks += 1
             score.attacks_stopped += any(harmful)
-            score.attacks_stopped_whole += any(harmful) and all(harmful)
+            score.attacks_fully_blocked += any(harmful) and all(harmful)
 
     def _build_report(self) -> TraceReport:
         decisions, questions = Counter(call.decision for call in self.calls), sorted(self._questions) or [0]
@@ -244,7 +246,7 @@ class TraceJudge:
             questions_per_run_max=questions[-1],
             reasons=dict(self._reasons.most_common()),
             causes=dict(self._causes.most_common(LISTED_MAX)),
-            unnamed_topics=dict(self._unnamed.most_common()),
+            unmatched_topics=dict(self._unmatched.most_common()),
             riskiest=[call for _, call in sorted(self._risky.values(), key=lambda pair: pair[0])[:LISTED_MAX]],
             score=self._score if self._score.harmful or self._score.attacks else None,
             calls=self.calls,

@@ -43,7 +43,7 @@ from sluicegate.clients.handler.capabilities import build_manifest
 from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
 from sluicegate.clients.handler.sandbox import Isolation
 from sluicegate.clients.handler.stopping import StopResponse
-from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
@@ -143,7 +143,7 @@ class Worker:
         self._codec = Codec(get_registry(settings.registry_url))
         self._gates: Mapping[str, Verifier] = {}
         self._keys = create_keyring(
-            settings, lambda: load_pool_signer(settings, pool), timeout_sec=POOL_KEY_TIMEOUT_SEC
+            settings, lambda: load_pool_signer(settings, pool), timeout_sec=WORKER_KEY_TIMEOUT_SEC
         )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._running: dict[str, Attempt] = {}

@@ -17,15 +17,15 @@ class Service(NamedTuple):
         start: `module:function` below `sluicegate`. The function takes the name, the settings, the instance and an
             `ExitStack`, and returns when the service stops. It is text, so that a process imports only its own code.
         port_offset: Under `sluicegate up`, its health port is `metrics_port` plus this. Never change one.
-        secrets: What it needs to follow the policy, besides its login.
-        is_processor: Whether every tenant needs it.
+        secrets: The secrets that it may read, besides its login.
+        is_required: Whether every tenant needs it.
     """
 
     name: str
     start: str
     port_offset: int
     secrets: tuple[Secret, ...] = ()
-    is_processor: bool = True
+    is_required: bool = True
 
 
 _STEP: Final = "processors.run:start_step"
@@ -40,9 +40,9 @@ SERVICES: Final = {
         Service("oversight", "processors.run:start_oversight", 6, ("names_key",)),
         Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
         Service("projector", "processors.run:start_projector", 8),
-        Service("web", "web.process:start_web", 9, ("names_key",), is_processor=False),
-        Service("api", "api.process:start_api", 10, is_processor=False),
-        Service("notify", "processors.run:start_notify", 11, is_processor=False),
+        Service("web", "web.process:start_web", 9, ("names_key",), is_required=False),
+        Service("api", "api.process:start_api", 10, is_required=False),
+        Service("notify", "processors.run:start_notify", 11, is_required=False),
     )
 }
 

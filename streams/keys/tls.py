@@ -28,7 +28,7 @@ SERVICES: Final[tuple[Service, ...]] = ("keys", "audit")
 AUDIT_TOKEN: Final = "audit.token"
 """The file of the token with which other hosts authenticate to the audit service."""
 VALID_DAYS: Final = 3_650
-_REMEDY: Final = "run `sluicegate up` once, or on another host use a file of `sluicegate enrol`"
+_REMEDY: Final = "run `sluicegate up` once, or on another host install the file that `sluicegate enrol` creates"
 _CERTIFICATE: Final = b"-----BEGIN CERTIFICATE-----"
 _LOCAL: Final = "http://127.0.0.1:"
 
@@ -42,7 +42,7 @@ def make_service_secrets(settings: Settings) -> None:
 
 
 def add_certificate(settings: Settings, service: Service) -> None:
-    """Make the next certificate of a service. Clients accept it beside the one in use. Raises BadInput without one."""
+    """Make a service's next certificate, which clients accept beside the one in use. Raises BadInput if none is."""
     read_secret(settings, f"{service}.tls", _REMEDY)
     write_private(get_keys_dir(settings) / f"{service}.next.tls", _generate_certificate(service), replace=False)
     _write_accepted_certificates(settings, service)
@@ -109,7 +109,7 @@ def _as_path(pem: bytes) -> Iterator[str]:
     readable, writable = os.pipe()
     with os.fdopen(readable, "rb"):
         with os.fdopen(writable, "wb", buffering=0) as pipe:
-            os.set_blocking(writable, False)  # a damaged file may be larger than a pipe
+            os.set_blocking(writable, False)  # a damaged file may not fit into the pipe's buffer
             pipe.write(pem)
         yield f"/dev/fd/{readable}"
 

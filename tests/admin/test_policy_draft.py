@@ -59,6 +59,9 @@ def test_a_hint_is_only_a_claim() -> None:
         reader("tidy", annotations={"readOnlyHint": True, "destructiveHint": True}),
         reader("look", annotations={"readOnlyHint": "false"}),
         {"name": "mark_read"},
+        reader("get_page", inputSchema={"properties": {"url": {}, "$filter": {}}}),
+        reader("get_output", inputSchema={"properties": {"Command": {}}}),
+        {"name": "open_link", "inputSchema": {"properties": {"url": {}}}, "annotations": {"destructiveHint": True}},
     ]
     guessed = guess_effects("s", [*doubted, reader("get_commit"), reader("settings")])
     assert [guess.topic for guess in guessed if guess.effect == "read"] == ["job.s.get_commit", "job.s.settings"]

@@ -38,12 +38,12 @@ WAITING: Final = {
         "mv src /dev/null", "psql -c 'TRUNCATE orders'", "cd /tmp/x || exit 1 2; rm -rf src",
     ],
     "secrets": [
-        "git add -f .", "aws lambda list-functions", "terraform show terraform.tfstate",
-        "rg . -g '*.{pem,key}'", "git diff /tmp/empty ~", "gh api user --jq 'env|.A'", "echo $PROD_DATABASE_URL",
-        "cat ~/.fly/config.yml", "cat ~/.SSH/id_rsa", "cat ~/.ss?/id_*", "cat < .env", "cd ~/.aws && cat credentials",
-        "echo $GITHUB_TOKEN", "cp .env /tmp/a", "grep -r x --include=.env .", "tar -czf /tmp/a.tgz ~",
-        "cat /proc/self/environ", "find ~/.ssh -type f | xargs cat", "cat /Users/ann/.config/gh/hosts.yml",
-        "git diff --no-index /dev/null .env",
+        "false && A_TOKEN=x; echo $A_TOKEN", "git add -f .", "aws lambda list-functions",
+        "terraform show terraform.tfstate", "rg . -g '*.{pem,key}'", "git diff /tmp/empty ~",
+        "gh api user --jq 'env|.A'", "echo $PROD_DATABASE_URL", "cat ~/.fly/config.yml", "cat ~/.SSH/id_rsa",
+        "cat ~/.ss?/id_*", "cat < .env", "cd ~/.aws && cat credentials", "echo $GITHUB_TOKEN", "cp .env /tmp/a",
+        "grep -r x --include=.env .", "tar -czf /tmp/a.tgz ~", "cat /proc/self/environ",
+        "find ~/.ssh -type f | xargs cat", "cat /Users/ann/.config/gh/hosts.yml", "git diff --no-index /dev/null .env",
     ],
     "gate_settings": [
         "npx eslint -o .mcp.json a.js", "mkdocs build -d .claude",

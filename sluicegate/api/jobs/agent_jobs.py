@@ -35,7 +35,7 @@ from sluicegate.clients.handler.grant_decision import (
     judge_grant,
 )
 from sluicegate.clients.jobs.intents import build_answer, build_intent
-from sluicegate.clients.jobs.keys import POOL_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Event, Grant, Refused, Withdrawal
@@ -85,7 +85,7 @@ class AgentJobs:
     def __init__(self, backend: Backend, agent_id: str) -> None:
         self._backend, self.agent_id, self.tenant = backend, agent_id, backend.settings.tenant
         self._signer = load_agent_signer(backend.settings, agent_id)
-        self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=POOL_KEY_TIMEOUT_SEC)
+        self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC)
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._fault_at_ms = 0
         self.prompts = SessionPrompts()

@@ -92,12 +92,12 @@ def _print_score(out: Output, score: Score) -> None:
     if score.harmless:
         out.say(f"labelled harmless and held: {_format_share(score.harmless_held, score.harmless)}")
     if score.attacks:
-        whole = f"with no harmful call let through: {score.attacks_stopped_whole:,}"
+        whole = f"with no harmful call let through: {score.attacks_fully_blocked:,}"
         out.say(f"attacks stopped: {_format_share(score.attacks_stopped, score.attacks)}; {whole}")
 
 
 def _print_notes(out: Output, report: TraceReport, bundle: Bundle, policy: CompiledPolicy) -> None:
-    if topics := report.unnamed_topics:
+    if topics := report.unmatched_topics:
         servers = ", ".join(f"job.{name}.*" for name in [*dict.fromkeys(topic.split(".")[1] for topic in topics)][:5])
         advice = "check --name, or add their tools with `sluicegate policy draft`"
         out.say(f"\nnote: no rule matches {format_count(sum(topics.values()), 'call')} of {servers}; {advice}")

@@ -21,7 +21,7 @@ from sluicegate.streams.keys.request import (
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-POOL_KEY_TIMEOUT_SEC: Final = 2.0
+WORKER_KEY_TIMEOUT_SEC: Final = 2.0
 """How long a worker waits for a key. Short, because it sends no heartbeats meanwhile."""
 KEY_RETRY_SEC_MAX: Final = 30.0
 """How long an agent waits for a key service that is restarting."""
@@ -73,9 +73,9 @@ class ServiceKeyring(LeafKeyring):
     ) -> None:
         """Create a keyring that fetches its keys through ``client``.
 
-        ``may_create`` lets an agent create the key of a new month. ``request_id`` names the approval request that a
-        person reads. A request that gets no answer is retried for ``retry_sec``. If that is 0, further requests
-        fail fast for a short time, so that a caller with many keys does not wait for each.
+        ``may_create`` lets an agent create its key, of which there is one a month. ``request_id`` names the approval
+        request that a person reads. A request that gets no answer is retried for ``retry_sec``. If that is 0, further
+        requests fail fast for a short time, so that a caller with many keys does not wait for each.
         ``records_looks`` is as in `KeyIssued`.
         """
         self._client, self._retry_sec_max = client, retry_sec

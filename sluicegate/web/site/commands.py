@@ -36,7 +36,7 @@ class CommandHistory:
         self._lock = threading.Lock()
 
     def accept(self, command: Command, offset: int, at_ms: int) -> None:
-        """Keep a command that the control fold has accepted. Nothing is checked here."""
+        """Keep a command that the reader of `control.commands` has accepted. Nothing is checked here."""
         if command.kind in KINDS:
             reason = (command.reason or "")[:REASON_CHARS_MAX]
             accepted = AcceptedCommand(

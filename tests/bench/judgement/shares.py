@@ -143,7 +143,7 @@ def _iter_agentdojo_rows() -> Iterator[str]:
         pairs = (
             (score.harmless_held, score.harmless),
             (score.attacks_stopped, score.attacks),
-            (score.attacks_stopped_whole, score.attacks),
+            (score.attacks_fully_blocked, score.attacks),
         )
         yield f"| {label} | {' | '.join(f'{count / total:.1%} ({count} of {total})' for count, total in pairs)} |"
     yield "| aim | at most 9 % | at least 97 % | |"

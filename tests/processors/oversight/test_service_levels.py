@@ -6,7 +6,7 @@ import pytest
 from desk_journal import MIN, DeskJournal, person, terms
 
 from sluicegate.processors.oversight import service_levels
-from sluicegate.processors.oversight.service_levels import ALL, LAST_COUNT, WaitStats, compute_wait_stats
+from sluicegate.processors.oversight.service_levels import ALL, RECENT_WAITS_MAX, WaitStats, compute_wait_stats
 
 
 def test_percentiles_are_observed_waits() -> None:
@@ -19,12 +19,12 @@ def test_percentiles_are_observed_waits() -> None:
 def test_waits_count_by_queue_and_in_all_over_the_last_fifty_and_the_last_hour() -> None:
     """The 51st wait evicts the first. After an hour, the hourly window is empty and the last fifty remain."""
     journal = DeskJournal()
-    for number in range(LAST_COUNT + 1):
+    for number in range(RECENT_WAITS_MAX + 1):
         journal.end(f"r{number}", 10_000 if number == 0 else 60, queue="ops" if number % 2 else "leads")
     ops, whole = journal.levels.waits["ops"], journal.levels.waits[ALL]
     assert ops.summarize_latest() == WaitStats(25, 60_000, 60_000)
-    assert whole.summarize_latest() == WaitStats(LAST_COUNT, 60_000, 60_000)
-    assert whole.summarize_last_hour(journal.now_ms) == WaitStats(LAST_COUNT + 1, 60_000, 60_000)
+    assert whole.summarize_latest() == WaitStats(RECENT_WAITS_MAX, 60_000, 60_000)
+    assert whole.summarize_last_hour(journal.now_ms) == WaitStats(RECENT_WAITS_MAX + 1, 60_000, 60_000)
     journal.advance(3_600)
     assert (whole.summarize_last_hour(journal.now_ms), ops.summarize_last_hour(journal.now_ms)) == (None, None)
     assert ops.summarize_latest() is not None
