@@ -150,7 +150,13 @@ def _build_client_config(
 
 
 def _describe_outcome(guess: Guess) -> str:
-    return "waits" if not guess.can_run else "depends" if guess.allowed_tags is not None or guess.allowed_values else "runs"
+    return (
+        "waits"
+        if not guess.can_run
+        else "depends"
+        if guess.allowed_tags is not None or guess.allowed_values
+        else "runs"
+    )
 
 
 def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> None:
