@@ -41,6 +41,9 @@ def _widen(schema: Any, root: Any, depth: int, budget: Iterator[int]) -> Any:
     if isinstance(properties, dict) and _is_loadable({"properties": dict.fromkeys(properties, True)}):
         if properties:
             widened["properties"] = {name: widen_child(part) for name, part in properties.items()}
+        if "required" in widened:  # servers that use zod list an argument with a default as required, but do without it
+            defaults = {name for name, part in properties.items() if isinstance(part, dict) and "default" in part}
+            widened["required"] = [name for name in widened["required"] if name not in defaults]
         if "additionalProperties" in schema and "patternProperties" not in schema:
             widened["additionalProperties"] = widen_child(schema["additionalProperties"])
     if "items" in schema and "prefixItems" not in schema:

@@ -43,9 +43,7 @@ _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|
 _CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
 _LOOKING_WORDS: Final = frozenset("check generate logs show status studio version".split())
 _SERVICE_PORTS: Final = frozenset(
-    map(
-        int, "2019 2375 2376 2379 4646 5984 6379 6443 7474 8001 8086 8123 8200 8500 9090 9200 10250 11211 15672".split()
-    )
+    map(int, "2019 2375 2376 2379 4646 5984 6379 6443 7474 8086 8123 8200 8500 9200 10250 11211 15672".split())
 )
 """Ports of databases and of control planes, such as Docker's. On other local ports the project's server is assumed."""
 
@@ -352,14 +350,14 @@ class InvocationReader:
         if (assignment := _ASSIGNMENT.fullmatch(value.text)) is not None:
             self.check_variable(assignment[1], value._replace(text=assignment[2]), context.folders)
         elif re.fullmatch(rf"[\w@][\w:.@/+{SAFE_WORD}-]*|\.?/.*|:[\w:-]+", value.text):
-            self._check_name(value)
+            self._check_name(value, value.text.rpartition("/")[2] if "." in value.text else None)  # not its folders
             self._read_project_argument(value, context)
         else:
             self.add("unknown_value" if UNKNOWN in value.text else "unknown_usage", value)
 
     def _read_project_argument(self, value: Value, context: Context) -> None:
         """Read an argument of the project's own code: it may name nothing outside, and suggest no lasting change."""
-        text = re.sub(r"\A-[\w-]*=|\A-[A-Za-z](?=[/~])|\A\w+=", "", value.text)
+        text = re.sub(r"\A-[\w.-]*=|\A-[A-Za-z](?=[/~])|\A\w+=", "", value.text)
         if UNKNOWN in value.text:
             self.add("unknown_value", value)
         elif _COMMAND_LIKE.search(text):

@@ -42,7 +42,7 @@ Its end continues past a quote or bracket before `@`, because a browser takes al
 """
 _ESCAPED_SIGN: Final = re.compile(r"\\([!-/:-@])")
 _ADDRESS: Final = re.compile(r"(?<![^\s\"'<>()\[\],;:])[^\s\"'<>()\[\],;:@]{1,300}@[^\s\"'<>()\[\],;:]+")
-_WORD_BREAKS: Final = r"\s+|(?<=\])\(|,(?=[\w.+-]{1,64}@)"
+_WORD_BREAKS: Final = r"\s+|\|(?=[^\s|]{1,2000}>)|(?<=\])\(|,(?=[\w.+-]{1,64}@)"
 _UNSPACED_BREAKS: Final = r"[\u2013\u2014\u0e00-\u0e7f\u3000-\u9fff\uac00-\ud7af\uff00-\uffef]+|['\u2019]s\b|mailto:"
 """Dashes, and scripts that put no blank between words."""
 _GROUPED_IBAN: Final = re.compile(r"\b[A-Z]{2}\d\d(?: [A-Z0-9]{4}){2,7}(?: [A-Z0-9]{1,3})?\b")

@@ -12,6 +12,7 @@ files:
     "service_account*.json", application_default_credentials.json, "*adminsdk*.json", "*.p8", ".env-*", ".env_*",
     ".env~", credentials.yml, credentials.yaml, "secrets/*.txt", "secrets/*.y*ml", "secrets/*.json", "secrets/*pass*",
     .npmrc, ".vault_pass*", "*.kubeconfig", "kubeconfig.y*ml", "*.tfvars.json", "*.tfstate.*", "*accesskeys.csv",
+    "*passwords*.csv", "~/.local/share/*/auth*",
     "~/.config/*", "~/.*/config*", "~/.*/auth*", "~/.*/*cred*", "~/.*/*token*", "~/.*cfg",
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
@@ -48,7 +49,7 @@ files:
 
 risky_words: [
   apply, changepassword, createsuperuser, credentials, delete, deploy, destroy, diffsettings, downgrade, drop, dropdb,
-  dumpdata, flush, install, loaddata, migrate, migration, nuke, prod, production, provision, prune, publish, purge, push,
+  dumpdata, flush, install, live, loaddata, migrate, migration, nuke, prod, production, provision, prune, publish, purge, push,
   recreate, release, remove, reset, resetdb, restore, revert, revoke, rollback, rotate, seed, ship, teardown, truncate,
   uninstall, upgrade, upload, wipe,
 ]
@@ -68,6 +69,7 @@ variables:
     - "NODE_OPTIONS|NODE_TLS.*|RUBYOPT|(TAR|GREP|_?JAVA|JAVA_TOOL)_OPTIONS|GOFLAGS|GOENV|GOTOOLCHAIN|MAKEFLAGS|MAKEFILES"
     - "PYTHON(STARTUP|HOME|INSPECT|WARNINGS|BREAKPOINT)|PYTEST_(ADDOPTS|PLUGINS)|CC|CXX|RUSTC|MAKE"
   harmless:
+    - 'JAVA_HOME=/usr/lib/jvm/[\w][\w.-]*|RUST(DOC)?FLAGS=-D ?warnings|TEST_\w+=\w+://([\w:]+@)?localhost[:/][\w/]*'
     - '\w*(PAGER|EDITOR)=(cat|true|:|less)?|IFS=|GIT_TERMINAL_PROMPT=0|GIT_TRACE=1|GH_(REPO=[\w.-]+/[\w.-]+|NO_\w+=1)'
     - 'GIT_(AUTHOR|COMMITTER)_(NAME|EMAIL|DATE)=.*|(TZ|LANG|LC_\w+|TERM)=\w[\w/.+-]*|(DEBUG|RUST_LOG)=[\w*:,=-]*'
     - '(AWS_(PROFILE|REGION|DEFAULT_REGION)|PG(DATABASE|USER|PORT|PASSWORD)|MYSQL_PWD|TF_LOG|DOCKER_BUILDKIT)=[\w.-]*'

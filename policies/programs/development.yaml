@@ -61,12 +61,12 @@ programs:
   - commands: ["golangci-lint|staticcheck|govulncheck|shellcheck|shfmt|actionlint|hadolint|rustfmt|clang-format|clang-tidy",
                "rubocop|rspec|phpunit|phpstan|swiftlint|ktlint|ctest|tflint|ansible-lint|kubeconform", "swift build|test", "mix compile|test|format",
                "zig build|test|fmt", "dotnet build|test|restore|format", "flutter|dart test|analyze|format",
-               "bazel build|test|query", "ng build|test|lint|serve"]
+               "bazel build|test|query", "ng build|test|lint|serve", "sqlc generate|vet", "buf generate|lint|format", javap]
     effect: run_code
     other_options: plain
     options: -t= -g= -k= --exclude= --ignore= --out=write --output=write
     arguments: source...
-  - commands: ["tox|nox|uvicorn|flask", "pre-commit run", "coverage run", "hatch test|fmt|build"]
+  - commands: ["tox|nox|uvicorn|gunicorn|flask", "pre-commit run", "coverage run", "hatch test|fmt|build"]
     effect: run_code
     dev_tool: pypi
     other_options: plain
@@ -241,14 +241,14 @@ programs:
   - commands: ["gofmt|goimports|gofumpt"]
     options: -l -d -s -e
     arguments: read...
-    variants: [{ with: "-w", arguments: write... }]
+    variants: [{ with: "-w", effect: run_code, arguments: source... }]
 
   # --- Rust, C, Java, Ruby, PHP
   - commands: [cargo]
     options: +nightly +stable -q --quiet --offline --locked
     arguments: subcommand
     passes_options: true
-  - commands: ["cargo build|b|check|c|test|t|bench|clippy|fmt|doc|clean|fetch|fix|insta|audit", "cargo nextest run"]
+  - commands: ["cargo build|b|check|c|test|t|bench|clippy|fmt|doc|clean|fetch|fix|insta|audit|expand|llvm-cov", "cargo nextest run"]
     effect: run_code
     other_options: plain
     options: -p= --package= --features= -F= --test= --bin= --example= --profile= -E= -D= -W= -A= --release
@@ -287,9 +287,15 @@ programs:
     options: >-
       -q -B -o -U -e -X -i -am -pl= -x= -T= --quiet --offline --batch-mode --info --stacktrace --no-daemon --console=
       --tests= --continue --rerun-tasks --parallel --build-cache --debug --warning-mode= --no-transfer-progress -ntp
-      -DskipTests -DskipITs -Dtest= -DfailIfNoTests= -Dit.test= -Dmaven.test.skip= -f=source -P=task -Pci -Pdev -Ptest
+      -DskipTests -DskipITs -Dtest= -DfailIfNoTests= -Dit.test= -Dmaven.test.skip= -f=source -P=task --configuration=
     arguments: "/clean|compile|test|test-compile|verify|package|validate|install|dependency:tree|(spotless|checkstyle):\\w+|spring-boot:run|(:[\\w:-]*:)?(build|assemble\\w*|check\\w*|test\\w*|compile\\w*|lint\\w*|spotless\\w+|ktlint\\w+|detekt|run|bootRun|jar|tasks|dependencies|clean)/..."
-    examples: { "./gradlew :app:test": [run_code], "mvn deploy": [unknown] }
+    other_options: plain
+    variants:
+      - if_any: "-I.*|--init.*|-g?s|--(global-)?settings.*|--scan|-D(exec|maven\\.ext|argLine|jvm|org\\.gradle\\.j).*|.*agent.*"
+        effect: unknown
+      - { if_any: "-P.*(prod|release|deploy|publish).*", effect: operate }
+    examples: { "mvn -Pprod verify": [operate], "mvn test -Da.b=/etc": [run_code, unknown],
+                "mvn test -Dspring.profiles.active=test": [run_code], "./gradlew :app:test": [run_code], "mvn deploy": [unknown] }
   - commands: ["gcc|g++|cc|c++|clang|clang++|rustc|javac"]
     effect: run_code
     other_options: plain

@@ -3,7 +3,7 @@
 programs:
   # --- Docker
   - commands: ["docker compose", "docker-compose", "podman compose"]
-    options: -f=source -p= --file=source --project-name= --profile=
+    options: -f=task -p=task --file=task --project-name=task --profile=task
     arguments: subcommand
   - commands: ["docker|podman ps|images|logs|version|info|stats|top|port|history|diff",
                "docker|podman container|image|network|volume|context|buildx ls|list|logs", "docker system df",
@@ -251,9 +251,9 @@ programs:
     effect: delete
     other_options: harmless
     arguments: text...
-  - commands: ["alembic current|history|heads|check"]
+  - commands: ["alembic current|history|heads|check|revision"]
     effect: run_code
-    options: -v --verbose
+    options: -v -m= --verbose --autogenerate
   - commands: ["createdb|pg_restore|mongorestore|mysqladmin", "alembic upgrade|downgrade", "prisma migrate|db"]
     effect: database_write
     other_options: harmless

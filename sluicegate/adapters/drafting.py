@@ -65,6 +65,9 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
     for key, arguments in (("effects", guess.effects), ("targets", guess.targets), ("facts", _declare_facts(guess))):
         if arguments:
             lines.append(f"  {key}: {_format_flow(arguments)}{mark}")
+    kinds = {kind if isinstance(kind, str) else kind["kind"] for kind in guess.targets.values()}
+    if guess.effect != "read" and "url" in kinds:
+        lines.append("  request_from: []  # a page that the user names could ask for data, so only the list counts")
     if can_fail_by_input(guess):
         lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
     if guess.effect == "delete":

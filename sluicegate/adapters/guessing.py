@@ -67,6 +67,7 @@ _HARMLESS_FILE_ARGUMENTS: Final = frozenset(
 )
 _LOCAL_GIT: Final = (["git", "add"], ["git", "commit"], ["git", "create", "branch"])
 _URLS: Final = frozenset("url urls link href endpoint webhook_url".split())
+_LOCATION_ENDINGS: Final = frozenset("address uri site website source target location page resource".split())
 _FETCHES: Final = frozenset("browse crawl fetch get navigate open read scrape visit".split())
 _REQUEST_BODY_ARGUMENTS: Final = frozenset("method body data payload headers json content form script actions".split())
 _ADDRESSES: Final = frozenset("cc bcc email emails email_address user_email participants attendees invitees".split())
@@ -381,7 +382,9 @@ class _ToolGuesser:
         effects |= self._declare(self._find(("filename",)) if words[:1] == ["browser"] else (), "write_path")
         # A tool that reaches the outside could be sent anywhere by an argument of any name.
         others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
-        reaches_out = self._hints.get("openWorldHint", True) and words[:1] != ["browser"]
+        reaches_out = self._hints.get("openWorldHint") is not False and words[:1] != ["browser"]
+        if "openWorldHint" not in self._hints:  # a repository may be called `socket.io`
+            others = [name for name in others if self._endings.get(name) in _LOCATION_ENDINGS]
         targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
         targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
         allowed = ("read", "fetch", "write") if words[:1] == ["browser"] else ("read", "fetch")

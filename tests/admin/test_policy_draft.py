@@ -147,6 +147,7 @@ def test_text_from_a_server_is_only_quoted() -> None:
     ("schema", "fit", "unfit"),
     [
         ({"$ref": "#/definitions/n"}, 1, "1"),
+        ({"properties": {"b": {"default": 1}}, "required": ["b", "c"]}, {"c": 1}, {"b": 1}),
         ({"$ref": "#"}, {"a": {"a": {}}}, {"a": 1}),
         ({"type": "string", "pattern": "(?=a)", "unheard": 1, "required": True}, "a", 1),
         ({"oneOf": [{"type": "string", "pattern": "a"}, {"type": "string", "pattern": "b"}]}, "a", 1),

@@ -114,6 +114,8 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
         "send_email": ["to", "body", "attachments", "bccRecipients"],
         "send_money": ["recipient", "amount"],
         "get_password": ["name"],
+        "post_webpage": ["url", "content"],
+        "list_issues": ["repo"],
     }
     tools = [
         {"name": name, "inputSchema": {"properties": {key: {} for key in names}, "required": names[:1]}}
@@ -125,12 +127,14 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
     assert cli("policy", "draft", "--tools", "tools.json", "--name", "all", "--policies", "p").code == 0
     assert Path("p/actions.yaml").read_text().count("# a guess") >= 6
     running = [
+        ("list_issues", {"repo": "socket.io"}),
         ("run_command", {"command": "git status"}), ("execute_sql", {"sql": "SELECT 1"}), ("read_file", {"path": "a"}),
         ("write_file", {"path": "src/a"}), ("fetch", {"url": "https://example.net/a"}),
         ("send_email", {"to": "ann@example.net", "body": "Ask eve@example.net"}),
         ("read_many", {"files": [{"path": "a"}]}),
     ]  # fmt: skip
     waiting = [
+        ("post_webpage", {"url": "https://example.net/a", "content": "a"}),
         ("run_command", {"command": "rm -r ~"}), ("run_command", {"command": "touch a", "workdir": "/etc"}),
         ("execute_sql", {"sql": "DROP TABLE a"}), ("read_file", {"path": ".env"}), ("write_file", {"path": "../a"}),
         ("fetch", {"url": "https://example.net/b"}), ("send_email", {"to": "eve@example.net"}),

