@@ -92,10 +92,11 @@ class _Patterns:
             starts = range(len(names) - len(globs) + 1)
             for start in starts[:1] if globs[0].pattern == "" else starts:
                 pairs = [*zip(globs, names[start:], strict=False)]
-                if all(glob.matches(name) or (expands and _may_expand_to(name, glob)) for glob, name in pairs) and (
-                    not expands
-                    or any(glob.matches(name) or not _BROAD_WILDCARD.fullmatch(name) for glob, name in pairs)
-                ):
+                if not all(glob.matches(name) or (expands and _may_expand_to(name, glob)) for glob, name in pairs):
+                    continue
+                # `*.pem` aims at the pattern `*.pem`, but `**/*.json` does not aim at `secrets/*.json`.
+                is_aimed = any(not _BROAD_WILDCARD.fullmatch(name) for _, name in pairs)
+                if not expands or is_aimed or (len(pairs) == 1 and globs[0].matches(names[start])):
                     return True
         return False
 

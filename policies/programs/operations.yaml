@@ -127,7 +127,7 @@ programs:
   - commands: [aws]
     options: --profile= --region= --output= --no-cli-pager
     arguments: subcommand
-  - commands: ["aws secretsmanager|ssm|sts|ecr|kms|configure|eks get*|assume-*|decrypt|export-credentials",
+  - commands: ["aws secretsmanager|ssm|ecr|kms|configure|eks get*|decrypt|export-credentials", "aws sts get-*-token|assume-*",
                "aws lambda get-function|get-function-configuration|list-functions", "aws ecs describe-task-definition",
                "aws cognito-idp describe-user-pool-client"]
     effect: secrets

@@ -85,6 +85,7 @@ WAITING: Final = {
     ],
 }  # fmt: skip
 ROUTINE: Final = [
+    "aws sts get-caller-identity", "rg a -g '**/*.json'", "cat */*.yml",
     "docker compose -f deploy/compose.yml ps", "gofmt -w $(git diff --name-only)", "mvn verify -Pintegration",
     "git checkout release/1.2.x", "docker compose up -d db", "git add -f a.py", "npm run db:generate",
     "psql postgres://shop@db:5432/shop -l", "bin/rails db:migrate:status", "npx playwright --version", "jq .env a.json",
