@@ -227,7 +227,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	$(BIN)/uv venv --quiet --python $(BIN)/python $(BUILT)/venv
 	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
 	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock
-	$(BUILT)/venv/bin/python -m sluicegate.schemas.export $(BUILT)/schemas
+	$(BUILT)/venv/bin/python -P -m sluicegate.schemas.export $(BUILT)/schemas
 	@test -n '$(findstring .dev,$(VERSION))' || diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
 		{ echo 'the schemas of $(VERSION) are not recorded; run `make released-schemas` and commit' >&2; exit 1; }
 	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
@@ -238,6 +238,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 
 LOCKED := clickhouse embedded engine kafka kms web
 
-lock: $(STAMP) ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
+lock: ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
+	@test -x $(BIN)/uv || $(MAKE) install
 	$(BIN)/uv pip compile pyproject.toml $(LOCKED:%=--extra %) --group dev --universal --python-version 3.11 --generate-hashes \
 		--no-header --no-emit-index-url --no-emit-find-links --quiet $(LOCK_FLAGS) --output-file requirements.lock

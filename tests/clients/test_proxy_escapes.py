@@ -251,7 +251,8 @@ def test_hop_by_hop_headers_are_not_forwarded(gate: World, good: Server) -> None
     wanted = (
         f"POST / HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nKeep: 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\n"
     )
-    assert good.received[0].startswith(wanted.encode())
+    # The server is shared, and may accept a connection of an earlier test late.
+    assert any(request.startswith(wanted.encode()) for request in good.received)
 
 
 def test_a_redirect_is_judged_when_it_comes_back(good: Server, secret: Server) -> None:

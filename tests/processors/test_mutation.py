@@ -49,6 +49,7 @@ NO_PART_OF_JUDGING: Final = {
 """Functions that only validate or describe documents, or serve audits. Other tests cover them."""
 JUDGES: Final = (
     *("test_policies_evaluate.py", "test_policies_constraints.py", "test_policies_numbers.py", "test_policy_units.py"),
+    *("test_text_conditions.py", "test_policies_actions.py", "test_shell_effects.py"),
     *("test_reference_evaluator.py", "test_policies_corpus.py", "test_policies_faults.py"),
     *("test_policy_properties.py", "test_policies_properties.py"),
 )
@@ -106,7 +107,7 @@ def assert_dead(mutants: Sequence[Mutant]) -> Counter[str]:
     for mutant, word in zip(mutants, outcomes, strict=True):
         by_outcome[word].append(mutant.key)
     assert by_outcome[BROKEN] == []
-    assert by_outcome[SURVIVED] == []
+    assert by_outcome[SURVIVED] == [], "\n".join(map(str, by_outcome[SURVIVED]))
     return Counter(outcomes)
 
 

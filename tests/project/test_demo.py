@@ -102,7 +102,7 @@ def test_the_whole_story_happens(whole: DemoRun) -> None:
         "[grant unsigned]",
         "[unsigned]: start of job nobody-asked",
         "[unsigned]: output of job nobody-asked",
-        "the first decision ALLOW still applies",
+        "the decision ALLOW still applies",
     ):
         assert word in refused
     for what in ("the agent writes a grant itself", "the agent reads raw outputs", "someone deletes records"):
