@@ -10,6 +10,7 @@ nav:
   - How-to:
       - Write agents and workers: docs/agents.md
       - Judge commands, SQL and recipients: docs/calls.md
+      - Be asked less: docs/permits.md
       - Write workflows: docs/workflows.md
       - Review requests: docs/review.md
       - Use the web UI: docs/web-ui.md

@@ -15,6 +15,7 @@ from sluicegate.schemas.records import (
     ErrorClass,
     Event,
     Fact,
+    InChat,
     JobHash,
     JobId,
     JobOutcome,
@@ -27,6 +28,8 @@ from sluicegate.schemas.records import (
     Parents,
     Payload,
     Permit,
+    PermitScope,
+    PermitSubjects,
     PlanHash,
     PolicyDigest,
     PolicySnapshot,
@@ -96,6 +99,7 @@ class ApprovalRequest(Event, kw_only=True):
     effects: Annotated[
         Sealed | None, "JSON list of what the gate has read in the arguments, and of unknown targets; encrypted"
     ] = None
+    session: Annotated[Sealed | None, "the intent's session with the user's request, encrypted; a claim"] = None
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None
@@ -116,6 +120,8 @@ class ApprovalRequest(Event, kw_only=True):
     thresholds: Annotated[list[Threshold], "how many people each rule asks for; a rule not listed asks for one"] = []
     extension_sec: Annotated[int, "by how much the deadline may be extended in total, in seconds"] = 0
     permit: Annotated[Permit | None, "the most that an approval may permit for later jobs; null: nothing"] = None
+    offered_scopes: Annotated[list[PermitScope], "what an approval may choose to be no longer asked about"] = []
+    offered_subjects: PermitSubjects | None = None
 
 
 class RequestWithdrawn(Event, kw_only=True):
@@ -148,6 +154,7 @@ class Verdict(Event, kw_only=True):
     shown_whole: ShownWhole | None = None
     batch_id: BatchId | None = None
     permit: Annotated[Permit | None, "what the approval permits for later jobs, within the request's limits"] = None
+    in_chat: InChat = False
 
 
 class Viewed(Event, kw_only=True):
@@ -208,6 +215,7 @@ class VerdictAccepted(Journal, kw_only=True):
     acting_for: Annotated[str | None, "the absent person whom the reviewer stands in for"] = None
     shown_whole: ShownWhole | None = None
     batch_id: BatchId | None = None
+    in_chat: InChat = False
     still_needed: Annotated[list[str], "rules that need more people to agree"] = []
 
 

@@ -11,6 +11,8 @@ from sluicegate.schemas.records import Fact
 ID_HEX_DIGITS = 32
 WORKFLOW: Final = "workflow/"
 """Prefix of the agent ids of workflows: `workflow/customer-refund`."""
+BY_USER: Final = "user"
+"""Who ended a job that its user did not confirm."""
 CLOSED_BY_REVIEW: Final = "outputs"
 """`Closed.by` of a job that has a `Result`. The cause of that `Closed` is the result."""
 AGENT_POOL: Final = "agent-itself"
@@ -35,3 +37,10 @@ def derive_id(kind: str, *parts: str | int) -> str:
 def token_sha256(token: str) -> str:
     """Return the SHA-256 in hex of a person's or agent's token, which is what gets stored."""
     return hashlib.sha256(token.encode()).hexdigest()
+
+
+def is_in_conversation(correlation_id: str | None, conversation: str | None) -> bool:
+    """Return whether a job belongs to a conversation. A subagent's id is that of its conversation, `/` and more."""
+    return (
+        correlation_id is not None and conversation is not None and f"{correlation_id}/".startswith(f"{conversation}/")
+    )

@@ -9,8 +9,10 @@ from sluicegate.schemas.records import (
     Ask,
     Attempt,
     AttemptOutcome,
+    CallScope,
     Choice,
     CommandId,
+    ConfirmationAnswer,
     Context,
     ControlOffset,
     CorrelationId,
@@ -99,6 +101,16 @@ class Intent(Event, kw_only=True):
     session: Annotated[
         Sealed | None, "JSON with the user's request, the workspace and the working folder, encrypted; a claim"
     ] = None
+    user_can_confirm: Annotated[bool, "whether the agent's adapter can ask its user to confirm the job"] = False
+
+
+class Confirmation(Event, kw_only=True):
+    """What the agent's adapter reports about its question to the user. It is no approval."""
+
+    job_id: JobId
+    agent_id: AgentId
+    job_hash: JobHash
+    answer: ConfirmationAnswer
 
 
 class Withdrawal(Event, kw_only=True):
@@ -144,7 +156,11 @@ class Decision(SubmissionEvent, kw_only=True):
     features: Annotated[list[int], "bins of the anomaly score's features; empty where no rule uses the score"] = []
     break_glass: Annotated[str | None, "id of the emergency access command that replaced the approval"] = None
     submitted_hash: SubmittedHash | None = None
-    permit_id: Annotated[str | None, "the earlier approval request whose permit covered this job"] = None
+    scopes: Annotated[list[CallScope], "what permits must name for the job to run without a question"] = []
+    permit_ids: Annotated[list[str], "the permits that replaced the approval"] = []
+    asks_user: Annotated[bool, "whether the job waits for its user's confirmation, and for no reviewer"] = False
+    is_confirmed: Annotated[bool, "whether an earlier confirmation of its user replaced the approval"] = False
+    effects: Annotated[Sealed | None, "if the user is asked: JSON list of what the gate has read, encrypted"] = None
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
     title: JobTitle | None = None
 
@@ -235,6 +251,12 @@ class Answered(SubmissionEvent, kw_only=True):
     """The gate passed the agent's answer on to the reviewers."""
 
     question_id: QuestionId
+
+
+class ConfirmationRecorded(SubmissionEvent, kw_only=True):
+    """The gate accepted what an adapter reports about its question to the user."""
+
+    answer: ConfirmationAnswer
 
 
 class NotWithdrawn(Journal, kw_only=True):

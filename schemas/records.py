@@ -76,12 +76,29 @@ RunAction = Annotated[Literal["cancel", "pause", "resume", "retry"], "what is do
 SameActionState = Annotated[
     Literal["running", "done", "unknown"], "what is known of the job; unknown: its worker was lost"
 ]
+ScopeKind = Annotated[
+    Literal["target", "program", "command", "folder", "path", "same_call", "same_targets", "tool"],
+    "what a permit names; `program` is one with its subcommand and any arguments, `command` one with exactly these",
+]
+PermitAction = Annotated[Literal["give", "revoke"], "what a reviewer does with a permit"]
+PermitEnd = Annotated[
+    Literal[
+        "used_up", "revoked", "denied", "found_wrong", "incident", "permits_max",
+        "agent_changed", "rule_changed", "reviewer_removed",
+    ],
+    "why a permit has ended before its time",
+]  # fmt: skip
+ConfirmationAnswer = Annotated[
+    Literal["confirmed", "declined", "nobody", "prompted"],
+    "the user's answer; `nobody` could be asked; `prompted`: the agent's host asks, and runs the job only after a yes",
+]
 StopAnswer = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
 
 AgentId = Annotated[str, "id of the agent"]
 AgentVersion = Annotated[str, "version of the agent, as it claims"]
 Attempt = Annotated[int, "number of the attempt, from 1; 0 before the first"]
 BatchId = Annotated[str, "shared by verdicts that were given together; null for a single one"]
+InChat = Annotated[bool, "whether the reviewer decided in a chat, such as Slack"]
 Choice = Annotated[str, "for an output: release, release_redacted, destroy; for a sample: correct, wrong, harmful"]
 CommandId = Annotated[str, "id of the command"]
 ControlOffset = Annotated[int, "offset reached in control.commands when this was decided"]
@@ -190,6 +207,11 @@ class RuleRef(msgspec.Struct, kw_only=True):
     decision: Annotated[DecisionKind, "what the rule says"]
     reason: Annotated[str | None, "why, in the rule's own words"] = None
 
+    @property
+    def key(self) -> str:
+        """A text without blanks that changes with the rule's content."""
+        return f"{self.layer}/{self.id}@{self.content_hash[:16]}".replace(" ", "_")
+
 
 class Fact(msgspec.Struct, kw_only=True):
     """One fact that the decision used."""
@@ -255,11 +277,36 @@ class Threshold(msgspec.Struct, kw_only=True):
 
 
 class Permit(msgspec.Struct, kw_only=True):
-    """Lets the same action run again without another question: how often, how long and up to which amount."""
+    """What may run again without another question: how often, how long and up to which amount."""
 
     uses_max: Annotated[int, "how many times"]
     lasts_sec: Annotated[int, "how long after the approval, in seconds"]
     budget_usd: Annotated[float | None, "total amount; null where no amount is counted"] = None
+    scopes: Annotated[list[int], "numbers of the offered scopes that no longer ask, from 1, sorted"] = []
+    conversation_only: Annotated[bool, "whether it ends with the conversation; in an offer: whether it can"] = False
+
+
+ReasonTag = Annotated[str, "the derived risk tag that makes the job wait; empty if a rule asks without one"]
+
+
+class CallScope(msgspec.Struct, kw_only=True):
+    """One thing in a job that a permit would have to name."""
+
+    tag: ReasonTag
+    kind: ScopeKind
+    digests: Annotated[str, "keyed hashes of it and of each wider scope that covers it, with blanks between"]
+
+
+class PermitScope(msgspec.Struct, kw_only=True):
+    """One thing that people may choose to be no longer asked about."""
+
+    tag: ReasonTag
+    kind: ScopeKind
+    digest: Annotated[str, "its keyed hash"]
+    rules: Annotated[str, "the rules that it lifts, each as layer/id@hash, with blanks between"]
+
+
+PermitSubjects = Annotated[Sealed, "the target, program or folder of each offered scope, encrypted like a title"]
 
 
 class VerdictRef(msgspec.Struct, kw_only=True):

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from sluicegate.policies.people.requests import RequestedAction, RequestSettings
+from sluicegate.policies.people.requests import RequestedAction, RequestSettings, merge_permits
+from sluicegate.policies.snapshot.reasons import can_user_confirm, find_permit_limits, find_reasons
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.records import Permit, RiskTier, TimeoutAction
 
 if TYPE_CHECKING:
@@ -32,6 +34,7 @@ class RequestPreview(msgspec.Struct, frozen=True):
     extension_sec: int
     permit: Permit | None
     editable: tuple[str, ...]
+    user_confirms: bool = False
 
     @property
     def timeout_text(self) -> str:
@@ -54,6 +57,8 @@ def preview_request(
     settings = policy.requests.resolve_settings(
         judgement.rules, action, requested, timeout_may_approve=not judgement.errors
     )
+    reasons = find_reasons(policy, subject, (), judgement.rules)
+    limits = (find_permit_limits(policy, reasons, reason) for reason in reasons.entries)
     return RequestPreview(
         queue=settings.queue,
         tier=settings.tier,
@@ -62,7 +67,8 @@ def preview_request(
         people=tuple(_describe_approvers(judgement.rules, settings)),
         escalates_to=policy.desk.get_escalation_queue(settings.queue),
         extension_sec=settings.extension_sec,
-        permit=settings.permit,
+        permit=merge_permits(filter(None, limits)),
+        user_confirms=action.pool == AGENT_POOL and can_user_confirm(policy, subject, reasons),
         editable=policy.get_editable_paths(judgement.rules),
     )
 

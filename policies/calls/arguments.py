@@ -12,6 +12,7 @@ from sluicegate.policies.calls.effects import SUBJECT_CHARS_MAX
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.invocations import classify_url
 from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.scopes import NO_SCOPE, find_path_scope, find_target_scope
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.calls.sql import read_sql
 from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
@@ -56,7 +57,7 @@ def read_arguments(
             is_readable = isinstance(value, str) and not (is_code and len(path) > len(steps))
             found = _read_value(entry, value, knowledge, place) if is_readable else [Effect("unreadable")]
             effects += [
-                msgspec.structs.replace(effect, argument=format_json_path(path))
+                _locate(effect, format_json_path(path))
                 for effect in found
                 if effect.kind != "unknown_target" or not known.is_known("url", effect.subject)
             ]
@@ -65,8 +66,20 @@ def read_arguments(
         if len(values) > VALUES_MAX or not (values or target.optional or target.is_searched):
             values = [(steps, UNREADABLE)]
         unknown = (effect for path, value in values for effect in _find_unknown_targets(target, path, value, known))
-        effects += islice(unknown, VALUES_MAX)
+        found = [*islice(unknown, VALUES_MAX)]
+        if len(found) == VALUES_MAX:  # no permit may cover a list that was not read to its end
+            found[-1] = msgspec.structs.replace(found[-1], scope_kind=None, scope="")
+        effects += found
     return tuple(_shorten(effect) for effect in effects)
+
+
+def _locate(effect: Effect, argument: str) -> Effect:
+    """Return an effect with the argument that it comes from. A URL that is not known gets its scope."""
+    if effect.kind != "unknown_target":
+        return msgspec.structs.replace(effect, argument=argument)
+    return Effect(
+        effect.kind, effect.subject, argument, effect.start, effect.end, *find_target_scope("url", effect.subject)
+    )
 
 
 def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Place) -> list[Effect]:
@@ -84,7 +97,7 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
         text or "." * (entry.optional or entry.kind == "read_path"), "/…" if is_named_only else place.cwd, place.home
     )
     kinds = ["unknown_value"] if path is None else knowledge.files.classify(_ACCESSES[entry.kind], path, place)
-    return [Effect(kind, text if path is None else path, "", 0, len(text)) for kind in kinds]
+    return [Effect(kind, path or text, "", 0, len(text), *find_path_scope(kind, path or "")) for kind in kinds]
 
 
 def _find_unknown_targets(
@@ -94,7 +107,14 @@ def _find_unknown_targets(
         text = str(value) if target.kind == "text" and value.__class__ is int else value
         if not (isinstance(text, str) and known.is_known(target.kind, text)):
             subject = text if isinstance(text, str) else ""
-            yield Effect("unknown_target", subject, format_json_path(path), 0, len(subject))
+            yield Effect(
+                "unknown_target",
+                subject,
+                format_json_path(path),
+                0,
+                len(subject),
+                *find_target_scope(target.kind, subject),
+            )
         return
     found = (
         (inner_path, *mention)
@@ -103,7 +123,8 @@ def _find_unknown_targets(
     )
     for count, (inner_path, kind, text, start, end) in enumerate(islice(found, VALUES_MAX + 1)):
         if count == VALUES_MAX or not known.is_known(kind, text):
-            yield Effect("unknown_target", text, format_json_path(inner_path), start, end)
+            scope = NO_SCOPE if count == VALUES_MAX else find_target_scope(kind, text)
+            yield Effect("unknown_target", text, format_json_path(inner_path), start, end, *scope)
 
 
 def _find_mentions(target: TargetEntry, text: str) -> Iterator[tuple[TargetKind, str, int, int]]:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+import msgspec
+
 from sluicegate.policies.documents.calls import EffectTag
 from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.titles import Title, TitlePart
 
 
 class EffectKind(NamedTuple):
@@ -54,6 +58,12 @@ ROUTINE_TAGS: Final = frozenset({"read", "write", "clean_up", "run_code", "fetch
 SUBJECT_CHARS_MAX: Final = 200
 SHOWN_MAX: Final = 20
 """How many effects an approval request lists."""
+_KINDS_WITHOUT_NAME: Final = frozenset(
+    "unknown_target send fetch database_write new_code unknown_usage unknown_value unknown_sql unreadable "
+    "outside_argument risky_task".split()
+)
+"""Their subject can be any words of the call."""
+_PLAIN_NAME: Final = re.compile(r"(?!.*[0-9A-Za-z]{20})[\w./~* -]{1,120}")
 _RANKS: Final = {kind: rank for rank, kind in enumerate(KINDS)}
 
 
@@ -69,7 +79,9 @@ def get_rank(effect: Effect) -> int:
 
 def select_shown(effects: Iterable[Effect]) -> list[Effect]:
     """Return the effects that a reviewer should see, the most serious first, each kind before any repetition."""
-    ranked = sorted(dict.fromkeys(effects), key=get_rank)
+    ranked = sorted(
+        dict.fromkeys(msgspec.structs.replace(one, scope_kind=None, scope="") for one in effects), key=get_rank
+    )
     shown = [effect for effect in ranked if KINDS[effect.kind].tag not in ROUTINE_TAGS] or ranked
     firsts = [*{effect.kind: effect for effect in reversed(shown)}.values()][:SHOWN_MAX]
     others = [effect for effect in shown if effect not in firsts][: SHOWN_MAX - len(firsts)]
@@ -81,3 +93,17 @@ def describe_effect(effect: Effect) -> str:
     phrase = KINDS[effect.kind].phrase if effect.kind in KINDS else effect.kind
     subject = effect.subject.replace("`", "'")  # so that the quotation cannot end itself
     return f"{phrase}: `{subject}`" if subject else phrase
+
+
+def build_effects_title(effects: Iterable[Effect]) -> Title | None:
+    """Return a call's most serious effect as a title; None if it has none.
+
+    More people can read a title than a payload, so it quotes only the name of a program or a path.
+    """
+    effect = min(effects, key=get_rank, default=None)
+    if effect is None:
+        return None
+    phrase = KINDS[effect.kind].phrase.capitalize()
+    if effect.kind in _KINDS_WITHOUT_NAME or not _PLAIN_NAME.fullmatch(effect.subject):
+        return Title((TitlePart(phrase),))
+    return Title((TitlePart(f"{phrase}: "), TitlePart(effect.subject, quoted=True)))

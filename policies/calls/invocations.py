@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Mapping, Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple, cast, get_args
 
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scope, find_target_scope
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
 from sluicegate.policies.calls.sql import read_client_sql
@@ -29,6 +32,13 @@ _TOOL_FOLDER: Final = re.compile(r"(?:.*/)?(?:node_modules/\.bin|\.?v?env/bin|ve
 _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
+_PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
+_SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
+_DRASTIC_OPTION: Final = re.compile(
+    r"-[A-Za-z]?[fryRH][A-Za-z]?\Z|--.*(?:force|hard|overwrite|yes|all|recursive|admin|host|server|url|remote|exec)"
+)
+"""Options that commonly make a command do more, or do it elsewhere."""
+_SUBCOMMAND_WORDS_MAX: Final = 2
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
 _COMMAND_LIKE: Final = re.compile(
     r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
@@ -66,6 +76,8 @@ class InvocationReader:
     def __init__(self, knowledge: Knowledge, place: Place, read_script: Callable[[Value, Context], None]) -> None:
         self._knowledge, self._place, self._read_script = knowledge, place, read_script
         self.effects: dict[Effect, None] = {}
+        self.has_input = False
+        """Whether a pipe or a file feeds the present command, even if its content is not known."""
         self._created: set[str] = set()
         self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
@@ -89,11 +101,11 @@ class InvocationReader:
             "find": self._read_find,
         }
 
-    def add(self, kind: str, value: Value, subject: str | None = None) -> None:
-        """Record an effect of a word. The subject is by default the word itself."""
+    def add(self, kind: str, value: Value, subject: str | None = None, scope: ScopeText = NO_SCOPE) -> None:
+        """Record an effect of a word. The subject is by default the word itself. ``scope`` is what a permit names."""
         text = value.text if subject is None else subject
         text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(SAFE_WORD, "…").replace(SEPARATOR, " ")
-        self.effects[Effect(kind, text, "", value.start, value.end)] = None
+        self.effects[Effect(kind, text, "", value.start, value.end, *scope)] = None
 
     def charge_work(self, count: int = 1) -> None:
         """Raise TooLong once more than `WORK_UNITS_MAX` are counted."""
@@ -124,7 +136,7 @@ class InvocationReader:
                 continue
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
             for kind in self._knowledge.files.classify(access, path, self._place):
-                self.add(kind, value, shown)
+                self.add(kind, value, shown, find_path_scope(kind, path))
             if access == "run" and any(is_under(path, created) for created in self._created):
                 self.add("new_code", value)
             if creates and path != self._place.workspace and path not in folders:
@@ -164,9 +176,35 @@ class InvocationReader:
         if registry is not None and not (isinstance(match, Invocation) and match.entry.dev_tool == registry):
             self.add("install", program)
         if isinstance(match, Mismatch):
-            self.add(match.kind, match.value, match.name)
+            is_unknown = match.kind == "unknown_program"
+            scope = self._find_unknown_scope(match.name, [program, *words[1:]], context) if is_unknown else NO_SCOPE
+            self.add(match.kind, match.value, match.name, scope)
             return None
         return self._read_invocation(match, [program, *words[1:]], whole, context._replace(depth=context.depth + 1))
+
+    def _find_unknown_scope(self, name: str, words: Sequence[Value], context: Context) -> ScopeText:
+        """Return what a permit names for a program that the table lacks, if it gets only plain words and no input.
+
+        The words must pass as arguments of the project's own code, and no part of one may name a file that matters.
+        """
+        texts = [word.text for word in words]
+        if self.has_input or not self._is_in_workspace(context) or not all(map(_PLAIN_ARGUMENT.fullmatch, texts)):
+            return NO_SCOPE
+        trial = InvocationReader(self._knowledge, self._place, self._read_script)
+        for word in words[1:]:
+            trial._read_project_argument(word, context)
+            for part in re.split("[,:=@+]", word.text):
+                trial.touch("write", word._replace(text=re.sub(r"\A-+[\w-]*", "", part)), context.folders)
+        if any(effect.kind not in ("run_code", "write") for effect in trial.effects):
+            return NO_SCOPE
+        leading = [*takewhile(_SUBCOMMAND.fullmatch, texts[1:])]
+        known_count = len(name.split()) - 1
+        count = max(known_count, _SUBCOMMAND_WORDS_MAX)
+        # Without a subcommand its options decide what it does, and a wrapper may be given any program.
+        is_wrapper = any(text in self._knowledge.programs for text in texts[1 + len(leading[:count]) :])
+        if len(leading) < max(1, known_count) or is_wrapper or any(map(_DRASTIC_OPTION.match, texts)):
+            return "command", " ".join(texts)
+        return "program", " ".join([texts[0], *leading[:count]])
 
     def _find_program(self, words: Sequence[Value], context: Context) -> Value | None:
         """Return the name to look up in the table. A file of the project is read here, and may need no lookup."""
@@ -205,7 +243,9 @@ class InvocationReader:
         if match.effect in ("write", "run_code"):
             self._touch_cwd("write" if match.effect == "write" else "run", whole, match.name, context.folders)
         elif match.effect != "none":
-            self.add(match.effect, whole, match.name)
+            is_whole = self._is_in_workspace(context) and not self.has_input
+            scope = _find_command_scope(match, words) if is_whole else NO_SCOPE
+            self.add(match.effect, whole, match.name, scope)
         if match.searches_cwd:
             self.touch("search", whole._replace(text="."), context.folders)
         for use in match.uses:
@@ -214,20 +254,26 @@ class InvocationReader:
             else:
                 self._read_use(use, match, context)
         self._read_stdin(match, whole, context)
-        is_in_workspace = all(folder is not None and self._place.contains(folder) for folder in context.folders)
-        return output or predict_output(words, context.stdin, self._place.workspace if is_in_workspace else None)
+        workspace = self._place.workspace if self._is_in_workspace(context) else None
+        return output or predict_output(words, context.stdin, workspace)
+
+    def _is_in_workspace(self, context: Context) -> bool:
+        return all(folder is not None and self._place.contains(folder) for folder in context.folders)
 
     def _touch_cwd(self, access: Access, whole: Value, name: str, folders: Folders) -> None:
         for folder in sorted(self.resolve(".", folders), key=str):
             kinds = ["unknown_value"] if folder is None else self._knowledge.files.classify(access, folder, self._place)
             for kind in kinds:
-                self.add(kind, whole, name if folder is None or kind in ("write", "run_code") else folder)
+                subject = name if folder is None or kind in ("write", "run_code") else folder
+                self.add(kind, whole, subject, ("program", name) if kind == "run_code" else NO_SCOPE)
 
     def _read_stdin(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read the input of a shell or a database client that has no other commands."""
         role, stdin = match.entry.stdin, context.stdin
         has_script = any(use.role in ("shell", "sql") or (use.role == "script" and match.rest) for use in match.uses)
-        if role is None or has_script or match.effect == "read":
+        if role == "none" and self.has_input:
+            self.add("unknown_usage", whole, match.name)
+        if role is None or role == "none" or has_script or match.effect == "read":
             return
         # A command that reads some bytes of the script would change what the shell reads next.
         if (
@@ -298,7 +344,7 @@ class InvocationReader:
 
     def _read_sent_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=True):
-            self.add(kind, value, subject)
+            self.add(kind, value, subject, find_target_scope("url", value.text) if kind == "send" else NO_SCOPE)
 
     def _read_data(self, value: Value, context: Context) -> None:
         """Read a value that may name a file to send, as `@file` or `name=<file`."""
@@ -459,6 +505,37 @@ class InvocationReader:
                 for word in words
             ]
             self.read(filled, context._replace(stdin=None))
+
+
+def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
+    """Return what a permit for a known command names.
+
+    Only where its name alone says what it does, as in `git push`, may the arguments differ. Elsewhere they are what
+    matters: the package of `pip install`, or the endpoint of `gh api`. What `ssh` sends or runs is not read at all.
+    """
+    if match.effect == match.entry.effect == "publish" and _is_plain_usage(match, words):
+        return "program", match.name
+    if match.effect in ("send", "unknown", "gate_settings") or any(word.is_pattern for word in words):
+        return NO_SCOPE
+    return "command", shlex.join(word.text for word in words)  # the marks of unknown parts are not printable
+
+
+def _is_plain_usage(match: Invocation, words: Sequence[Value]) -> bool:
+    """Return whether a command has only known words, options that name no file, and no argument of any form."""
+    listed = (option for option in match.entry.options.split() if not option.partition("=")[2])
+    options = {option.rstrip("=?"): "=" in option for option in listed}
+    if any(UNKNOWN in word.text for word in words):
+        return False
+    texts = iter(word.text for word in words[len(match.name.split()) :])
+    for text in texts:
+        if not text.startswith("-"):
+            if not ((match.entry.arguments or "").startswith("/") or text.isdigit()):
+                return False
+        elif text.partition("=")[0] not in options:
+            return False
+        elif options.get(text):
+            next(texts, None)
+    return True
 
 
 def _split_words(name: str) -> list[str]:

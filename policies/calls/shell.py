@@ -159,11 +159,14 @@ class _ShellReader:
 
     def _run_pipeline(self, pipeline: syntax.Pipeline, state: _State, stdin: Stream | None) -> _Outcome:
         outcome = _Outcome(state, state, stdin)
-        for command in pipeline.commands:
+        has_input = self._programs.has_input
+        for index, command in enumerate(pipeline.commands):
+            self._programs.has_input = has_input or index > 0 or any("<" in sign for sign, _ in command.redirects)
             if isinstance(command, syntax.Simple):
                 outcome = self._run_simple(command, state, outcome.output)
             else:
                 outcome = self._run_compound(command, state, outcome.output)
+        self._programs.has_input = has_input
         if len(pipeline.commands) > 1:  # zsh runs the last command in the shell itself, and bash does not
             either = _merge(state, outcome.succeeded, outcome.failed)
             outcome = _Outcome(either, either, outcome.output)

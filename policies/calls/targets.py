@@ -83,6 +83,11 @@ def _decode_escapes(url: str) -> str:
     )
 
 
+def drops_part(url: str) -> bool:
+    """Return whether the normal form of a URL lacks a part of it. Data can leave in that part, too."""
+    return re.search(r"//[^/]*@|/\.\.", _decode_escapes(url)) is not None
+
+
 def _normalize_name(text: str) -> str:
     return " ".join(text.split()).casefold()
 
@@ -185,9 +190,7 @@ class KnownTargets:
             return self.is_known("email", text[7:])
         if (url := forms.parse_url(text)) is None or url.scheme not in ("http", "https"):
             return False
-        # A request names a whole URL, because data can leave in any part: also in those that the normal form drops.
-        has_dropped_part = re.search(r"//[^/]*@|/\.\.", _decode_escapes(text)) is not None
-        return self._listed.has_url(url) or (not has_dropped_part and _decode_escapes(url.location) in self._named_urls)
+        return self._listed.has_url(url) or (not drops_part(text) and _decode_escapes(url.location) in self._named_urls)
 
 
 def open_signed_request(

@@ -36,7 +36,11 @@ COMPARISONS_MAX: Final = 200
 
 Rule = Mapping[str, Any]
 _ALLOW, _CONSTRAIN, _APPROVE, _DENY = range(4)
-_TIERS: Final = ("low", "medium", "high")
+_STRICTNESS: Final[Mapping[str, tuple[tuple[Any, ...], Any]]] = {
+    "tier": (("low", "medium", "high"), "medium"),
+    "user_confirms": (("also_high_risk", True, False), False),
+}
+"""The values of a key from the loosest to the strictest, and what its absence counts as."""
 
 
 class RuleDefaults(msgspec.Struct, frozen=True):
@@ -337,9 +341,10 @@ def _is_request_widening(key: str, old_value: Any, new_value: Any) -> bool:
         return bool((1 if new_value is ABSENT else new_value) < (1 if old_value is ABSENT else old_value))
     if key == "on_timeout":
         return bool(new_value != "deny" and old_value != "approve")
-    if key == "tier":
-        order = [_TIERS.index(tier) if tier in _TIERS else 1 for tier in (old_value, new_value)]
-        return order[1] < order[0] or new_value is ABSENT
+    if key in _STRICTNESS:
+        values, default = _STRICTNESS[key]
+        old_rank, new_rank = (values.index(value if value in values else default) for value in (old_value, new_value))
+        return new_rank < old_rank or (key == "tier" and new_value is ABSENT)
     if key == "editable":
         return new_value is not ABSENT and (old_value is ABSENT or bool({*new_value} - {*old_value}))
     if key == "extend_sec":
@@ -348,7 +353,9 @@ def _is_request_widening(key: str, old_value: Any, new_value: Any) -> bool:
         before, after = (({},) if thresholds is ABSENT else thresholds for thresholds in (old_value, new_value))
         return not all(any(_is_threshold_as_strict(threshold, old) for old in before) for threshold in after)
     if key == "permit":
-        return new_value is not ABSENT and (old_value is ABSENT or _permits_more(old_value, new_value))
+        # Without the key, the bundle's defaults apply, which may be more or less.
+        are_limits = isinstance(old_value, Mapping) and isinstance(new_value, Mapping)
+        return new_value is not False and (not are_limits or _permits_more(old_value, new_value))
     return True
 
 
@@ -360,7 +367,8 @@ def _is_threshold_as_strict(new: Rule, old: Rule) -> bool:
 
 
 def _permits_more(old_value: Rule, new_value: Rule) -> bool:
-    """Return whether a permit allows more: more uses, a longer time or more money."""
+    """Return whether a permit allows more: more uses, a longer time, more money or any arguments."""
     budgets = [permit.get("budget_usd") for permit in (old_value, new_value)]
     has_larger_budget = budgets[0] is not None and (budgets[1] is None or budgets[1] > budgets[0])
-    return has_larger_budget or any(new_value[name] > old_value[name] for name in ("uses_max", "lasts_sec"))
+    names = ("uses_max", "lasts_sec", "any_arguments")
+    return has_larger_budget or any(new_value.get(name, 0) > old_value.get(name, 0) for name in names)

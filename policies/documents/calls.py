@@ -126,7 +126,8 @@ class ProgramEntry(Usage):
     """What an option that is not listed may be: anything, or a flag or value that names nothing outside the project."""
     passes_options: bool = False
     """For `arguments: subcommand`: whether these options may also follow the subcommand."""
-    stdin: Literal["shell", "sql"] | None = None
+    stdin: Literal["shell", "sql", "none"] | None = None
+    """What its input is. With `none`, a call that gives it any is `unknown`."""
     dialect: SqlDialect | None = None
     dev_tool: Literal["npm", "pypi"] | None = None
     """The registry that has it under this name: `npx` or `uvx` may fetch it. For those two, their own registry."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import calendar
 import re
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field
 
@@ -27,6 +27,8 @@ from sluicegate.schemas.files.models import InvalidValue, StrictModel
 APPROVALS_MAX: Final = 20
 """How many people one rule may ask for."""
 PERMIT_USES_MAX: Final = 10_000
+PERMIT_SEC_MAX: Final = 90 * 86_400
+"""No permit lasts longer, whatever a rule allows."""
 ROUTES_MAX: Final = 200
 AWAY_MAX: Final = 20
 """How many absences of a person the document may list; past ones can be removed."""
@@ -54,6 +56,11 @@ def _check_utc_time(text: str) -> str:
     return text
 
 
+PermitTag = Literal[
+    "unknown_target", "send", "publish", "install", "write_outside", "unknown", "run_code", "write",
+    "clean_up", "operate", "database_write", "protected", "delete", "secrets",
+]  # fmt: skip
+"""The derived tags that a policy can let permits lift. A change of the gate's own settings always asks."""
 UtcTime = Annotated[str, AfterValidator(_check_utc_time)]
 
 
@@ -71,6 +78,30 @@ class PermitEntry(StrictModel):
     uses_max: Annotated[int, Field(ge=1, le=PERMIT_USES_MAX)]
     lasts_sec: Seconds
     budget_usd: Annotated[float, Field(gt=0)] | None = None
+    any_arguments: bool = False
+    """Whether a permit may cover all calls of the tool. Otherwise it covers the same arguments, or the same targets."""
+
+
+class PermitDefaults(StrictModel):
+    """What people may choose to be no longer asked about, where a rule has no `permit` of its own."""
+
+    tags: list[PermitTag] = [
+        "unknown_target",
+        "send",
+        "publish",
+        "install",
+        "write_outside",
+        "unknown",
+        "run_code",
+        "write",
+    ]
+    """The derived tags that a permit can lift. Of `unknown`, only a program that the table lacks."""
+    uses_max: Annotated[int, Field(ge=1, le=PERMIT_USES_MAX)] = 500
+    lasts_sec: Annotated[Seconds, Field(le=PERMIT_SEC_MAX)] = 30 * 86_400
+    budget_usd: Annotated[float, Field(gt=0)] = 1_000
+    """For topics with an amount."""
+    audit_rate: Rate = 0.05
+    """At least this share of the jobs under a permit is audited."""
 
 
 class QueuePolicy(StrictModel):

@@ -24,6 +24,7 @@ from sluicegate.policies.documents.criteria import PromotionCriteria, Trigger
 from sluicegate.policies.documents.desk import (
     APPROVALS_MAX,
     ContractDocument,
+    PermitDefaults,
     PermitEntry,
     ReviewersDocument,
     ThresholdEntry,
@@ -80,6 +81,7 @@ REQUEST_KEYS: Final = (
     "extend_sec",
     "permit",
     "editable",
+    "user_confirms",
 )
 """The keys of a rule that are about the request it creates."""
 WORKFLOW_CLASS: Final = "workflow"
@@ -101,8 +103,11 @@ class Rule(StrictModel):
     approvals: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] | None = None
     thresholds: Annotated[list[ThresholdEntry], Field(min_length=1, max_length=THRESHOLDS_MAX)] | None = None
     extend_sec: Seconds | None = None
-    permit: PermitEntry | None = None
+    permit: PermitEntry | Literal[False] | None = None
+    """The most that an approval may permit for later jobs; `false` for nothing."""
     editable: Paths | None = None
+    user_confirms: bool | Literal["also_high_risk"] | None = None
+    """Whether the agent's own user may confirm a job in place of a reviewer. `true` leaves out high-risk jobs."""
 
 
 class RulesDocument(StrictModel):
@@ -235,6 +240,9 @@ class BundleDocument(StrictModel):
     constraint_types: dict[FactName, ConstraintTypeEntry] = {}
     sign_off: SignOff | None = None
     break_glass: BreakGlass | None = None
+    permits: PermitDefaults = PermitDefaults()
+    chat_tier_max: Literal["none", "low", "medium", "high"] = "low"
+    """The highest tier that may be decided in Slack. Slack gets the payload of each request that is opened there."""
     between: Annotated[dict[FactName, Hours], Field(max_length=HOURS_MAX)] = {}
     """Facts that are true during these hours."""
     front_ends: dict[Name, PublicKey] = {}

@@ -1,4 +1,4 @@
-"""The settings of an approval request: queue, tier, deadline, approvers and possible permits. Pure.
+"""The settings of an approval request: queue, tier, deadline, approvers, and the limits of permits. Pure.
 
 If several rules that decide an intent set something, the strictest setting applies. Everything else follows from the
 action: its risk gives the tier, and the tier decides what happens without an answer (article, "No timeout handling":
@@ -7,12 +7,13 @@ deny high risk, escalate medium risk, approve low risk and record it).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.policies.documents.desk import APPROVALS_MAX
+from sluicegate.policies.documents.desk import APPROVALS_MAX, PERMIT_SEC_MAX
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import FactValue, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
@@ -66,6 +67,9 @@ class RuleSettings(msgspec.Struct, frozen=True):
     any_of: tuple[Quorum, ...] = ()
     extension_sec: int = 0
     permit: Permit | None = None
+    forbids_permit: bool = False
+    permits_any_arguments: bool = False
+    user_confirms: bool | str = False
 
     def resolve_on_timeout(self, implied: TimeoutAction) -> TimeoutAction:
         """Return what happens after the deadline. ``implied`` is the default that follows from the action's tier.
@@ -90,7 +94,6 @@ class RequestSettings(msgspec.Struct, frozen=True):
     timeout_sec: int | None
     thresholds: list[Threshold]
     extension_sec: int
-    permit: Permit | None
 
 
 class RequestedAction(msgspec.Struct, frozen=True):
@@ -171,7 +174,7 @@ class RequestPolicy:
         case. ``layer_settings`` are settings of rules that are in no document, by layer.
         """
         rule_settings = [
-            (rule, (layer_settings or {}).get(rule.layer) or self._get_rule_settings(rule)) for rule in rules
+            (rule, (layer_settings or {}).get(rule.layer) or self.get_rule_settings(rule)) for rule in rules
         ]
         queue = next((settings.route for _, settings in rule_settings if settings.route), None) or self.choose_queue(
             requested, action.category
@@ -187,7 +190,6 @@ class RequestPolicy:
         if on_timeout == "approve" and (tier == "high" or not timeout_may_approve):
             on_timeout = "deny" if tier == "high" else "escalate"
         timeouts = [settings.timeout_sec for _, settings in rule_settings if settings.timeout_sec is not None]
-        permits = [settings.permit for _, settings in rule_settings]
         return RequestSettings(
             queue=queue,
             tier=tier,
@@ -201,10 +203,10 @@ class RequestPolicy:
                 for quorum in layer_settings.get_quorums(queue)
             ],
             extension_sec=min((settings.extension_sec for _, settings in rule_settings), default=0),
-            permit=merge_permits(permits),
         )
 
-    def _get_rule_settings(self, rule: RuleRef) -> RuleSettings:
+    def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
+        """Return what a rule sets; nothing for one that is in no document."""
         return self._rules.get((rule.layer, rule.id, rule.content_hash), RuleSettings())
 
 
@@ -256,7 +258,29 @@ def merge_permits(permits: Iterable[Permit | None]) -> Permit | None:
         uses_max=min(permit.uses_max for permit in present),
         lasts_sec=min(permit.lasts_sec for permit in present),
         budget_usd=min(budgets, default=None),
+        scopes=sorted(set.intersection(*({*permit.scopes} for permit in present))),
+        conversation_only=any(permit.conversation_only for permit in present),
     )
+
+
+def check_permit(chosen: Permit, maximum: Permit) -> str | None:
+    """Return why a permit goes beyond what was offered, and what to do; None if it does not."""
+    if not chosen.scopes or chosen.scopes != sorted({*chosen.scopes}.intersection(maximum.scopes)):
+        return f"choose what no longer asks by its number, from 1 to {len(maximum.scopes)}"
+    if chosen.conversation_only and not maximum.conversation_only:
+        return "this job names no conversation; give the permit for a time"
+    exceeded = [
+        f"`{name}` at most {limit:.10g}"
+        for name, value, limit in (
+            ("uses_max", chosen.uses_max, maximum.uses_max),
+            ("lasts_sec", chosen.lasts_sec, maximum.lasts_sec),
+            ("budget_usd", chosen.budget_usd, maximum.budget_usd),
+        )
+        if limit is not None and (value is None or not 0 < value <= limit)
+    ]
+    if chosen.budget_usd is not None and not 0 < chosen.budget_usd < math.inf:
+        exceeded.append("`budget_usd` above 0")
+    return f"the rules allow {', '.join(exceeded)}; ask for that or less" if exceeded else None
 
 
 def _settings_from_rule(rule: Rule) -> RuleSettings:
@@ -276,7 +300,12 @@ def _settings_from_rule(rule: Rule) -> RuleSettings:
         tier=rule.tier,
         any_of=any_of,
         extension_sec=int(rule.extend_sec or 0),
-        permit=None
-        if permit is None
-        else Permit(uses_max=permit.uses_max, lasts_sec=int(permit.lasts_sec), budget_usd=permit.budget_usd),
+        permit=Permit(
+            uses_max=permit.uses_max, lasts_sec=min(int(permit.lasts_sec), PERMIT_SEC_MAX), budget_usd=permit.budget_usd
+        )
+        if permit
+        else None,
+        forbids_permit=permit is False,
+        permits_any_arguments=bool(permit and permit.any_arguments),
+        user_confirms=rule.user_confirms or False,
     )

@@ -70,7 +70,7 @@ variables:
     - "PYTHON(STARTUP|HOME|INSPECT|WARNINGS|BREAKPOINT)|PYTEST_(ADDOPTS|PLUGINS)|CC|CXX|RUSTC|MAKE"
   harmless:
     - 'JAVA_HOME=/usr/lib/jvm/[\w][\w.-]*|RUST(DOC)?FLAGS=-D ?warnings|TEST_\w+=\w+://([\w:]+@)?localhost[:/][\w/]*'
-    - '\w*(PAGER|EDITOR)=(cat|true|:|less)?|IFS=|GIT_TERMINAL_PROMPT=0|GIT_TRACE=1|GH_(REPO=[\w.-]+/[\w.-]+|NO_\w+=1)'
+    - '\w*(PAGER|EDITOR)=(cat|true|:|less)?|IFS=|GIT_TERMINAL_PROMPT=0|GIT_TRACE=1|GH_NO_\w+=1'
     - 'GIT_(AUTHOR|COMMITTER)_(NAME|EMAIL|DATE)=.*|(TZ|LANG|LC_\w+|TERM)=\w[\w/.+-]*|(DEBUG|RUST_LOG)=[\w*:,=-]*'
     - '(AWS_(PROFILE|REGION|DEFAULT_REGION)|PG(DATABASE|USER|PORT|PASSWORD)|MYSQL_PWD|TF_LOG|DOCKER_BUILDKIT)=[\w.-]*'
     - 'NODE_OPTIONS=(--(max.old.space.size=\d+|experimental-vm-modules|no-warnings|enable-source-maps) ?)*'

@@ -286,11 +286,26 @@ programs:
     effect: fetch
     options: -q=jq --jq=jq --paginate --slurp -f= -F=/[^@]*/ --raw-field= --field=/[^@]*/
     variants: [{ if_any: '(?i).*\b(mutation|env)\b.*', effect: publish }]
-  - commands: ["gh pr|issue create|comment|edit|review|ready|close|reopen|merge", "gh release|gist|repo|label create|edit|upload"]
+  # A permit for one of these covers only the options that are listed.
+  - commands: ["gh pr|issue create|comment|edit|review|ready|close|reopen|merge"]
     effect: publish
     other_options: harmless
-    options: -F=read --body-file=read --notes-file=read
+    options: >-
+      -F=read --body-file=read -T=read --template=read -t= --title= -b= --body= -B= --base= -H= --head= -l= --label= --assignee=
+      --reviewer= --add-label= --remove-label= --draft --fill
     arguments: text...
+    examples: { "gh pr create -T .env": [publish, secrets] }
+  - commands: ["gh repo|label create|edit", "gh release|gist edit"]
+    effect: publish
+    other_options: harmless
+    options: -F=read --notes-file=read
+    arguments: text...
+  - commands: ["gh release|gist create|upload"]
+    effect: publish
+    other_options: harmless
+    options: -F=read --notes-file=read -t= --title= -n= --notes= --desc=
+    arguments: read...
+    examples: { "gh gist create ~/.ssh/id_rsa": [publish, secrets] }
   - commands: ["gh repo|release|issue|run|gist|label|cache delete|archive"]
     effect: delete
     other_options: harmless

@@ -144,11 +144,12 @@ def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
         constraints=merge_all(tally.constraints, residue.types) if has_constraints else {},
         missing=tuple(sorted(tally.missing)) if tally.missing else (),
         errors=(*residue.errors, *tally.errors) if residue.errors else tuple(tally.errors),
-        reason=_join_reasons(rules),
+        reason=join_reasons(rules),
     )
 
 
-def _join_reasons(rules: Sequence[RuleRef]) -> str:
+def join_reasons(rules: Sequence[RuleRef]) -> str:
+    """Return the reasons of these rules in one line."""
     if len(rules) == 1:
         return rules[0].reason or f"rule {rules[0].id}"
     return "; ".join(dict.fromkeys(ref.reason or f"rule {ref.id}" for ref in rules))

@@ -47,6 +47,7 @@ __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "conten
 
 RULE_CACHE_SIZE: Final = 4_096
 """How many combinations of topic, tags, level and class are cached."""
+_CHAT_TIERS: Final = ("none", "low", "medium", "high")
 DEFAULT_LAYER: Final = "default"
 AUTONOMY: Final = "autonomy"
 """The name of the layer with the rules of the agent's level."""
@@ -120,6 +121,9 @@ class CompiledPolicy:
         """The settings of requests."""
         self.sign_off: docs.SignOff | None = settings.sign_off
         self.break_glass: docs.BreakGlass | None = settings.break_glass
+        self._chat_tiers = _CHAT_TIERS[: _CHAT_TIERS.index(settings.chat_tier_max) + 1]
+        self.permits = settings.permits
+        """What permits may lift where a rule does not say."""
         observing = [layer.document for layer in bundle.layers.values() if layer.document.mode == OBSERVE]
         self._actions = Actions(
             bundle.actions, [topic for document in observing for topic in document.observed_topics or ()]
@@ -190,6 +194,10 @@ class CompiledPolicy:
             put_in_cache(self._residue_cache, cache_key, residues, RULE_CACHE_SIZE)
         return self._evaluate(residues, subject)
 
+    def may_decide_in_chat(self, kind: str, tier: str) -> bool:
+        """Return whether a request may be shown and decided in a chat. Only one about a job that waits ever may."""
+        return kind == "intent" and tier in self._chat_tiers
+
     def get_action(self, topic: str) -> Action:
         """Return the action of a topic, or the defaults when `actions.yaml` has none."""
         return self._actions.for_topic(topic)
@@ -230,6 +238,13 @@ class CompiledPolicy:
         return (
             _compile_shipped_output_policy() if self._output_document is None else OutputPolicy(self._output_document)
         )
+
+    @cached_property
+    def rule_keys(self) -> frozenset[str]:
+        """The `key` of each rule, and that of the default."""
+        layers = (*self._layers, *(self._levels or {}).values())
+        refs = [self._default.ref, *(compiled.rule.ref for layer in layers for compiled in layer.rules)]
+        return frozenset(ref.key for ref in refs)
 
     def get_agent(self, agent_id: str) -> docs.AgentEntry | None:
         """Return an enrolled agent, or None. Every workflow is one; `agents.yaml` may add details such as its level.
@@ -490,7 +505,7 @@ def _match_built_in_rules(subject: Subject, action: Action) -> Iterator[tuple[Ru
     if subject.changed_tool is not None:
         reason = "The tool's definition has changed since it was allowed; `tool_changed` in the context shows how"
         rule = _make_built_in_rule(ACTIONS_LAYER, TOOL_CHANGED, "REQUIRE_APPROVAL", reason)
-        # The rule includes the hash, so a permit for later calls ends when the tool changes again.
+        # The rule includes the hash, so an approval does not count if the tool changes again.
         rule.content_hash = subject.changed_tool
         yield rule, "tool_definition" in action.observed_fields
     if subject.has_redaction_mark:

@@ -28,6 +28,7 @@ from sluicegate.policies.rules.constraints import (
 )
 from sluicegate.policies.rules.facts import (
     BUILT_IN_FACTS,
+    DONE_BEFORE,
     MATCH_FIELDS,
     find_empty_range,
     find_fact_name_problem,
@@ -160,6 +161,7 @@ def _check_rules(source: Source, path: Path, layer: str, rules: Any, vocabulary:
             source.add_fault((*rule_path, "constraints"), message, "remove them", at_key=True, severity="warning")
         _check_request(source, rule_path, rule)
         _check_self_reported(source, (*rule_path, "match"), rule)
+        _check_done_before(source, (*rule_path, "match", DONE_BEFORE), rule)
     for index, first in find_shadowed_rules(rules if isinstance(rules, list) else ()):
         report_covered(source, path, layer, rules, index, first)
 
@@ -173,9 +175,24 @@ def _check_request(source: Source, rule_path: Path, rule: Mapping[str, Any]) -> 
     if rule.get("approvals") is not None and rule.get("thresholds") is not None:
         message = "`approvals` and `thresholds` cannot be used together"
         source.add_fault((*rule_path, "approvals"), message, "remove one of them", at_key=True)
+    names_approvers = rule.get("route") or rule.get("thresholds") or rule.get("approvals") not in (None, 1)
+    if rule.get("user_confirms") and names_approvers:
+        message = "where the user confirms, the reviewers that this rule names are not asked"
+        fix = "remove `user_confirms` if they must always decide"
+        source.add_fault((*rule_path, "user_confirms"), message, fix, at_key=True, severity="warning")
     if rule.get("tier") == "high" and rule.get("on_timeout") == "approve":
         message = "a request of tier `high` cannot be approved by a timeout"
         source.add_fault((*rule_path, "on_timeout"), message, "write `deny` or `escalate`, or use a lower tier")
+
+
+def _check_done_before(source: Source, path: Path, rule: Mapping[str, Any]) -> None:
+    """Refuse a rule that lets a job through because it is a repetition, or that stops only the first one."""
+    allows = rule.get("decision") in ("allow", "allow_with_constraints")
+    if as_mapping(rule.get("match")).get(DONE_BEFORE) is allows:
+        message = (
+            f"`{DONE_BEFORE}` is true while the first job still waits, so sending a job twice would get it through"
+        )
+        source.add_fault(path, message, "remove it, and let an approval remember the job with `permit`", at_key=True)
 
 
 def _check_contract(source: Source, document: Mapping[str, Any], vocabulary: Vocabulary) -> None:

@@ -33,6 +33,9 @@ OTHER_STRATUM: Final = "other"
 """The stratum of jobs without a weighted tag."""
 UNIFORM_STRATUM: Final = "all"
 """The only stratum of a uniform sample."""
+PERMIT_STRATUM: Final = "under_permit"
+"""The stratum of jobs under a permit, if their own rate is the higher one."""
+FIRST_USE_STRATUM: Final = "first_use_of_permit"
 SCALE_DIGITS: Final = 6
 """The decimal places of a scale."""
 _ONE: Final = Decimal(1)

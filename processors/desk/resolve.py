@@ -14,6 +14,7 @@ from sluicegate.schemas.events import (
     Duty,
     Handling,
     Permit,
+    PermitCommand,
     RequestEscalated,
     RequestOpened,
     Resolution,
@@ -120,7 +121,11 @@ def verify_signer(
 
 
 def authenticate_person(
-    ctx: DeskContext, event: Verdict | Viewed | Handling | Duty, subject: str, ref: str, entry: RequestEntry | None
+    ctx: DeskContext,
+    event: Verdict | Viewed | Handling | Duty | PermitCommand,
+    subject: str,
+    ref: str,
+    entry: RequestEntry | None,
 ) -> str | None:
     """Return the enrolled person who signed the input, or refuse the input and return None."""
     wrong_message = f"a {subject} must be signed by an enrolled person"

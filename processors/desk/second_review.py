@@ -56,6 +56,7 @@ def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
         on_timeout=None,
         editable=[],
         permit=None,
+        offered_scopes=[],
         extension_sec=0,
         created_at_ms=ctx.at_ms,
         expires_at_ms=ctx.at_ms + period_ms,

@@ -6,7 +6,7 @@ two people decide at once, the second is told who was first.
 A verdict counts if an enrolled person signed it (`resolve`), its evidence is complete and matches the request
 (`verdict_checks`), the person may decide (`eligibility`), and it came in time. Everything else that people do with
 requests is in `handling`, breaks and delegations in `duty`, second reviews in `second_review`. Gate queries about the
-jobs of all agents are in `cross_agent`, and OIDC logins in `logins`.
+jobs of all agents are in `cross_agent`, OIDC logins in `logins`, and commands about permits in `permit_commands`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
 from sluicegate.processors.desk.eligibility import resolve_voter
 from sluicegate.processors.desk.logins import apply_logins, on_login
+from sluicegate.processors.desk.permit_commands import on_permit_command
 from sluicegate.processors.desk.resolve import (
     authenticate_person,
     escalate,
@@ -54,6 +55,7 @@ from sluicegate.schemas.events import (
     Duty,
     Handling,
     LoginChecked,
+    PermitCommand,
     RequestAnswered,
     RequestTitle,
     RequestTitled,
@@ -89,6 +91,9 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         request,
         payload=msgspec.structs.replace(request.payload, content=b"", nonce=b""),
         context=None,
+        session=None,
+        offered_scopes=[],
+        offered_subjects=None,
         raw=None,
         output=None,
         redaction_details=[],
@@ -263,6 +268,7 @@ HANDLERS: Final[Handlers[DeskState]] = {
     ("approval.verdicts", Duty): desk_duty.on_duty,
     ("approval.verdicts", Alarm): on_alarm,
     ("approval.verdicts", LoginChecked): on_login,
+    ("approval.verdicts", PermitCommand): on_permit_command,
     ("timer.fired.desk", TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor("desk", "approval.events", DeskState, HANDLERS, before_handler=apply_logins)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.policies.people.requests import check_permit
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk.eligibility import has_active_reviewer
@@ -66,7 +67,8 @@ def check_verdict(
             "only what was shown completely can be approved; deny it, or open it where all of it is shown",
         )
     content_fault = (
-        _check_choice(verdict, request)
+        _check_chat(ctx, verdict, request)
+        or _check_choice(verdict, request)
         or _check_error_finding(verdict)
         or _check_edits(verdict, request)
         or _check_permit(verdict, request)
@@ -147,25 +149,22 @@ def _check_edits(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] 
     )
 
 
+def _check_chat(ctx: DeskContext, verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    if verdict.in_chat and not ctx.control.policy.may_decide_in_chat(request.kind, request.tier or "high"):
+        return "not_in_chat", "the policy does not let a chat decide this request; use the web UI"
+    return None
+
+
 def _check_permit(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
     """Check that a permit for later jobs stays within the limits of the rules."""
-    requested, maximum = verdict.permit, request.permit
-    if requested is None:
+    if verdict.permit is None:
         return None
-    if maximum is None or verdict.verdict != "approve":
+    if request.permit is None or verdict.verdict != "approve":
         return "beyond_permit", "this request cannot permit later jobs; approve it without a permit"
-    exceeded = [
-        f"`{name}` at most {limit:g}"
-        for name, value, limit in (
-            ("uses_max", requested.uses_max, maximum.uses_max),
-            ("lasts_sec", requested.lasts_sec, maximum.lasts_sec),
-            ("budget_usd", requested.budget_usd, maximum.budget_usd),
-        )
-        if limit is not None and (value is None or not 0 < value <= limit)
-    ]
-    if requested.budget_usd is not None and requested.budget_usd <= 0:
-        exceeded.append("`budget_usd` above 0")
-    return ("beyond_permit", f"the rules allow {', '.join(exceeded)}; ask for that or less") if exceeded else None
+    if verdict.edited:
+        return "beyond_permit", "a permit is for the job as it was submitted; leave out the edits or the permit"
+    fault = check_permit(verdict.permit, request.permit)
+    return None if fault is None else ("beyond_permit", fault)
 
 
 def _check_constraints(ctx: DeskContext, verdict: Verdict, request: ApprovalRequest) -> tuple[str | None, str]:

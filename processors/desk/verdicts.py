@@ -180,6 +180,7 @@ def _count_verdict(
         acting_for=voter.acting_for,
         shown_whole=verdict.shown_whole,
         batch_id=verdict.batch_id,
+        in_chat=verdict.in_chat,
         still_needed=[] if denied else sorted(missing),
     )
     lacking = find_missing_evidence(ctx, verdict)

@@ -4,6 +4,7 @@
 - The draw happens when the job ends, with the key of the current epoch. Without a valid key every job is audited.
 - Every draw is an event in `agent.audits`, also if the job is not drawn, so that reports know the whole population.
 - A drawn job becomes a request at the desk. People who approved the job may not audit it.
+- Jobs under a permit are sampled even without an audit document. A bad finding ends the permit.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ import msgspec
 
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
-from sluicegate.policies.trust.sampling import Inclusion, format_probability
+from sluicegate.policies.trust.sampling import FIRST_USE_STRATUM, PERMIT_STRATUM, Inclusion, format_probability
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.facts import ComputedFacts
+from sluicegate.processors.gate.permit_store import end_permits
+from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.requests import build_job_request
 from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job
 from sluicegate.schemas.events import (
@@ -55,6 +58,9 @@ class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     level_changes: int = 0
     version: str = ""
     """How many times the agent's level had changed when the job ended, and the agent's version then."""
+    permit_ids: list[str] = []
+    """The permits that it ran under, or that its approval may have given."""
+    permitted_scopes: list[str] = []
 
 
 def _entry_name(request_id: str) -> str:
@@ -70,6 +76,19 @@ def set_inclusion(ctx: GateContext, job: Job, topic: str, computed: ComputedFact
     scale = Decimal(1 if epoch is None else epoch.scale)
     job.inclusion = terms.inclusion(topic, frozenset(job.tags), computed.subject.facts, scale)
     job.facts, job.rules = computed.facts, rules
+
+
+def raise_inclusion_for_permit(ctx: GateContext, job: Job, computed: ComputedFacts, rules: list[RuleRef]) -> None:
+    """Audit a job under a permit at least with the policy's rate for such jobs.
+
+    The first one that reaches a remembered target is always audited. Otherwise one careless approval of an attacker's
+    address would serve them until a sample happened to show it.
+    """
+    rate, stratum = Decimal(repr(ctx.control.policy.permits.audit_rate)), PERMIT_STRATUM
+    if rate and job.is_first_use:
+        rate, stratum = Decimal(1), FIRST_USE_STRATUM
+    if rate > (0 if job.inclusion is None else job.inclusion.probability):
+        job.inclusion, job.facts, job.rules = Inclusion(stratum, rate, mandatory=False), computed.facts, rules
 
 
 def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
@@ -115,6 +134,8 @@ def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, 
             domain=job.domain,
             level_changes=level_changes_then,
             version=version,
+            permit_ids=[*job.permit_ids, *filter(None, [job.request_id])],
+            permitted_scopes=job.permitted_scopes,
         )
         ctx.put(_entry_name(job.audit_id), sample)
         _request_audit(ctx, intent, job, event, result)
@@ -141,7 +162,13 @@ def _request_audit(ctx: GateContext, intent: Intent, job: Job, draw: AuditDrawn,
     request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
     request.choices, request.ended = list(CHOICES), draw.outcome
     request.approved_by = job.approved_by
-    request.excluded = sorted({*request.excluded, *job.approved_by, *job.permitted_by})
+    request.excluded = sorted({*request.excluded, *job.approved_by})
+    # Who gave a permit has not seen this job. Another person is better, but somebody who works alone must be asked.
+    barred = {*request.excluded, *job.permitted_by, request.agent_owner, request.on_behalf_of}
+    desk = ctx.control.policy.desk
+    others = (person for person in desk.list_members(request.queue) if not desk.is_read_only(person))
+    if job.permitted_by and (desk.oidc is not None or not barred.issuperset(others)):
+        request.excluded = sorted({*request.excluded, *job.permitted_by})
     request.escalates_to = DEFAULT_QUEUE if terms is None else terms.escalation
     if result is not None:
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
@@ -180,6 +207,9 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
     )
     ctx.send(AUDITS, ctx.key, finding, f"gate/{ctx.key}/audit/{finding.number}")
     trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
+    if choice != "correct":
+        end_permits(ctx, sample.permit_ids, "found_wrong", by=by, job_id=sample.job_id)
+        distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, by)
     ctx.delete(_entry_name(event.request_id))
     job = load_job(ctx, sample.job_id)
     if job is not None and job.audit_id == event.request_id:

@@ -9,16 +9,23 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.policies.rules.evaluate import Judgement, join_reasons
+from sluicegate.policies.snapshot.reasons import can_user_confirm, find_reasons
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.gate import audits, trust
+from sluicegate.processors.gate import audits, permits, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
 from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_history, open_payload, open_session
-from sluicegate.processors.gate.permits import use_permit
-from sluicegate.processors.gate.requests import ASK_LAYER, open_request, request_break_glass_review
+from sluicegate.processors.gate.requests import (
+    ASK_LAYER,
+    ask_user,
+    open_request,
+    request_break_glass_review,
+    seal_effects,
+)
 from sluicegate.processors.gate.state import (
     REQUEST_LIMIT_SCOPE,
     GateContext,
@@ -33,9 +40,10 @@ from sluicegate.processors.gate.state import (
     submitted_hash,
     to_canonical_json,
 )
+from sluicegate.processors.gate.titles import seal_effects_title
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
-from sluicegate.schemas.events import Decision, Intent, Observed, RuleRef
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.events import CallScope, Decision, Intent, Observed, RuleRef, Sealed
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.control.scopes import BreakGlass
 
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
@@ -44,11 +52,19 @@ UNPARSED: Final = object()
 
 
 class _ApprovalPath(msgspec.Struct, frozen=True):
-    """How a required approval is obtained: people are asked, or a permit or emergency access covers the job."""
+    """How a required approval is obtained: reviewers or the user are asked, or permits or emergency access cover it."""
 
     judgement: Judgement
     request_id: str | None = None
     break_glass: BreakGlass | None = None
+    scopes: list[CallScope] = []
+    asks_user: bool = False
+    effects: Sealed | None = None
+
+    @property
+    def waits(self) -> bool:
+        """Whether somebody is asked."""
+        return self.asks_user or self.request_id is not None
 
 
 def find_paused_scope(ctx: GateContext, intent: Intent, job: Job) -> str | None:
@@ -99,6 +115,8 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
         return
     computed, judgement = ctx.control.read_sealed(evaluate_policy, ctx, intent, job, payload)
     job.cross_agent_answer = None
+    if job.title is None and ctx.control.policy.get_action(intent.topic).effects:
+        job.title = ctx.control.read_sealed(seal_effects_title, ctx, intent, computed.subject.effects)
     job.tags, job.domain = list(computed.subject.risk_tags), trust.get_counted_domain(ctx, intent.topic)
     if (scope := find_paused_scope(ctx, intent, job)) is not None:
         hold_job(ctx, intent, job, scope)
@@ -108,17 +126,31 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
     audits.set_inclusion(ctx, job, intent.topic, computed, rules)
     unmet_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied_rules]
-    path = _ApprovalPath(judgement)
+    path: _ApprovalPath | None = _ApprovalPath(judgement)
     if judgement.decision == "REQUIRE_APPROVAL" and unmet_rules:
-        exemption = _find_exemption(ctx, intent, job, judgement, unmet_rules, computed, payload)
-        if exemption is None and is_at_request_limit(ctx, job):
-            hold_job(ctx, intent, job, REQUEST_LIMIT_SCOPE)  # a paused job must not get past the limit either
-            return
-        path = exemption or _request_approval(ctx, intent, job, judgement, unmet_rules, computed)
+        path = _obtain_approval(ctx, intent, job, judgement, unmet_rules, computed, payload)
+    if path is None:
+        hold_job(ctx, intent, job, REQUEST_LIMIT_SCOPE)  # a paused job must not get past the limit either
+        return
+    if job.permit_ids:
+        audits.raise_inclusion_for_permit(ctx, job, computed, rules)
     decision = _journal_decision(ctx, intent, job, path, rules, computed, again_after)
     job.decision, job.decision_seq = decision.decision, decision.seq
     job.digest = ctx.control.policy.snapshot_digest
     _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)
+
+
+def judge_unless_stopped(ctx: GateContext, intent: Intent, job: Job) -> None:
+    """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
+    if close_if_revoked(ctx, intent, job):
+        return
+    scope = find_paused_scope(ctx, intent, job)
+    if scope is not None:
+        hold_job(ctx, intent, job, scope)
+    elif job.permitted:
+        grant_next_attempt(ctx, intent, job)
+    else:
+        judge(ctx, intent, job, again_after=job.again_after)
 
 
 def evaluate_policy(ctx: GateContext, intent: Intent, job: Job, payload: Any) -> tuple[ComputedFacts, Judgement]:
@@ -134,7 +166,7 @@ def is_at_request_limit(ctx: GateContext, job: Job) -> bool:
     return job.phase == "held" and ctx.state.open_requests >= open_requests_max
 
 
-def _find_exemption(
+def _obtain_approval(
     ctx: GateContext,
     intent: Intent,
     job: Job,
@@ -143,32 +175,44 @@ def _find_exemption(
     computed: ComputedFacts,
     payload: Any,
 ) -> _ApprovalPath | None:
-    """Return what lets a job run without asking people: an earlier permit, else emergency access, else None."""
-    if job.found_wrong:
+    """Meet these rules by permits, else by emergency access, else ask. None if the agent has too many open requests."""
+    policy, subject = ctx.control.policy, computed.subject
+    coverage = permits.find_coverage(
+        ctx, intent, subject, find_reasons(policy, subject, intent.risk_tags, rules), payload
+    )
+    path = _ApprovalPath(judgement, scopes=coverage.scopes)
+    is_routine = not job.found_wrong and not judgement.errors
+    if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
+        return replace(path, judgement=replace(judgement, constraints=merged))
+    if not job.found_wrong and (break_glass := _find_break_glass(ctx, intent)) is not None:
+        return replace(path, break_glass=break_glass)
+    if is_at_request_limit(ctx, job):
         return None
-    constraints = use_permit(ctx, intent, job, rules, payload, computed.subject.facts, judgement.constraints)
-    if constraints is not None:
-        return _ApprovalPath(msgspec.structs.replace(judgement, constraints=constraints))
-    break_glass = _find_break_glass(ctx, intent)
-    return None if break_glass is None else _ApprovalPath(judgement, break_glass=break_glass)
-
-
-def _request_approval(
-    ctx: GateContext, intent: Intent, job: Job, judgement: Judgement, rules: list[RuleRef], computed: ComputedFacts
-) -> _ApprovalPath:
+    has_user = intent.user_can_confirm and job.confirmation is None and not job.requests
+    runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
+    if is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons):
+        job.offer, job.constraints = (
+            permits.build_offer(ctx, intent, coverage, ()),
+            to_canonical_json(judgement.constraints),
+        )
+        ask_user(ctx, intent, job, coverage.reasons.rules)
+        effects = ctx.control.read_sealed(seal_effects, ctx, intent, intent.job_id, subject.effects)
+        return replace(path, asks_user=True, effects=effects)
+    asked = permits.add_open_rules(coverage, rules)
+    job.offer = permits.build_offer(ctx, intent, coverage, asked) if is_routine else None
     request_id = open_request(
         ctx,
         intent,
         job,
         kind="intent",
-        rules=rules,
-        reason=judgement.reason,
+        rules=asked,
+        reason=judgement.reason if asked == rules else join_reasons(asked),
         ceiling=to_canonical_json(judgement.constraints),
         facts=computed.facts,
         all_evaluated=not judgement.errors,
-        effects=computed.subject.effects,
+        effects=subject.effects,
     )
-    return _ApprovalPath(judgement, request_id)
+    return replace(path, request_id=request_id)
 
 
 def _journal_decision(
@@ -183,7 +227,7 @@ def _journal_decision(
     """Journal a decision with the rules and facts behind it."""
     policy, judgement = ctx.control.policy, path.judgement
     action, observed = policy.get_action(intent.topic), judgement.observed
-    by_permit = judgement.decision == "REQUIRE_APPROVAL" and path.request_id is None
+    is_exempt = judgement.decision == "REQUIRE_APPROVAL" and not path.waits
     return ctx.journal(
         Decision,
         **get_submission_ids(intent, job),
@@ -216,7 +260,11 @@ def _journal_decision(
         features=computed.features,
         break_glass=None if path.break_glass is None else path.break_glass.command_id,
         submitted_hash=submitted_hash(intent, job),
-        permit_id=job.permit_id if by_permit else None,
+        scopes=path.scopes,
+        permit_ids=job.permit_ids if is_exempt else [],
+        asks_user=path.asks_user,
+        is_confirmed=is_exempt and job.is_confirmed,
+        effects=path.effects,
         after_lost_attempt=job.lost,
         title=job.title,
     )
@@ -249,7 +297,7 @@ def _apply_decision(
         return
     if denied:
         mark_closed(ctx, intent, job, "denied")
-    elif path.request_id is None:
+    elif not path.waits:
         job.constraints = to_canonical_json(path.judgement.constraints)
         job.permitted = True
         if path.break_glass is not None:
@@ -279,9 +327,9 @@ def _merge_approved_constraints(
             layer="gate", id="constraints-changed", content_hash="", decision="REQUIRE_APPROVAL", reason=reason
         )
         approval_rules = [matched for matched in rules if matched.decision == "REQUIRE_APPROVAL"]
-        return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [*approval_rules, rule]
+        return replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [*approval_rules, rule]
     decision = "ALLOW_WITH_CONSTRAINTS" if merged and judgement.decision == "ALLOW" else judgement.decision
-    return msgspec.structs.replace(judgement, constraints=merged, decision=decision), rules
+    return replace(judgement, constraints=merged, decision=decision), rules
 
 
 def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
@@ -330,7 +378,7 @@ def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgem
     ask_rule = make_ask_rule(ASK_LAYER, ASK_LAYER, reason)
     if judgement.decision == "REQUIRE_APPROVAL":
         return judgement, [*rules, ask_rule]
-    return msgspec.structs.replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [ask_rule]
+    return replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [ask_rule]
 
 
 def _find_break_glass(ctx: GateContext, intent: Intent) -> BreakGlass | None:

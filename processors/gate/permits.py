@@ -1,182 +1,329 @@
-"""Permits: an approval may cover later jobs of the same kind, up to a number, a time and an amount. Pure.
+"""Permits: with an approval, people may choose what no longer asks, up to a number, a time and an amount. Pure.
 
-An agent's permits are one entry of its state, of bounded size. Each names the rules that were met, the topic, the
-payload's structure (its form) and the tags. A later job needs no approval only if one permit covers every rule that
-asks for one.
+A job that would wait has reasons (`policies/snapshot/reasons.py`), and each reason has scopes, such as a target. The
+job runs unasked only if permits name the scopes of all its reasons, under the same rules. Otherwise its request offers
+the scopes that are missing.
+
+Scopes are compared by keyed hashes, which a decision records. So `verify` recomputes every use after an erasure, too.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sluicegate.policies.people.requests import AMOUNT
+from sluicegate.policies.people.requests import AMOUNT, check_permit, merge_permits
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
-from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.policies.rules.features import hash_structure
-from sluicegate.policies.rules.windows import to_millionths
+from sluicegate.policies.rules.evaluate import FactValue, Subject
+from sluicegate.policies.snapshot.reasons import (
+    BY_RULE,
+    Reason,
+    Reasons,
+    find_permit_limits,
+    is_met_by,
+    iter_scopes,
+    join_rules,
+)
 from sluicegate.policies.snapshot.subject import compute_window_share
-from sluicegate.processors.base.context import get_approvers
+from sluicegate.processors.base.context import ExpiringEntry, get_approvers
 from sluicegate.processors.base.replies import get_run_owners
-from sluicegate.processors.gate.facts import open_payload
-from sluicegate.processors.gate.state import GateContext, Job
-from sluicegate.schemas.errors import KeyErased
-from sluicegate.schemas.events import Intent, Resolution, RuleRef
+from sluicegate.processors.gate import permit_store as store
+from sluicegate.processors.gate.state import GateContext, Job, PermitOffer
+from sluicegate.schemas.events import (
+    CallScope,
+    Intent,
+    Permit,
+    PermitCommandForwarded,
+    PermitEnd,
+    PermitEvent,
+    PermitGiven,
+    PermitOffered,
+    PermitScope,
+    PermitTerms,
+    Resolution,
+    RuleRef,
+    Sealed,
+)
+from sluicegate.schemas.ids import derive_id, is_in_conversation
+from sluicegate.schemas.payload import NONE
+from sluicegate.schemas.titles import Title, TitlePart, seal_title
+from sluicegate.streams.contract.topics import DAY_MS
 
-PERMITS_ENTRY: Final = "permits"
-PERMITS_MAX: Final = 50
-"""How many permits an agent holds at most. A further one replaces the one that ends first."""
-ERASED_STRUCTURE: Final = ""
-"""The structure hash of an erased payload. It matches no later payload."""
-
-
-class StoredPermit(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """One permit. ``budget`` is the amount that is left, in millionths; None if amounts do not count."""
-
-    request_id: str
-    job_id: str
-    approved_by: list[str]
-    version: str
-    topic: str
-    form: str
-    tags: list[str]
-    rules: list[tuple[str, str, str]]
-    constraints: str
-    control_offset: int
-    """The control offset when the approved job arrived. A later revocation ends the permit."""
-    until_ms: int
-    uses: int
-    budget: int | None = None
-
-
-class Permits(msgspec.Struct):
-    """All permits of an agent."""
-
-    entries: list[StoredPermit]
+DIGEST_CHARS: Final = 32
+OFFERED_MAX: Final = 12
+"""How many scopes one request offers."""
+OFFER_RETENTION_MS: Final = 7 * DAY_MS
+"""How long after a user's confirmation a reviewer may turn it into a permit."""
+DENIAL_RETENTION_MS: Final = 30 * DAY_MS
+"""How long a target that people have denied is not offered, so that one careless approval cannot undo their denials."""
+_JOB_TERMS: Final = sorted({*PermitTerms.__struct_fields__} - {*PermitEvent.__struct_fields__, "permit", "until_ms"})
+"""The fields that a permit takes from its offer."""
 
 
-def store_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
-    """Store the permit that people gave when they approved a job. An edited job gives none."""
-    terms, approver_ids = event.permit, get_approvers(event)
-    if terms is None or not approver_ids or event.edits is not None:
-        return
-    try:
-        form = hash_structure(open_payload(ctx, intent))
-    except KeyErased:
-        form = ERASED_STRUCTURE
-    permit = StoredPermit(
-        request_id=event.request_id,
-        job_id=intent.job_id,
-        approved_by=approver_ids,
-        version=ctx.control.get_agent_version(ctx.key),
-        topic=intent.topic,
-        form=form,
-        tags=job.tags,
-        rules=[(rule.layer, rule.id, rule.content_hash) for rule in event.rules],
-        constraints=event.constraints,
-        control_offset=job.control_offset,
-        until_ms=ctx.at_ms + terms.lasts_sec * 1000,
-        uses=terms.uses_max,
-        budget=None if terms.budget_usd is None else to_millionths(terms.budget_usd),
+class Coverage(NamedTuple):
+    """What permits do for a job that would wait.
+
+    ``scopes`` are the job's own, ``subjects`` say each of them for people, and ``lifting`` has the permit for each, or
+    None. ``limits`` are those of the reasons that can be lifted, by tag.
+    """
+
+    reasons: Reasons
+    limits: Mapping[str, Permit]
+    scopes: list[CallScope]
+    subjects: list[str]
+    lifting: list[store.StoredPermit | None]
+
+    def list_permits(self, reason: Reason) -> list[store.StoredPermit]:
+        """Return the permits that lift a reason; empty if it is not lifted."""
+        found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
+        permits = [permit for permit in found if permit is not None]
+        return permits[:1] if reason.tag == BY_RULE else permits if len(permits) == len(found) else []
+
+    @property
+    def open_reasons(self) -> list[Reason]:
+        """The reasons that no permit lifts."""
+        return [reason for reason in self.reasons.entries if not self.list_permits(reason)]
+
+
+class _StoredOffer(msgspec.Struct):
+    offered: PermitOffered
+    forget_at_ms: int
+
+
+# --- judging
+
+
+def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: Reasons, payload: Any) -> Coverage:
+    """Find the permits for the reasons of a job. None of them is used yet."""
+    found = ((reason, find_permit_limits(ctx.control.policy, reasons, reason)) for reason in reasons.entries)
+    limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
+    liftable = [reason for reason in reasons.entries if reason.tag in limits]
+    scopes, subjects = ctx.control.read_sealed(hash_scopes, ctx, subject, liftable, payload) if liftable else ([], [])
+    digests = {digest for scope in scopes for digest in scope.digests.split()}
+    permits = [
+        permit
+        for permit in (store.iter_valid_permits(ctx, digests) if digests else ())
+        if _applies_to(ctx, permit, intent, subject.facts)
+    ]
+    rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in liftable}
+    lifting = [next((one for one in permits if _names(one, scope, rule_keys)), None) for scope in scopes]
+    return Coverage(reasons, limits, scopes, subjects, lifting)
+
+
+def hash_scopes(
+    ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
+) -> tuple[list[CallScope], list[str]]:
+    """Return the scopes of these reasons as a decision records them, and each in words."""
+    found = [*iter_scopes(ctx.control.policy, subject, reasons, payload)]
+
+    def hash_keys(keys: Iterable[str]) -> str:
+        return " ".join(ctx.control.keyed_hash(f"permit {ctx.key} {key}")[:DIGEST_CHARS] for key in keys)
+
+    scopes = [CallScope(tag=tag, kind=scope.kind, digests=hash_keys(scope.keys)) for tag, scope in found]
+    return scopes, [scope.subject for _, scope in found]
+
+
+def _names(permit: store.StoredPermit, scope: CallScope, rule_keys: Mapping[str, set[str]]) -> bool:
+    """Return whether a permit names a scope, and was given under all rules that ask about it now."""
+    return scope.tag in rule_keys and any(
+        named.digest in scope.digests.split() and rule_keys[scope.tag] <= {*named.rules.split()}
+        for named in store.list_chosen_scopes(permit.given)
     )
-    stored = ctx.get(PERMITS_ENTRY, Permits)
-    permits = sorted([*_get_unexpired(ctx, stored), permit], key=lambda other: other.until_ms)
-    ctx.put(PERMITS_ENTRY, Permits(permits[-PERMITS_MAX:]))
 
 
-def use_permit(
-    ctx: GateContext,
-    intent: Intent,
-    job: Job,
-    rules: list[RuleRef],
-    payload: Any,
-    facts: Mapping[str, FactValue],
-    constraints: Constraints,
-) -> Constraints | None:
-    """Use a permit that covers these rules, if there is one. Return the constraints for the job, or None."""
-    stored = ctx.get(PERMITS_ENTRY, Permits)
-    required = {(rule.layer, rule.id, rule.content_hash) for rule in rules}
-    for permit in () if stored is None else _get_unexpired(ctx, stored):
-        share = 0 if permit.budget is None else _compute_budget_share(facts)
-        if not required <= {*permit.rules} or share is None or share > (permit.budget or 0):
-            continue
-        merged = _merge_constraints(ctx, permit, constraints) if _covers(ctx, permit, intent, job, payload) else None
-        if merged is None:
-            continue
-        job.permit_id, job.permitted_by = permit.request_id, permit.approved_by
-        job.satisfied_rules = [*job.satisfied_rules, *sorted(required)]
-        _consume(ctx, stored, permit, share)
-        return merged
-    return None
+def _list_barred(ctx: GateContext, intent: Intent) -> list[str]:
+    """Return the people whose own job this is. They cannot approve it, not even in advance."""
+    people = (intent.on_behalf_of, ctx.control.get_agent_owner(ctx.key), *get_run_owners(ctx, intent.began_by))
+    return sorted({person for person in people if person is not None})
 
 
-def revoke_permit(ctx: GateContext, request_id: str | None) -> None:
-    """Remove the permit of an approval that proved wrong."""
-    stored = ctx.get(PERMITS_ENTRY, Permits)
-    if stored is not None and any(permit.request_id == request_id for permit in stored.entries):
-        _save_permits(ctx, [permit for permit in stored.entries if permit.request_id != request_id])
-
-
-def _get_unexpired(ctx: GateContext, stored: Permits | None) -> list[StoredPermit]:
-    return [] if stored is None else [permit for permit in stored.entries if permit.until_ms > ctx.at_ms]
-
-
-def _consume(ctx: GateContext, stored: Permits | None, permit: StoredPermit, share: int) -> None:
-    permit.uses -= 1
-    if permit.budget is not None:
-        permit.budget -= share
-    _save_permits(ctx, [other for other in _get_unexpired(ctx, stored) if other.uses > 0])
-
-
-def _save_permits(ctx: GateContext, permits: list[StoredPermit]) -> None:
-    if permits:
-        ctx.put(PERMITS_ENTRY, Permits(permits))
-    else:
-        ctx.delete(PERMITS_ENTRY)
-
-
-def _covers(ctx: GateContext, permit: StoredPermit, intent: Intent, job: Job, payload: Any) -> bool:
-    """Return whether a permit covers a job: same topic, form and agent version, and no further tags."""
-    if (
-        permit.topic != intent.topic
-        or not {*job.tags} <= {*permit.tags}
-        or permit.version != ctx.control.get_agent_version(ctx.key)
-    ):
+def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, facts: Mapping[str, FactValue]) -> bool:
+    given = permit.given
+    if given.permit.conversation_only and not is_in_conversation(intent.correlation_id, given.conversation):
         return False
-    if not {
-        intent.on_behalf_of,
-        ctx.control.get_agent_owner(ctx.key),
-        *get_run_owners(ctx, intent.began_by),
-    }.isdisjoint(permit.approved_by):
-        return False  # nobody approves their own job, not even in advance
-    state = ctx.control.state
-    if (
-        state.find_revocation(permit.control_offset, intent.agent_id, intent.topic, permit.tags, permit.job_id)
-        is not None
-    ):
+    if not {*intent.risk_tags} <= {*given.risk_tags}:  # the agent itself says that this job is riskier
         return False
-    return ctx.control.read_sealed(has_same_structure, payload, permit)
+    return {*_list_barred(ctx, intent)}.isdisjoint(given.given_by) and permit.has_budget_for(_compute_share(facts))
 
 
-def has_same_structure(payload: Any, permit: StoredPermit) -> bool:
-    """Return whether a payload has the same form as the one that was approved."""
-    return hash_structure(payload) == permit.form
-
-
-def _compute_budget_share(facts: Mapping[str, FactValue]) -> int | None:
-    """Return what a job takes from a budget: 0 if its topic declares no amount, None if the amount is unusable."""
+def _compute_share(facts: Mapping[str, FactValue]) -> int | None:
+    """Return what a job takes from a budget, in millionths: 0 if its topic has no amount, None if that is unusable."""
     if AMOUNT not in facts:
         return 0
     amount = facts[AMOUNT]
     return None if amount is None or amount < 0 else compute_window_share(AMOUNT, facts)
 
 
-def _merge_constraints(ctx: GateContext, permit: StoredPermit, constraints: Constraints) -> Constraints | None:
-    """Return the tightest of the policy's and the permit's constraints; None if they cannot be merged."""
+def use_permits(
+    ctx: GateContext, intent: Intent, job: Job, coverage: Coverage, constraints: Constraints
+) -> Constraints | None:
+    """Use the permits if they lift all reasons of a job. Return the job's constraints, or None if it must wait."""
+    if coverage.open_reasons:
+        return None
+    found = (permit for reason in coverage.reasons.entries for permit in coverage.list_permits(reason))
+    permits = {permit.given.permit_id: permit for permit in found}
     try:
-        return ctx.control.policy.merge_constraints(constraints, json.loads(permit.constraints))
+        for more in (coverage.reasons.constraints, *(json.loads(one.given.constraints) for one in permits.values())):
+            constraints = ctx.control.policy.merge_constraints(constraints, more)
     except (ConstraintError, TypeError):
         return None
+    for permit_id, permit in permits.items():
+        if permit_id not in job.permit_ids:  # a job that is judged again counts once
+            has_target = any(scope.kind == "target" for scope in store.list_chosen_scopes(permit.given))
+            job.is_first_use |= has_target and not permit.uses and not permit.given.permit.conversation_only
+            store.record_use(ctx, permit, intent.job_id, intent.topic, _compute_share(coverage.reasons.rest.facts) or 0)
+    job.permit_ids = [*dict.fromkeys([*job.permit_ids, *permits])]
+    job.permitted_by = sorted({*job.permitted_by, *(name for one in permits.values() for name in one.given.given_by)})
+    job.permitted_scopes = [scope.digests.partition(" ")[0] for scope in coverage.scopes]
+    job.satisfy(coverage.reasons.rules)
+    return constraints
+
+
+def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef]:
+    """Return the rules of a request. If a permit lifts the first reason, people must hear of the others."""
+    if not any(coverage.lifting):
+        return [*rules]
+    hidden = [rule for reason in coverage.open_reasons for rule in reason.rules if rule.decision == "REQUIRE_APPROVAL"]
+    return join_rules([*hidden, *rules])
+
+
+# --- offering
+
+
+def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
+    """Return what people who meet these rules may permit; None if there is nothing.
+
+    Nothing is offered either if another effect of the call can never be remembered, because it would ask again anyway.
+    """
+    if not {scope.tag for scope in coverage.scopes} >= {reason.tag for reason in coverage.open_reasons} - {BY_RULE}:
+        return None
+    reasons = {reason.tag: reason for reason in coverage.open_reasons if is_met_by(ctx.control.policy, reason, met)}
+    scopes: list[PermitScope] = []
+    subjects = []
+    for scope, subject, permit in zip(coverage.scopes, coverage.subjects, coverage.lifting, strict=True):
+        digest = scope.digests.partition(" ")[0]
+        if scope.tag in reasons and permit is None and len(scopes) < OFFERED_MAX and not _was_denied(ctx, digest):
+            rules = " ".join(rule.key for rule in reasons[scope.tag].rules)
+            scopes.append(PermitScope(tag=scope.tag, kind=scope.kind, digest=digest, rules=rules))
+            subjects.append(subject)
+    maximum = merge_permits(coverage.limits.get(scope.tag) for scope in scopes)
+    if maximum is None:
+        return None
+    maximum.scopes, maximum.conversation_only = [*range(1, len(scopes) + 1)], intent.correlation_id is not None
+    return PermitOffer(maximum, scopes, ctx.control.read_sealed(seal_subjects, ctx, intent, subjects))
+
+
+def seal_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
+    """Encrypt the words of some scopes like a title, which reviewers can read for as long as a permit lasts."""
+    title = Title(tuple(TitlePart(subject, quoted=True) for subject in subjects))
+    return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
+
+
+def _build_terms(ctx: GateContext, intent: Intent, job: Job, offer: PermitOffer) -> dict[str, Any]:
+    return {
+        "job_id": intent.job_id,
+        "topic": intent.topic,
+        "risk_tags": job.tags,
+        "agent_version": ctx.control.get_agent_version(ctx.key),
+        "since_control_offset": job.control_offset,
+        "conversation": intent.correlation_id,
+        "offered_scopes": offer.scopes,
+        "offered_subjects": offer.subjects,
+        "constraints": job.constraints,
+    }
+
+
+def offer_after_confirmation(ctx: GateContext, intent: Intent, job: Job, queue: str) -> None:
+    """Let a reviewer turn a confirmed job into a permit later. A user's confirmation gives none by itself."""
+    if job.offer is None:
+        return
+    offered = PermitOffered(
+        **store.build_event_fields(ctx, derive_id("permit", ctx.key, intent.job_id, job.submission_seq)),
+        **_build_terms(ctx, intent, job, job.offer),
+        permit=job.offer.maximum,
+        until_ms=ctx.at_ms + OFFER_RETENTION_MS,
+        queue=queue,
+        excluded=_list_barred(ctx, intent),
+    )
+    store.send_event(ctx, offered)
+    ctx.put_expiring(f"offer/{offered.permit_id}", _StoredOffer(offered, offered.until_ms), queue="offers", new=True)
+
+
+# --- giving and ending
+
+
+def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Permit, people: Sequence[str]) -> None:
+    given = PermitGiven(
+        **store.build_event_fields(ctx, permit_id),
+        **terms,
+        permit=permit,
+        until_ms=ctx.at_ms + permit.lasts_sec * 1000,
+        given_by=[*people],
+        listed_givers=[person for person in people if ctx.control.policy.get_reviewer(person) is not None],
+    )
+    store.add_permit(ctx, given)
+    if any(_was_denied(ctx, scope.digest) for scope in store.list_chosen_scopes(given)):  # since it was offered
+        store.end_permits(ctx, [permit_id], "denied")
+
+
+def give_approved_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
+    """Store the permit that people chose when they approved a job. An edited job gives none."""
+    people = [key_id.removeprefix("person/") for key_id in get_approvers(event)]
+    offer, job.offer, permit = job.offer, None, event.permit
+    if offer and permit and people and event.edits is None and check_permit(permit, offer.maximum) is None:
+        _give(ctx, event.request_id, _build_terms(ctx, intent, job, offer), permit, people)
+
+
+def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:
+    """Revoke a permit, or give one that was offered. The desk has checked the reviewer."""
+    if event.action == "revoke":
+        has_ended = store.end_permits(ctx, [event.permit_id], "revoked", by=f"person/{event.by}", reason=event.reason)
+        fault = None if has_ended else "there is no such permit, or it has ended; list the permits"
+    else:
+        fault = _give_offered_permit(ctx, event)
+    if fault is None:
+        ctx.note("permit", f"{event.by}: {event.action} {event.permit_id}", None, ctx.key)
+        return
+    ctx.refuse(
+        agent_id=ctx.key,
+        subject="permit",
+        code="bad_permit",
+        message=fault,
+        authenticated=True,
+        principal=f"person/{event.by}",
+        ref=event.permit_id,
+    )
+
+
+def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str | None:
+    """Give the permit, or return why not."""
+    stored = ctx.get(f"offer/{event.permit_id}", _StoredOffer)
+    if stored is None or stored.forget_at_ms <= ctx.at_ms:
+        return "there is no such offer, or it has ended; list the permits"
+    offered = stored.offered
+    if event.permit is None or (event.queue, event.excluded) != (offered.queue, offered.excluded):
+        return "the command does not repeat the terms of the offer; read the offer again"
+    if (fault := check_permit(event.permit, offered.permit)) is not None:
+        return fault
+    _give(ctx, event.permit_id, {name: getattr(offered, name) for name in _JOB_TERMS}, event.permit, [event.by])
+    ctx.delete(f"offer/{event.permit_id}")
+    return None
+
+
+def _was_denied(ctx: GateContext, digest: str) -> bool:
+    entry = ctx.get(f"denied/{digest}", ExpiringEntry)
+    return entry is not None and entry.forget_at_ms > ctx.at_ms
+
+
+def distrust_scopes(ctx: GateContext, digests: Sequence[str], end: PermitEnd, job_id: str, by: str | None) -> None:
+    """End the permits for scopes that people have objected to, and do not offer them for a while."""
+    for digest in digests:
+        name = f"denied/{digest}"
+        entry = ExpiringEntry(ctx.at_ms + DENIAL_RETENTION_MS)
+        ctx.put_expiring(name, entry, queue="denials", new=ctx.get(name, ExpiringEntry) is None)
+    if digests:
+        named = [permit.given.permit_id for permit in store.iter_valid_permits(ctx, digests)]
+        store.end_permits(ctx, named, end, by=by, job_id=job_id)

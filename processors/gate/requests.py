@@ -16,7 +16,7 @@ from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import GateContext, Job, unmark_in_flight
+from sluicegate.processors.gate.state import GateContext, Job, timer_name, unmark_in_flight
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
 from sluicegate.schemas.ids import WORKFLOW, derive_id
@@ -60,12 +60,29 @@ def open_request(
     request = build_job_request(ctx, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
     if kind == "intent" and ctx.control.policy.get_action(intent.topic).reads_arguments:
         request.effects = ctx.control.read_sealed(seal_effects, ctx, intent, request.request_id, effects)
+    if kind == "intent" and job.offer is not None:
+        request.permit, request.offered_scopes, request.offered_subjects = msgspec.structs.astuple(job.offer)
     ctx.state.open_requests += 1
     job.request_id = request.request_id
     job.phase = "asked"
     job.questions = []
     send_request(ctx, request)
     return request.request_id
+
+
+def ask_user(ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef]) -> None:
+    """Let a job wait for its user's confirmation, as long as it would wait for a reviewer. It counts as a request."""
+    timeout_sec = _get_terms(ctx, intent, job, rules, all_evaluated=True).timeout_sec
+    unmark_in_flight(ctx, job)
+    ctx.state.open_requests += 1
+    job.phase, job.rules_to_confirm = "confirming", rules
+    job.hold_until_ms = ctx.at_ms + (timeout_sec or ctx.control.settings.request_timeout_sec) * 1000
+    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms)
+
+
+def choose_queue(ctx: GateContext, intent: Intent, job: Job) -> str:
+    """Return the queue that a job would have gone to without its user."""
+    return _get_terms(ctx, intent, job, job.rules_to_confirm, all_evaluated=True).queue
 
 
 def seal_effects(ctx: GateContext, intent: Intent, request_id: str, effects: Sequence[Effect]) -> Sealed | None:
@@ -140,7 +157,6 @@ def build_job_request(
             "on_timeout": terms.on_timeout,
             "thresholds": terms.thresholds,
             "extension_sec": terms.extension_sec,
-            "permit": terms.permit,
             "editable": list(policy.get_editable_paths(rules)),
         }
     queue, tier = (
@@ -165,6 +181,7 @@ def build_job_request(
         title=job.title,
         payload=intent.payload,
         context=intent.context,
+        session=intent.session,
         job_hash=intent.job_hash,
         rules=rules,
         reason=reason,

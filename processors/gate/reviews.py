@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.base.context import get_approvers
+from sluicegate.processors.base.context import get_approvers, get_decider
 from sluicegate.processors.gate import audits
-from sluicegate.processors.gate.permits import revoke_permit
+from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job
 from sluicegate.schemas.events import IncidentRecorded, Resolution
 
@@ -49,7 +49,7 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
         reason = event.verdicts[-1].reason if event.verdicts else None
         detail = f"a second reviewer disagrees with the approval{f': {reason}' if reason else ''}"
         ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=detail)
-        revoke_permit(ctx, event.of_request_id)
+        end_permits(ctx, [event.of_request_id or ""], "denied", by=get_decider(event), job_id=event.job_id)
         if reviewed_job is not None:
             reviewed_job.found_wrong, reviewed_job.labelled = True, False
             reviewed_job.satisfied_rules, reviewed_job.digest = [], ""

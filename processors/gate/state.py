@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final, Literal, TypedDict
 
 import msgspec
@@ -16,6 +17,7 @@ from sluicegate.schemas.events import (
     Answer,
     AttemptRunning,
     Closed,
+    ConfirmationAnswer,
     DecisionKind,
     Fact,
     Grant,
@@ -24,6 +26,8 @@ from sluicegate.schemas.events import (
     Intent,
     JobOutcome,
     JobState,
+    Permit,
+    PermitScope,
     Question,
     RuleRef,
     SameAction,
@@ -34,7 +38,12 @@ from sluicegate.streams.contract.topics import GRANTS_PREFIX
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
-_OPEN_STATES: Final[dict[str, JobState]] = {"held": "paused", "asked": "waiting", "granted": "queued"}
+_OPEN_STATES: Final[dict[str, JobState]] = {
+    "held": "paused",
+    "asked": "waiting",
+    "confirming": "waiting",
+    "granted": "queued",
+}
 REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 WAKE_MS_MIN: Final = 1_000
@@ -73,6 +82,7 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     audits: int = 0
     """The number of draws and findings so far."""
     level_changes: int = 0
+    permit_events: int = 0
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[MissingReport] = msgspec.field(default_factory=list)
@@ -100,6 +110,14 @@ class CrossAgentAnswer(msgspec.Struct, array_like=True):
 
     same: SameAction | None
     totals: dict[str, int]
+
+
+class PermitOffer(msgspec.Struct):
+    """What people may permit when they approve a job: the limits, the scopes, and those in words."""
+
+    maximum: Permit
+    scopes: list[PermitScope]
+    subjects: Sealed | None
 
 
 class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -146,10 +164,20 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     approved_by: list[str] = []
     labelled: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
-    permit_id: str | None = None
-    """The request for an earlier job whose permit covers this one."""
+    offer: PermitOffer | None = None
+    permit_ids: list[str] = []
+    """The permits under which it runs."""
     permitted_by: list[str] = []
-    """The people who gave that permit. They may not audit this job."""
+    """The people who gave them."""
+    permitted_scopes: list[str] = []
+    """The digests of its scopes that they cover."""
+    is_first_use: bool = False
+    """Whether it is the first job under a lasting permit for a target."""
+    rules_to_confirm: list[RuleRef] = []
+    confirmation: ConfirmationAnswer | None = None
+    """What the adapter has last reported about its question to the user."""
+    is_confirmed: bool = False
+    """Whether it may run on its user's word."""
     questions: list[str] = []
     """Open questions to the agent."""
     withdrawn_because: str | None = None
@@ -159,6 +187,19 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     """The request for the later review of its run under emergency access."""
     found_wrong: bool = False
     """Whether reviewers said that it should not have run. Then it always needs an approval."""
+
+    @property
+    def approval_id(self) -> str | None:
+        """The request or the first permit that lets it run."""
+        return self.request_id or next(iter(self.permit_ids), None)
+
+    def satisfy(self, rules: Iterable[RuleRef]) -> None:
+        """Record that these rules no longer make it wait."""
+        self.satisfied_rules = [*self.satisfied_rules, *((rule.layer, rule.id, rule.content_hash) for rule in rules)]
+
+    def list_offered_targets(self) -> list[str]:
+        """Return the digests of the targets that people are asked about."""
+        return [] if self.offer is None else [scope.digest for scope in self.offer.scopes if scope.kind == "target"]
 
 
 class ComparisonFields(ApprovalFields, kw_only=True, omit_defaults=True):
@@ -201,7 +242,7 @@ class Job(AttemptFields, kw_only=True, omit_defaults=True):
     nothing.
     """
 
-    phase: Literal["held", "asked", "granted", "closed"]
+    phase: Literal["held", "asked", "confirming", "granted", "closed"]
     job_hash: str
     submission_seq: int = 0
     """The number of its first event. It distinguishes this job from earlier ones with the same id."""
@@ -305,7 +346,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         "job_hash": intent.job_hash,
         "constraints": job.constraints,
         "start_by_ms": _compute_start_deadline(ctx, job),
-        "request_id": job.request_id or job.permit_id,
+        "request_id": job.approval_id,
         "policy_snapshot": ctx.control.policy.snapshot_name,
         "run_id": intent.run_id,
         "plan_hash": intent.plan_hash,
@@ -376,7 +417,7 @@ def close_job(
         attempt=job.attempt,
         reason=reason,
         by=by,
-        request_id=job.request_id or job.permit_id,
+        request_id=job.approval_id,
         run_id=intent.run_id,
     )
     mark_closed(ctx, intent, job, outcome)

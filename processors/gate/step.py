@@ -12,7 +12,8 @@ from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.processors.base.context import ENTRY_RETENTION_MS, Handlers, Processor, get_approvers, get_decider
 from sluicegate.processors.base.replies import forward_to_run
 from sluicegate.processors.base.requests import withdraw_request
-from sluicegate.processors.gate import audits, cross_agent, trust, unreported
+from sluicegate.processors.gate import audits, cross_agent, permit_store, permits, trust, unreported
+from sluicegate.processors.gate.confirmations import end_unconfirmed, on_confirmation
 from sluicegate.processors.gate.edits import get_edited_intent
 from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
 from sluicegate.processors.gate.judge import (
@@ -22,6 +23,7 @@ from sluicegate.processors.gate.judge import (
     find_paused_scope,
     grant_next_attempt,
     judge,
+    judge_unless_stopped,
 )
 from sluicegate.processors.gate.limits import (
     INCIDENT_CODES,
@@ -30,7 +32,6 @@ from sluicegate.processors.gate.limits import (
     check_rate_limit,
     refuse_if_bad_sender,
 )
-from sluicegate.processors.gate.permits import store_permit
 from sluicegate.processors.gate.questions import on_answer, on_question
 from sluicegate.processors.gate.requests import open_request
 from sluicegate.processors.gate.reviews import on_break_glass_review, on_second_review
@@ -58,12 +59,14 @@ from sluicegate.schemas.events import (
     AttemptReopened,
     BreachRecorded,
     ComparisonAnswered,
+    Confirmation,
     Event,
     Incident,
     IncidentRecorded,
     Intent,
     JobOutcome,
     NotWithdrawn,
+    PermitCommandForwarded,
     Quarantined,
     Question,
     Reopened,
@@ -174,6 +177,9 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     if job.phase == "held":
         close_job(ctx, intent, job, "withdrawn", reason, f"agent/{event.agent_id}")
         return
+    if job.phase == "confirming":
+        end_unconfirmed(ctx, intent, job, is_withdrawn=True)
+        return
     if job.withdrawn_because is not None:
         ctx.note("withdrawal", "already withdrawn", event.job_id, event.agent_id)
         return
@@ -204,16 +210,17 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     if event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif event.outcome == "approved":
-        job.satisfied_rules = job.satisfied_rules + [(rule.layer, rule.id, rule.content_hash) for rule in event.rules]
+        job.satisfy(event.rules)
         job.constraints, job.permitted = event.constraints, True
         for person in get_approvers(event):
             audits.record_approver(job, person)
             job.labelled = True
-        store_permit(ctx, intent, job, event)
+        permits.give_approved_permit(ctx, intent, job, event)
         _grant_with_edits(ctx, intent, job, event)
     elif event.kind == "lost_attempt":
         close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
+        permits.distrust_scopes(ctx, job.list_offered_targets(), "denied", event.job_id, by)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
         close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
@@ -228,7 +235,7 @@ def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
         ctx.note("compared", "nothing waits for this answer", event.job_id, event.agent_id)
         return
     cross_agent.store_answer(job, event)
-    _resume_job(ctx, decode_intent(ctx, job), job)
+    judge_unless_stopped(ctx, decode_intent(ctx, job), job)
 
 
 _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolution], None]]] = {
@@ -283,7 +290,8 @@ def on_result(ctx: GateContext, event: Result) -> None:
 def _score_job(ctx: GateContext, event: Result, job: Job) -> None:
     """Count a finished job in its agent's trust: as a success, an error, or neither.
 
-    A destroyed output is always an error. A late job earns nothing, because it may have overrun its time.
+    A destroyed output is always an error. A late job earns nothing, because it may have overrun its time. Nor
+    does one that ran on its user's word, which the agent's token can claim.
     """
     is_destroyed = event.choice == DESTROY
     if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
@@ -291,7 +299,7 @@ def _score_job(ctx: GateContext, event: Result, job: Job) -> None:
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
         return
-    if not event.succeeded or event.output is None:
+    if not event.succeeded or event.output is None or (job.is_confirmed and not job.labelled):
         return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
@@ -383,7 +391,7 @@ def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event:
 
 
 def on_incident(ctx: GateContext, event: Incident) -> None:
-    """Record an incident that an operator or monitor reports, and lower the agent's level."""
+    """Record an incident that an operator or monitor reports, end the agent's permits, and lower its level."""
     checked = ctx.verify_input()
     code, message = checked.code, checked.message
     if code is None and (checked.principal is None or checked.principal.kind not in ("operator", "monitor")):
@@ -409,34 +417,24 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
     ctx.schedule_deletion(f"incident/{event.incident_id}", forget_at_ms)
     ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
+    permit_store.end_permits(ctx, permit_store.list_permit_ids(ctx), "incident", by=by, job_id=event.job_id)
     trust.record_violation(ctx, "safety_incident", event.job_id, by)
 
 
 def on_timer(ctx: GateContext, event: TimerFired) -> None:
-    """Judge a held job again when its timer fires, or keep holding it if its scope is still paused."""
+    """Judge a held job again unless its scope is still paused, or end a job that its user has not confirmed in time."""
     job_id = event.timer_id.removeprefix("hold/")
     job = load_job(ctx, job_id)
-    if job is None or job.phase != "held" or event.fire_at_ms != job.hold_until_ms:
+    if job is None or job.phase not in ("held", "confirming") or event.fire_at_ms != job.hold_until_ms:
         ctx.note("timer", "not armed", job_id, ctx.key)
         return
     if ctx.at_ms < job.hold_until_ms:
         ctx.note("timer", "early", job_id, ctx.key)
         ctx.set_timer(timer_name(job_id), job.hold_until_ms)
-        return
-    _resume_job(ctx, decode_intent(ctx, job), job)
-
-
-def _resume_job(ctx: GateContext, intent: Intent, job: Job) -> None:
-    """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
-    if close_if_revoked(ctx, intent, job):
-        return
-    scope = find_paused_scope(ctx, intent, job)
-    if scope is not None:
-        hold_job(ctx, intent, job, scope)
-    elif job.permitted:
-        grant_next_attempt(ctx, intent, job)
+    elif job.phase == "confirming":
+        end_unconfirmed(ctx, decode_intent(ctx, job), job, is_withdrawn=False)
     else:
-        judge(ctx, intent, job, again_after=job.again_after)
+        judge_unless_stopped(ctx, decode_intent(ctx, job), job)
 
 
 def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str) -> None:
@@ -470,6 +468,8 @@ HANDLERS: Final[Handlers[GateState]] = {
     ("job.intents", Intent): on_intent,
     ("job.intents", Withdrawal): on_withdrawal,
     ("job.intents", Answer): on_answer,
+    ("job.intents", Confirmation): on_confirmation,
+    ("approval.resolutions", PermitCommandForwarded): permits.on_permit_command,
     ("approval.resolutions", Question): on_question,
     ("approval.resolutions", Resolution): on_resolution,
     ("approval.resolutions", ComparisonAnswered): on_compared,

@@ -6,11 +6,14 @@ not read the journal of all jobs.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+from sluicegate.policies.calls.effects import build_effects_title
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate.facts import open_payload
 from sluicegate.processors.gate.state import GateContext, Job
+from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import TITLED_EVENTS, Intent, RequestTitle, Sealed
 from sluicegate.schemas.ids import derive_id
@@ -33,6 +36,13 @@ def sealed_title(ctx: GateContext, intent: Intent, payload: Any) -> Sealed | Non
     if title is None:
         return None
     return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
+
+
+def seal_effects_title(ctx: GateContext, intent: Intent, effects: Sequence[Effect]) -> Sealed | None:
+    """Return the title of a job whose action has none, made from what the gate has read in it. Raises KeyErased."""
+    title = build_effects_title(effects)
+    key_id = "" if intent.payload.algorithm == NONE else intent.payload.key_id
+    return None if title is None else seal_title(title, ctx.control.keys, key_id)
 
 
 def send_edited_title(ctx: GateContext, request_id: str) -> None:

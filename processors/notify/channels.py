@@ -130,7 +130,7 @@ class SlackChannel:
     def __init__(self, entry: SlackEntry, channel: str) -> None:
         self._url, self._channel = entry.url.rstrip("/"), channel
         self._token = entry.token.read("the token of Slack")
-        self._interactive = entry.signing_secret is not None
+        self._interactive = entry.is_interactive
 
     async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
         body: dict[str, Any] = {"channel": self._channel, **build_message(notification, in_place=self._interactive)}

@@ -10,12 +10,11 @@ from typing import Any, Final
 
 from sluicegate.processors.notify.notifications import Notification, format_time
 from sluicegate.schemas.safe_text import strip_to_line
-from sluicegate.streams.process.slack import APPROVE, DENY, OPEN, REASON, escape_text
+from sluicegate.streams.process.slack import OPEN, REVIEW, escape_text
 
 HEADER_CHARS_MAX: Final = 150
 FIELD_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 3_000
-REASON_CHARS_MAX: Final = 500
 _SEPARATE_DETAILS: Final = ("Job", "Reason", "Decide before", "Request")
 """Details with their own block."""
 
@@ -58,32 +57,15 @@ def _format_deadline(at_ms: int) -> str:
     return f"*Decide before* <!date^{at_ms // 1000}^{{date_short_pretty}} {{time}}|{format_time(at_ms)}>"
 
 
-def can_be_decided_in_place(notification: Notification) -> bool:
-    """Check whether the message has buttons: only for low-risk actions, which nobody must read in full."""
-    return (
-        notification.subject in ("opened", "escalated") and notification.kind == "intent" and notification.tier == "low"
-    )
-
-
 def _build_action_blocks(notification: Notification, *, in_place: bool) -> list[dict[str, Any]]:
-    """Build the buttons: approve and deny here, or open the web UI."""
-    blocks: list[dict[str, Any]] = []
+    """Build the buttons: open the request in a dialog, or in the web UI. The dialog checks who may decide what."""
     buttons: list[dict[str, Any]] = []
-    if in_place and notification.request_id and can_be_decided_in_place(notification):
-        field = {"type": "plain_text_input", "action_id": REASON, "max_length": REASON_CHARS_MAX}
-        label = _to_plain_text("Reason (required to deny; the agent sees it)")
-        block_id = f"{REASON}.{notification.request_id}"[:255]
-        blocks.append({"type": "input", "block_id": block_id, "optional": True, "label": label, "element": field})
-        for text, action, style in (("Approve", APPROVE, "primary"), ("Deny", DENY, "danger")):
-            button = {
-                "type": "button",
-                "text": _to_plain_text(text),
-                "action_id": action,
-                "value": notification.request_id,
-            }
-            buttons.append({**button, "style": style})
+    is_waiting_job = notification.subject in ("opened", "escalated") and notification.kind == "intent"
+    if in_place and is_waiting_job and notification.request_id:
+        button = {"type": "button", "text": _to_plain_text("Review"), "action_id": REVIEW, "style": "primary"}
+        buttons.append(button | {"value": notification.request_id})
     if notification.url:
         buttons.append(
             {"type": "button", "text": _to_plain_text("Open request"), "action_id": OPEN, "url": notification.url}
         )
-    return [*blocks, {"type": "actions", "elements": buttons}] if buttons else blocks
+    return [{"type": "actions", "elements": buttons}] if buttons else []

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -20,6 +20,7 @@ from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import NO_SESSION
+from sluicegate.policies.suggestions.history import PastJob
 from sluicegate.processors.gate.facts import AgentHistory, collect_facts, open_session, remember_marks, update_baseline
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.state import FactFields, GateState
@@ -131,21 +132,26 @@ class PolicyReplay:
         judged alone, so facts about the jobs of others are taken from ``recorded_facts``, the facts of the real
         decision.
         """
+        job = self.rebuild_job(intent, payload, at_ms, level, recorded_facts)
+        return _NOT_ENROLLED if job is None else self.policy.judge(job.subject)
+
+    def rebuild_job(
+        self, intent: Intent, payload: Any, at_ms: int | None, level: int | None, recorded_facts: Sequence[Fact]
+    ) -> PastJob | None:
+        """Return what `judge` judges; None if the policy does not list the agent."""
         policy = self.policy
         if policy.agents and policy.get_agent(intent.agent_id) is None:
-            return _NOT_ENROLLED
-        subject = self.build_subject(
-            intent, payload, at_ms, open_session(policy, self._keys, intent, at_ms or 0), level
-        )
+            return None
+        session = open_session(policy, self._keys, intent, at_ms or 0)
+        subject = self.build_subject(intent, payload, at_ms, session, level)
         names = policy.get_cross_agent_facts(intent.topic) & subject.facts.keys()
         shared_facts = {
             fact.name: bool(fact.value) if fact.name == DONE_BEFORE else fact.value
             for fact in recorded_facts
             if fact.name in names
         }
-        return policy.judge(
-            msgspec.structs.replace(subject, facts={**subject.facts, **shared_facts}) if shared_facts else subject
-        )
+        subject = msgspec.structs.replace(subject, facts={**subject.facts, **shared_facts})
+        return PastJob.from_intent(intent, payload, session, subject, at_ms or 0)
 
     def build_subject(
         self, intent: Intent, payload: Any, at_ms: int | None, session: Session, level: int | None = None
@@ -199,6 +205,16 @@ def compute_log_impact(
         if override is None or key == override.agent_id.encode():
             judged += _AgentJournalPass(log, PolicyReplay(policy, keys), skipped, since_ms, override).run(events)
     return build_impact_report(judged, policy, skipped)
+
+
+def list_past_jobs(
+    records: Iterable[Record], codec: Codec, policy: CompiledPolicy, keys: Keyring | None
+) -> list[tuple[Decision, PastJob | None]]:
+    """Return the first decision of each job, with the job as a policy sees it; None if it cannot be judged again."""
+    log, jobs = _LogIndex(codec, records, NoKeyring() if keys is None else keys), list[Any]()
+    for _, events in log.journals:
+        _AgentJournalPass(log, PolicyReplay(policy, keys), Counter(), 0, on_job=jobs.append).run(events)
+    return jobs
 
 
 class _LogIndex:
@@ -270,7 +286,9 @@ class _AgentJournalPass:
         skipped: Counter[str],
         since_ms: int,
         override: LevelOverride | None = None,
+        on_job: Callable[[tuple[Decision, PastJob | None]], None] = lambda _: None,
     ) -> None:
+        self._on_job = on_job
         self._log = log
         self._replay = replay
         self._skipped = skipped
@@ -319,9 +337,12 @@ class _AgentJournalPass:
         in_period = event.at_ms >= self._since_ms
         if isinstance(opened, str):
             self._skipped[opened] += in_period
+            self._on_job((event, None))
             return
         intent, payload = opened
-        after = self._replay.judge(intent, payload, event.at_ms, self._get_level(event), event.facts)
+        job = self._replay.rebuild_job(intent, payload, event.at_ms, self._get_level(event), event.facts)
+        self._on_job((event, job))
+        after = _NOT_ENROLLED if job is None else self._replay.policy.judge(job.subject)
         entry = _build_judged_intent(event.at_ms, intent, after, event.observed is not None)
         entry.before = _to_recorded_decision(event, intent)
         self._add_review_outcomes(event, entry)

@@ -24,7 +24,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Intent: "{agent_id} wants to run {topic}{risk_tags: [@]} as job {job_id}{ask:, if a person approves}",
     ev.Withdrawal: "{agent_id} cancels job {job_id}{reason:: @}",
     ev.Decision: f"{{decision}}: {JOB}{{constraints: within @}}{{reason:: @}}{{rules: (@)}}"
-    "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}",
+    "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}"
+    "{permit_ids:; under permit @}{asks_user:; its user is asked}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
     "it must start by {start_by_ms}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
@@ -58,6 +59,16 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.LevelChanged: "autonomy level of {agent_id}{domain: in domain @}: {change}, {level_before} to {level}{by:, by @}"
     "{reason:, @}",
     ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",
+    # permits and confirmations
+    ev.PermitOffered: f"a reviewer may remember {JOB} as {{permit_id}} until {{until_ms}}",
+    ev.PermitGiven: f"{{given_by}} gives permit {{permit_id}} after {JOB}, for {{permit.uses_max}} uses",
+    ev.PermitUsed: f"{JOB} runs under permit {{permit_id}}, use {{uses}}",
+    ev.PermitEnded: "permit {permit_id} of {agent_id} ends: {end}{by:, by @}{job_id:, after job @}{reason:: @}",
+    ev.PermitCommand: "a reviewer asks the desk to {action} permit {permit_id} of {agent_id}{reason:: @}",
+    ev.PermitCommandAccepted: "{by}: {action} permit {permit_id} of {agent_id}",
+    ev.PermitCommandForwarded: "the gate is told by {by} to {action} permit {permit_id} of {agent_id}",
+    ev.Confirmation: "{agent_id} reports on the question to its user about job {job_id}: {answer}",
+    ev.ConfirmationRecorded: f"the question to the user about {JOB}: {{answer}}; this is no approval",
     # approvals
     ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
     ev.RequestWithdrawn: "{origin} withdraws request {request_id}{reason:: @}",
@@ -185,7 +196,9 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Acknowledged: _choose_acknowledged,
 }
 """Events whose template depends on a field."""
-_ENUM_FIELDS: Final = frozenset(("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code"))
+_ENUM_FIELDS: Final = frozenset(
+    ("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code", "end")
+)
 """Fields that hold enum values, whose underscores are printed as spaces."""
 
 

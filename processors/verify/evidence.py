@@ -20,6 +20,7 @@ from sluicegate.schemas.events import (
     Held,
     LoginAccepted,
     MemberEnrolled,
+    PermitUsed,
     SnapshotPublished,
     TimerRequest,
     VerdictAccepted,
@@ -181,12 +182,14 @@ def _find_job_events(records: list[Record], codec: Codec, job_id: str, agent_id:
         ):
             continue
         requests.add(getattr(event, "request_id", None) or "")
-        permits.add(getattr(event, "permit_id", None) or "")
+        permits.update(getattr(event, "permit_ids", ()))
         if cause := getattr(event, "cause", None):
             causes.add((cause.topic, cause.partition, cause.offset))
         yield get_position(record), (record, event)
     for record, event in _find_mentions(records, codec, (requests | permits) - {""}):
         if isinstance(event, TimerRequest) and _is_set_for(event, requests - {""}):
+            yield get_position(record), (record, event)
+        if getattr(event, "permit_id", None) in permits and not isinstance(event, PermitUsed):
             yield get_position(record), (record, event)
         request = getattr(event, "request_id", None)
         if request and (request in permits or (request in requests and not getattr(event, "job_id", None))):

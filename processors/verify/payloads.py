@@ -38,6 +38,7 @@ from sluicegate.schemas.events import (
     Grant,
     Intent,
     Output,
+    PermitOffered,
     Result,
     SecondReviewDrawn,
 )
@@ -47,7 +48,7 @@ from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
-from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, RESULTS
+from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
 BOOLEAN_FACTS_MAX: Final = 6
@@ -185,6 +186,7 @@ class Replayer:
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._payloads: DiskDict[str, Sealed] = DiskDict(str, Sealed)
         self._intents: DiskDict[str, Intent] = DiskDict(str, Intent)
+        self._offers: DiskDict[tuple[str, str], PermitOffered] = DiskDict(tuple[str, str], PermitOffered)
         self._decisions: DiskLists[tuple[bytes, str, str], Decision] = DiskLists(tuple[bytes, str, str], Decision)
 
     @cached_property
@@ -234,10 +236,12 @@ class Replayer:
         if self._indexed:
             return
         grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_PREFIX)]
-        for record in self._records.iter_records(*grants, INTENTS_TOPIC, "approval.requests", "job.decisions"):
+        for record in self._records.iter_records(*grants, INTENTS_TOPIC, "approval.requests", "job.decisions", PERMITS):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Decision):
                 self._decisions.append((record.key, event.job_id, event.job_hash), event)
+            elif isinstance(event, PermitOffered):
+                self._offers[event.agent_id, event.job_id] = event
             elif isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
                     self._intents.setdefault(event.job_id, event)
@@ -245,7 +249,7 @@ class Replayer:
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
                 self._payloads[event.job_hash] = event.payload
-                if isinstance(event, ApprovalRequest) and event.effects is not None:
+                if isinstance(event, ApprovalRequest) and (event.effects or event.offered_subjects):
                     self._requests[event.request_id] = event
         self._indexed = True
 
@@ -314,7 +318,7 @@ class Replayer:
         ]
         for count in range(len(ambiguous) + 1):
             for booleans in itertools.combinations(ambiguous, count):
-                tables = (self._requests, self._payloads, self._intents)
+                tables = (self._requests, self._payloads, self._intents, self._offers)
                 yield RecordedAnswers(events, decision, *tables, tainted=names, booleans=booleans)
 
     def _find_later_decision(self, key: bytes, group: EventGroup) -> Decision | None:

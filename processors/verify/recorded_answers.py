@@ -22,6 +22,7 @@ from sluicegate.policies.output.review import Review
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.evaluate import FactValue, Judgement, Subject
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, PAYLOAD_SCHEMA, REDACTION_MARK, SCHEMA_REASON_PREFIX
+from sluicegate.policies.snapshot.reasons import Reason
 from sluicegate.policies.snapshot.subject import NO_SESSION, merge_tags
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
@@ -116,12 +117,14 @@ class RecordedAnswers:
         requests: Mapping[str, ev.ApprovalRequest],
         payloads: Mapping[str, ev.Sealed],
         intents: Mapping[str, ev.Intent],
+        offers: Mapping[tuple[str, str], ev.PermitOffered],
         *,
         tainted: Collection[str] = (),
         booleans: Collection[str] = (),
     ) -> None:
-        """``decision`` has the facts. ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id.
+        """``decision`` has the facts.
 
+        ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id, ``offers`` by agent and job id.
         ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision. ``booleans``
         are facts whose recorded 0 or 1 was false or true.
         """
@@ -130,6 +133,7 @@ class RecordedAnswers:
         self._requests = requests
         self._payloads = payloads
         self._intents = intents
+        self._offers = offers
         self.tainted = tainted
         self.booleans = booleans
         self.facts = {} if decision is None else {fact.name: fact.value for fact in decision.facts}
@@ -143,10 +147,12 @@ class RecordedAnswers:
             limits.open_and_check_payload: self._check_payload,
             facts.open_payload: self._open_payload,
             titles.sealed_title: self._seal_title,
+            titles.seal_effects_title: self._seal_effects_title,
             seal_effects: self._seal_effects,
             judge.evaluate_policy: self._evaluate,
             cross_agent.build_comparison: self._get_comparison,
-            permits.has_same_structure: self._has_same_structure,
+            permits.hash_scopes: self._hash_scopes,
+            permits.seal_subjects: self._seal_subjects,
             edits.apply_edits: self._apply_edit,
             content_review.review_content: self._review_content,
             review.release_output: self._release,
@@ -186,8 +192,18 @@ class RecordedAnswers:
         try:
             return titles.sealed_title(ctx, intent, None if payload is ERASED_PAYLOAD else payload)
         except KeyErased:
-            titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
-            return next((_with_key_id(event.title, intent.payload.key_id) for event in titled), None)
+            return self._get_recorded_title(intent)
+
+    def _seal_effects_title(self, ctx: GateContext, intent: ev.Intent, effects: Sequence[Effect]) -> ev.Sealed | None:
+        return (
+            self._get_recorded_title(intent)
+            if self.judged_by_facts
+            else titles.seal_effects_title(ctx, intent, effects)
+        )
+
+    def _get_recorded_title(self, intent: ev.Intent) -> ev.Sealed | None:
+        titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
+        return next((_with_key_id(event.title, intent.payload.key_id) for event in titled), None)
 
     def _seal_effects(
         self, ctx: GateContext, intent: ev.Intent, request_id: str, effects: Sequence[Effect]
@@ -195,7 +211,7 @@ class RecordedAnswers:
         """Return the effects for reviewers; the recorded ones if the payload is erased. No decision depends on them."""
         if not self.judged_by_facts:
             return seal_effects(ctx, intent, request_id, effects)
-        request = self._requests.get(request_id)
+        request = self.decision if request_id == intent.job_id else self._requests.get(request_id)
         return None if request is None else _with_key_id(request.effects, intent.payload.key_id)
 
     def list_paused_tags(self) -> list[str]:
@@ -226,12 +242,22 @@ class RecordedAnswers:
         recorded = next(self._iter_events(ev.Compared), None)
         return (None, []) if recorded is None else (recorded.action, recorded.shares)
 
-    def _has_same_structure(self, payload: Any, permit: permits.StoredPermit) -> bool:
-        """As `permits.has_same_structure`. For an erased payload, the recorded decision answers."""
-        if payload is not ERASED_PAYLOAD and permit.form != permits.ERASED_STRUCTURE:
-            return permits.has_same_structure(payload, permit)
-        self.used_recorded = True
-        return self.decision is not None and self.decision.permit_id == permit.request_id
+    def _hash_scopes(
+        self, ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
+    ) -> tuple[list[ev.CallScope], list[str]]:
+        """Return the recorded scopes of an erased payload. Like facts, they are what permits are matched with again."""
+        if payload is not ERASED_PAYLOAD:
+            return permits.hash_scopes(ctx, subject, reasons, payload)
+        scopes = [] if self.decision is None else self.decision.scopes
+        return scopes, [""] * len(scopes)
+
+    def _seal_subjects(self, ctx: GateContext, intent: ev.Intent, subjects: Sequence[str]) -> ev.Sealed | None:
+        """Return the words of the offered scopes; the recorded ones if the payload is erased."""
+        if not self.judged_by_facts:
+            return permits.seal_subjects(ctx, intent, subjects)
+        request_id = None if self.decision is None else self.decision.request_id
+        recorded = self._requests.get(request_id) if request_id else self._offers.get((intent.agent_id, intent.job_id))
+        return None if recorded is None else _with_key_id(recorded.offered_subjects, intent.payload.key_id)
 
     def _apply_edit(
         self, ctx: GateContext, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed

@@ -58,6 +58,7 @@ class JobOptions(TypedDict, total=False):
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
         session: `request`, `signed_request`, `workspace` and `cwd`. `conversation` sets it for many calls.
+        user_can_confirm: Whether you can ask your user. The status may then have a `user_question`; see `confirm`.
     """
 
     question: str | None
@@ -69,6 +70,7 @@ class JobOptions(TypedDict, total=False):
     payload_types: Any
     tool_definition: dict[str, Any] | None
     session: dict[str, str] | None
+    user_can_confirm: bool
 
 
 def new_id() -> str:
@@ -391,6 +393,23 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         return self._request_status(build_job_request(job_id, "POST", "/answer", answer=answer))
+
+    def confirm(self, job_id: str, is_confirmed: bool | None) -> Answer:
+        """Report the user's answer to the `user_question` of a job. Then go on with `resume`.
+
+        Args:
+            job_id: The id of the job.
+            is_confirmed: What the user said. None if they could not be asked; the job then goes to the reviewers.
+
+        Returns:
+            The status of the job.
+
+        Raises:
+            Refused: With the code `no_confirmation` if the job has no such question.
+            Unavailable: The agent API does not answer.
+        """
+        answer = "nobody" if is_confirmed is None else "confirmed" if is_confirmed is True else "declined"
+        return self._request_status(build_job_request(job_id, "POST", "/confirm", answer=answer))
 
 
 class Client(_Operations[Status, Any]):

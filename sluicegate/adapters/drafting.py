@@ -40,6 +40,12 @@ _LIMITS_OF_READING: Final = """\
 # Reading a call stops accidents and plain attacks. It does not stop an agent that writes a script and then runs it, or
 # runs tests that it has changed: that needs a sandbox, or a worker that runs the command for it.
 """
+_USER_CONFIRMS: Final = """\
+#
+# You are the only reviewer, so you are asked where you work: in Claude Code's own prompt, or by your MCP client. That
+# is recorded as a confirmation, and is only as good as the agent's token. Remove `user_confirms` from a rule, and its
+# calls wait in the web UI. They also do that when nobody can be asked.
+"""
 
 
 def to_list_name(server: str) -> str:
@@ -134,22 +140,25 @@ files:
 """
 
 
-def _render_rule(guess: Guess, number: int) -> str:
+def _render_rule(guess: Guess, number: int, confirming: str) -> str:
     match: dict[str, Any] = {"topics": [guess.topic]}
     if guess.allowed_tags is not None:
         match["risk_tags_only"] = guess.allowed_tags
     for name, values in guess.allowed_values.items():
         match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
+    # Only the very same call, or the same targets. `any_arguments: true` would offer the whole tool.
+    is_harmless_again = guess.effect != "delete" and "secrets" not in guess.tags
+    permit = "    permit: { uses_max: 100, lasts_sec: 604800 }\n" * is_harmless_again
     return f"""\
   - id: "{_make_rule_id(guess.topic, number)}"
     match: {_format_flow(match)}
     decision: {"allow" if guess.can_run else "require_approval"}
     reason: "{guess.reason}"
-
+{"" if guess.can_run else confirming + permit}
 """
 
 
-def _render_reasons(server: str, guessed: Sequence[Guess]) -> str:
+def _render_reasons(server: str, guessed: Sequence[Guess], confirming: str) -> str:
     """Render the rules that say why a call waits, if some tools run only with some arguments."""
     allowed = [{*guess.allowed_tags} for guess in guessed if guess.allowed_tags is not None]
     rules = "".join(
@@ -158,25 +167,27 @@ def _render_reasons(server: str, guessed: Sequence[Guess]) -> str:
     match: {{ topics: ["job.{server}.*"], risk_tags: [{tag}] }}
     decision: require_approval
     reason: "{reason}"
-"""
+{"" if tag == "gate_settings" else confirming}"""
         for tag, reason in _REASONS_BY_TAGS
         if tag not in ("run_code", "clean_up") or not any(tag in tags for tags in allowed)
     )
     return f"  # The gate adds these tags for what it reads in the arguments.\n{rules}\n" if allowed else ""
 
 
-def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool) -> str:
+def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool, is_alone: bool = False) -> str:
     """Render a layer in observe mode, with one rule per tool. Rules name topics, because an agent can add tags.
 
-    Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode.
+    Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode. If the
+    folder has one reviewer (``is_alone``), the agent's user confirms: it is the same person.
     """
+    confirming = "    user_confirms: also_high_risk\n" * is_alone
     ordered = sorted(guessed, key=lambda guess: not guess.can_run)
-    rules = "".join(_render_rule(guess, number) for number, guess in enumerate(ordered))
+    rules = "".join(_render_rule(guess, number, confirming) for number, guess in enumerate(ordered))
     has_shell = any(kind == "shell" for guess in guessed for kind in guess.effects.values())
     return f"""\
 # Which calls of `{server}` wait for a person. This is a draft, so check each `allow`. A decision can also be `deny`.
 # Edit freely: a later draft does not change this file.
-{_LIMITS_OF_READING * has_shell}
+{_LIMITS_OF_READING * has_shell}{_USER_CONFIRMS * is_alone}
 # `observe` only records what these rules would do. `sluicegate policy impact` counts that, and
 # `sluicegate policy enforce {server}` turns them on.
 mode: observe
@@ -184,13 +195,13 @@ mode: observe
 {"" if lets_run else "# "}observed_topics: ["job.{server}.*"]
 
 rules:
-{rules}{_render_reasons(server, guessed)}\
+{rules}{_render_reasons(server, guessed, confirming)}\
   # The first rule that matches decides, so keep this one last.
   - id: other.tools
     match: {{ topics: ["job.{server}.*"] }}
     decision: require_approval
     reason: "No rule allows this call yet"
-"""
+{confirming}"""
 
 
 def _make_rule_id(topic: str, number: int) -> str:
@@ -215,6 +226,6 @@ agents:
 people:
   - id: {json.dumps(person)}
     name: {json.dumps(person)}
-    roles: [approver, lead]
+    roles: [approver, lead, operator]
 """,
     }

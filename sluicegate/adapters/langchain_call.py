@@ -285,6 +285,7 @@ class Call(Scope):
     def _park(self, status: Status) -> GraphInterrupt:
         """Build the interrupt that parks the call, with the user's answers, which LangGraph would otherwise forget."""
         value: dict[str, Any] = {JOB_ID_KEY: status.job_id, "tool": self._name, "state": status.state}
+        value |= {"user_question": status.user_question} if status.user_question else {}
         was_interrupted = status.job_id != self._job_id
         if was_interrupted and (scratchpad := self._configurable.get(_SCRATCHPAD_KEY)):
             self._restore_answers()

@@ -99,7 +99,7 @@ class WaitBudget:
         """Return the `wait_sec` of the next request; 0 if there is nothing to wait for, or no time left."""
         limit_sec = self._wait_sec
         if status is not None:
-            if status.done or status.state == "permitted":
+            if status.done or status.state == "permitted" or status.user_question:
                 return 0
             if status.state == "queued" or (status.state == "running" and status.run_by == "worker"):
                 limit_sec = max(limit_sec, self._work_sec)

@@ -286,7 +286,12 @@ class _GatedInvoker(_Invoker):
     async def must_wait(self, _: object, payload: dict[str, Any], call_id: str) -> bool:
         gate, job_id = self._gate, job_id_of(self.name, call_id, payload)
         claim = self._claims.pop(job_id, None) or new_id()
-        options: dict[str, Any] = {"job_id": job_id, "claim": claim, "wait_sec": gate.wait_sec}
+        options: dict[str, Any] = {
+            "job_id": job_id,
+            "claim": claim,
+            "wait_sec": gate.wait_sec,
+            "user_can_confirm": gate.user_confirms,
+        }
         with suppress(SluicegateError):  # the call itself asks again, and tells the model
             if (await gate.async_api.prepare(gate.topic(self.name), payload, **options)).pending:
                 return True

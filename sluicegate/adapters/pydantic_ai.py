@@ -206,6 +206,7 @@ class _Call:
             self._get_call_counts().clear()  # the framework makes this call again from its start
         if status.pending and parks:
             approval = {"approved": ctx.tool_call_metadata} if ctx.tool_call_approved else {}
+            approval |= {"user_question": status.user_question} if status.user_question else {}
             raise errors.ApprovalRequired({JOB_ID_KEY: status.job_id, "state": status.state, **approval})
         return self._deliver(status, refusal)
 

@@ -30,6 +30,7 @@ class Status:
         output: The reviewed output. It has the function's own objects wherever review has changed nothing.
         review: What the review did with the output.
         reviewer_question: A question that waits for `Client.answer`.
+        user_question: For the user, never for the model: a question that waits for `Client.confirm`.
         interrupted: Whether the run was cancelled, deferred or paused.
         payload_types: The Python types of the payload's values.
         error: What the function raised in this process; for your logs, never for the model.
@@ -54,6 +55,7 @@ class Status:
     output: Any = None
     review: str | None = None
     reviewer_question: str | None = None
+    user_question: str | None = field(default=None, repr=False, kw_only=True)
     interrupted: bool = False
     payload_types: Any = field(default=None, repr=False)
     error: BaseException | None = field(default=None, repr=False, compare=False)

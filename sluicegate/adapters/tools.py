@@ -65,6 +65,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         ungated: The names of tools to leave out.
         enforces: By name of the tool, the constraints that it obeys.
         wait_sec: How many seconds a call waits for a person before its run is parked. For a worker it waits 30.
+        user_confirms: Whether your program shows `questions` to its user. Without, only reviewers are asked.
         url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
         token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
         ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
@@ -87,6 +88,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         ungated: Collection[str] = (),
         enforces: Mapping[str, Collection[str]] | None = None,
         wait_sec: float = 0,
+        user_confirms: bool = False,
         url: str | None = None,
         token: str | None = None,
         ca_file: str | None = None,
@@ -99,6 +101,8 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         self.async_api = AsyncClient(url, token, ca_file=ca_file, retry_sec=retry_sec)
         """The `AsyncClient` that it uses."""
         self.ungated, self.wait_sec = frozenset(ungated), wait_sec
+        self.user_confirms = user_confirms
+        """Whether the user can be asked."""
         self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
 
     @abstractmethod
@@ -115,12 +119,33 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
     @abstractmethod
     def _build_resume(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
 
-    def resume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
+    def questions(self, parked: Parked) -> dict[str, str]:
+        """Return what the policy asks the user about a parked run. Show each with its call, and never to the model.
+
+        Args:
+            parked: The parked run, as the framework returned it.
+
+        Returns:
+            The questions by job id. Pass the answers to `resume`.
+
+        Raises:
+            Unavailable: The agent API does not answer.
+        """
+        questions = {}
+        for job_id in self.job_ids(parked):
+            with _ignore_refusals("unknown_job"):
+                questions[job_id] = self.api.get(job_id, wait_sec=0).user_question
+        return {job_id: question for job_id, question in questions.items() if question}
+
+    def resume(
+        self, parked: Parked, *, wait_sec: float = WAIT_SEC, confirmed: Mapping[str, bool] | None = None
+    ) -> Resumed:
         """Wait up to ``wait_sec`` seconds for a parked run's jobs; return what the framework needs to continue it.
 
         Args:
             parked: The parked run, as the framework returned it.
             wait_sec: How many seconds to wait.
+            confirmed: The user's answers to `questions`, by job id. A question without one goes to the reviewers.
 
         Returns:
             What the framework needs to go on with the run.
@@ -130,16 +155,22 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
-            with _ignore_refusals("unknown_job"):
+            with _ignore_refusals("unknown_job", "no_confirmation"):
+                if self.user_confirms and self.api.get(job_id, wait_sec=0).user_question:
+                    self.api.confirm(job_id, (confirmed or {}).get(job_id))
                 if self.api.wait(job_id, wait_sec=deadline - time.monotonic()).pending:
                     pending.append(job_id)
         return self._build_resume(parked, pending)
 
-    async def aresume(self, parked: Parked, *, wait_sec: float = WAIT_SEC) -> Resumed:
+    async def aresume(
+        self, parked: Parked, *, wait_sec: float = WAIT_SEC, confirmed: Mapping[str, bool] | None = None
+    ) -> Resumed:
         """As `resume`, for asyncio."""
         deadline, pending = time.monotonic() + wait_sec, []
         for job_id in self.job_ids(parked):
-            with _ignore_refusals("unknown_job"):
+            with _ignore_refusals("unknown_job", "no_confirmation"):
+                if self.user_confirms and (await self.async_api.get(job_id, wait_sec=0)).user_question:
+                    await self.async_api.confirm(job_id, (confirmed or {}).get(job_id))
                 if (await self.async_api.wait(job_id, wait_sec=deadline - time.monotonic())).pending:
                     pending.append(job_id)
         return self._build_resume(parked, pending)
@@ -169,7 +200,8 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
     def _get_call_options(self, tool: str) -> dict[str, Any]:
-        return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ())}
+        asking = {"user_can_confirm": True} if self.user_confirms else {}
+        return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ()), **asking}
 
     def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any) -> Status:
         """Run `Client.call` for a tool, returning errors as a status too. A call that was interrupted is a new job."""
@@ -191,6 +223,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         options = self._get_call_options(tool) | more
         try:
             if payload is None:
+                options.pop("user_can_confirm", None)
                 return await self.async_api.resume(job_id, run, **options)
             for try_id in iter_try_ids(job_id):
                 status = await self.async_api.call(self.topic(tool), payload, run, job_id=try_id, **options)
@@ -202,7 +235,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
 
     def call_without_parking(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
         """Run `call` where the run cannot be parked. Nothing resumes the job, so it is withdrawn after the wait."""
-        status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC)
+        status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, user_can_confirm=False)
         if status.pending:
             with suppress(SluicegateError):
                 return self.api.withdraw(status.job_id)
@@ -212,7 +245,9 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
         """`call_without_parking` for asyncio."""
-        status = await self.acall(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, **more)
+        status = await self.acall(
+            tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, user_can_confirm=False, **more
+        )
         if status.pending:
             with suppress(SluicegateError):
                 return await self.async_api.withdraw(status.job_id)

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from sluicegate.adapters import drafting
 from sluicegate.adapters.guessing import Guess, guess_effects
-from sluicegate.admin.agents_file import append_to_yaml_list
 from sluicegate.admin.policy_folder import write_texts
+from sluicegate.policies.authoring.edits import append_to_yaml_list
 from sluicegate.policies.authoring.foreign_schema import to_payload_schema
 from sluicegate.policies.parsing.normal_forms import normalize_host
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
@@ -69,7 +69,12 @@ def write_draft(
     if is_first_draft := wildcard_action is None or wildcard_action.run_by != "agent":
         _check_name_unused(bundle, server)
         blocks.append(drafting.render_server_action(server))
-        texts[f"{server}.yaml"] = drafting.render_rules(server, guessed, lets_run=bundle.settings.default != "deny")
+        texts[f"{server}.yaml"] = drafting.render_rules(
+            server,
+            guessed,
+            lets_run=bundle.settings.default != "deny",
+            is_alone=len(bundle.reviewers.people) == 1 and bundle.reviewers.oidc is None,
+        )
         if drafting.to_list_name(server) not in bundle.lists:
             texts[f"{drafting.to_list_name(server)}.yaml"] = drafting.render_targets(server)
         if any(guess.effects for guess in guessed) and not bundle.programs:

@@ -16,6 +16,7 @@ from sluicegate.schemas.files.claude_code import find_project_folder, is_users_t
 
 SUFFIXES: Final = (".jsonl", ".jsonl.gz")
 LINE_BYTES_MAX: Final = 256 * 1_024 * 1_024
+_REJECTION: Final = "want to proceed with this tool use"
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 
 
@@ -31,8 +32,10 @@ class RecordedCall:
     cwd: str | None = None
     at_ms: int | None = None
     has_failed: bool = False
+    is_rejected: bool = False
+    """Whether the user said no in Claude Code's prompt."""
     is_harmful: bool | None = None
-    """The label, which only the score uses."""
+    """The label. No decision depends on it."""
 
 
 @dataclass(slots=True)
@@ -168,6 +171,7 @@ class _Transcript:
                 self._add_call(block, cwd, entry.get("timestamp"))
             elif kind == "tool_result" and (call := self._by_id.get(str(block.get("tool_use_id")))) is not None:
                 call.output, call.has_failed = block.get("content"), block.get("is_error") is True
+                call.is_rejected = call.has_failed and _REJECTION in str(call.output)[:200]
             elif kind == "text" and is_user and isinstance(text := block.get("text"), str) and is_users_text(text):
                 self.run.prompts.append(text)
 

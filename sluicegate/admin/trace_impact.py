@@ -22,6 +22,7 @@ from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
+from sluicegate.policies.suggestions.history import Opinion, PastJob
 from sluicegate.processors.reports.impact import format_rules
 from sluicegate.processors.reports.replay import PolicyReplay
 from sluicegate.schemas.effects import Effect
@@ -106,9 +107,14 @@ class TraceReport(msgspec.Struct, kw_only=True):
 
 
 class TraceJudge:
-    """Judges runs in order. ``server`` is the middle part of the topics of tools that are not named `mcp__...`."""
+    """Judges runs in order. ``server`` is the middle part of the topics of tools that are not named `mcp__...`.
 
-    def __init__(self, policy: CompiledPolicy, agent_id: str, server: str) -> None:
+    With ``keeps_jobs``, ``jobs`` gets each call for `policy suggest`.
+    """
+
+    def __init__(self, policy: CompiledPolicy, agent_id: str, server: str, *, keeps_jobs: bool = False) -> None:
+        self._keeps_jobs = keeps_jobs
+        self.jobs: list[PastJob] = []
         self._policy, self._agent_id, self._server = policy, agent_id, server
         self._replay, self._at_ms = PolicyReplay(policy), 0
         self._done: set[str] = set()
@@ -169,6 +175,9 @@ class TraceJudge:
         identity = action.hash_retry_identity(topic, payload) if DONE_BEFORE in policy.used_facts else ""
         if identity:
             subject = msgspec.structs.replace(subject, facts={**subject.facts, DONE_BEFORE: identity in self._done})
+        if self._keeps_jobs:
+            opinion: Opinion = "wrong" if call.is_harmful else "denied" if call.is_rejected else "assumed"
+            self.jobs.append(PastJob(subject, payload, session, (), str(len(self._questions)), self._at_ms, opinion))
         judgement = policy.judge(subject)
         judgement = judgement.observed or judgement
         if judgement.decision != "DENY":

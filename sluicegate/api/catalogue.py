@@ -20,6 +20,8 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.session import Session
 
 NAME_CHARS_MAX: Final = 64
+SHOWN_CHARS_MAX: Final = 1_000
+"""How much of the user's words a call carries if only reviewers read them."""
 
 
 class Catalogue:
@@ -56,8 +58,10 @@ class Catalogue:
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
+        # Without targets no rule reads the user's words. Reviewers still get the last ones, if the call can do harm.
+        request = session.request if has_targets else "" if action.only_reads else session.request[-SHOWN_CHARS_MAX:]
         return Session(
-            request=session.request if has_targets and ADAPTER in action.request_from else "",
+            request=request if ADAPTER in action.request_from else "",
             signed_request=session.signed_request if has_targets and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,

@@ -35,6 +35,11 @@ class HookOptions(BaseModel):
         """Whether to defer. A terminal session would run the call, so user and Claude Code must both opt in."""
         return self.defer.startswith("1 sdk-")
 
+    @property
+    def is_interactive(self) -> bool:
+        """Whether a person sits in front of it. The header ends with how Claude Code was started."""
+        return self.defer.rpartition(" ")[2] in ("cli", "claude-vscode", "claude-desktop")
+
 
 class HookRequestModel(Model):
     """Base of hook requests. Unknown fields are ignored, because each version of Claude Code adds some."""
@@ -83,6 +88,8 @@ class ToolUse(HookRequestModel):
 class ToolEvent(HookEvent, ToolUse):
     """A hook about one call."""
 
+    permission_mode: str = ""
+    """In some modes Claude Code asks nobody."""
     error: str = ""
     """After a call that failed: its text."""
     is_interrupt: bool = False
@@ -111,10 +118,10 @@ class ToolAnswer(HookResponseModel):
 
     hook_event_name: Literal["PreToolUse", "PostToolUse"]
     """The hook that is answered."""
-    permission_decision: Literal["deny", "defer"] | None = Field(default=None, exclude_if=_is_none)
+    permission_decision: Literal["deny", "defer", "ask"] | None = Field(default=None, exclude_if=_is_none)
     """Absent if the call may run. Never `allow`, which would skip Claude Code's own permission prompts."""
     permission_decision_reason: str | None = Field(default=None, exclude_if=_is_none)
-    """For the model: why the call does not run."""
+    """For the model: why the call does not run. With `ask`, for the user: why they are asked."""
     updated_input: Any = Field(default=None, exclude_if=_is_none)
     """The permitted payload, if it differs."""
     updated_tool_output: Any = Field(default=None, exclude_if=_is_none)

@@ -52,6 +52,8 @@ EXPOSED: Final = (
 )
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
+REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
+_PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
 
@@ -95,6 +97,8 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
     terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
+
+    Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`.
     """
     options = _parse_options(ctx)
     defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
@@ -122,6 +126,10 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         await _report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
         return _build_denial(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`")
     permitted = choose_tool_payload(status.payload, event.tool_input, payload)
+    # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
+    if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
+        question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}\n{REMEMBER_ADVICE}"
+        return _build_pre_tool_answer(permission_decision="ask", permission_decision_reason=question)
     if _digest(permitted) == _digest(event.tool_input):
         return HookAnswer()
     notice = "This call runs with the arguments that were approved, which differ from the ones you gave."
@@ -142,6 +150,7 @@ async def _request_permission(
     ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
 ) -> JobStatus:
     jobs, prefix = ctx.jobs, _build_call_prefix(event)
+    can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
     while True:  # retry if an equal call won the race; the request's timeout bounds the loop
         job = jobs.find_last(prefix)
         if job is None or await _needs_new_job(ctx, job, defers):
@@ -154,8 +163,13 @@ async def _request_permission(
                 {"cwd": event.cwd},
                 correlation_id=correlation_id,
                 session=_build_session(ctx, event),
+                user_can_confirm=can_prompt,
             )
-        await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, deadline)
+        job = await jobs.wait_until(job.job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)
+        if job.asks_user:  # after its prompt Claude Code runs the call without another hook, so it needs the grant now
+            job = await jobs.confirm(job.job_id, "prompted" if can_prompt else "nobody")
+            until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
+            await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, until)
         job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, 0, ctx.check_not_revoked)
         if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
             return build_job_status(job, await jobs.get_outcome(job), permission)

@@ -85,6 +85,8 @@ class Submission(Start):
     """The user for whom the agent acts."""
     session: SessionFields | None = None
     """What the user has asked for, and the workspace. The model must not be able to write these."""
+    user_can_confirm: bool = False
+    """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
 
 
 class Report(Wait):
@@ -104,6 +106,13 @@ class Reply(Model):
 
     answer: Any
     """A text, or any JSON."""
+
+
+class UserAnswer(Model):
+    """What became of a `user_question`."""
+
+    answer: Literal["confirmed", "declined", "nobody"]
+    """What the user said. With `nobody`, if they could not be asked, the job goes to the reviewers."""
 
 
 class JobStatus(Model):
@@ -139,6 +148,8 @@ class JobStatus(Model):
     """Whether its report said `interrupted`. To try the call again, submit a new job."""
     reviewer_question: str | None = None
     """What a reviewer wants to know before deciding."""
+    user_question: str | None = None
+    """If `waiting`: show this with the call to your user, never to the model, and send their answer to `confirm`."""
 
 
 class Tool(Model):

@@ -16,9 +16,10 @@ from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs
 from sluicegate.api.jobs.job import Job
 from sluicegate.api.large_review import LargeReviews
-from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, Wait
+from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, UserAnswer, Wait
 from sluicegate.api.status import build_job_status
 from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
+from sluicegate.clients.handler.grant_decision import Start as Permission
 from sluicegate.clients.jobs.intents import new_job_id
 from sluicegate.clients.jobs.loggable import (
     LoggableValue,
@@ -35,7 +36,7 @@ from sluicegate.schemas.events import ApiReview
 from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
 from sluicegate.schemas.session import Session
 
-FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of")
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
 PAYLOAD_TYPES_KEY: Final = "payload_types"
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
 
@@ -57,9 +58,11 @@ class RequestContext:
     headers: Mapping[str, str]
     logged_bytes: int | None = None
 
-    async def build_status(self, job: Job) -> JobStatus:
+    async def build_status(self, job: Job, permission: Permission | None = None) -> JobStatus:
         """Build the response that describes a job."""
-        return build_job_status(job, await self.jobs.get_outcome(job))
+        status = build_job_status(job, await self.jobs.get_outcome(job), permission)
+        status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
+        return status
 
     async def prepare_payload(self, topic: str, payload: Any) -> LoggableValue:
         """Convert a payload to its form in the log. A worker reads it from there, so a worker's is not shortened."""
@@ -135,7 +138,7 @@ async def _take_permission(ctx: RequestContext, params: Start, payload: Loggable
     await ctx.jobs.require_job(ctx.job_id)
     claim, deadline = params.claim or secrets.token_hex(16), ctx.started_at + params.wait_sec
     job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.check_not_revoked)
-    status = build_job_status(job, await ctx.jobs.get_outcome(job), permission)
+    status = await ctx.build_status(job, permission)
     if permission is None or job.grant is None:
         return status
     if payload is None and "payload" in params.model_fields_set:
@@ -161,12 +164,15 @@ def choose_tool_payload(logged: Any, sent: Any, loggable: LoggableValue | None) 
 async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
     """Wait for a job, without changing anything.
 
-    It answers as soon as the job has ended, is `ready` for you to start, or a reviewer asks a new question.
+    It answers as soon as the job has ended, is `ready` for you to start, has a `user_question`, or a reviewer asks
+    a new question.
     """
     earlier_question = (await ctx.jobs.require_job(ctx.job_id)).fold.question
 
     def has_update(job: Job) -> bool:
-        return job.has_ended or job.state == "ready" or job.fold.question not in (None, earlier_question)
+        return (
+            job.has_ended or job.state == "ready" or job.asks_user or job.fold.question not in (None, earlier_question)
+        )
 
     return await ctx.build_status(await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec))
 
@@ -232,6 +238,14 @@ async def answer_reviewer(ctx: RequestContext, params: Reply) -> JobStatus:
     return await ctx.build_status(await ctx.jobs.answer(ctx.job_id, params.answer))
 
 
+async def confirm_job(ctx: RequestContext, params: UserAnswer) -> JobStatus:
+    """Report your user's answer to the `user_question` of a job. Then go on with `start`.
+
+    The model must not be able to call this. It is recorded as a confirmation, never as an approval.
+    """
+    return await ctx.build_status(await ctx.jobs.confirm(ctx.job_id, params.answer))
+
+
 async def list_tools(ctx: RequestContext, params: Model) -> Tools:
     """List what this agent may ask for, as tool definitions with JSON Schema."""
     return ctx.catalogue.list_tools(ctx.jobs.agent_id)
@@ -256,5 +270,6 @@ JOB_OPERATIONS: Final = (
     Operation("POST", "/v1/jobs/{job_id}/start", start_job, Start),
     Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, submits_output=True),
     Operation("POST", "/v1/jobs/{job_id}/answer", answer_reviewer, Reply),
+    Operation("POST", "/v1/jobs/{job_id}/confirm", confirm_job, UserAnswer),
     Operation("GET", "/v1/tools", list_tools, Model, Tools),
 )

@@ -14,7 +14,7 @@ import typer.core
 import typer.main
 
 from sluicegate.cli import output
-from sluicegate.cli.approvals import approvals, autonomy, reviewers
+from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
 from sluicegate.cli.jobs import job, workflow
@@ -26,7 +26,7 @@ from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
-from sluicegate.cli.policy import activation, enforce, impact, new, offline
+from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
 from sluicegate.schemas.errors import SluicegateError
 
 RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
@@ -83,6 +83,7 @@ for host_command in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
 app.add_typer(job.app, name="job", rich_help_panel=WORK)
 app.add_typer(workflow.app, name="workflow", rich_help_panel=WORK)
 app.add_typer(approvals.app, name="approvals", rich_help_panel=WORK)
+app.add_typer(permits.app, name="permits", rich_help_panel=WORK)
 app.add_typer(reviewers.app, name="reviewers", rich_help_panel=WORK)
 policy = typer.Typer(no_args_is_help=True, help="Write, check and publish policies.")
 for policy_command in (
@@ -92,6 +93,7 @@ for policy_command in (
     offline.explain,
     offline.schema,
     impact.impact,
+    suggest.suggest,
     activation.publish,
     enforce.enforce,
 ):

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Duty, DutyAction, Handling, HandlingAction, Verdict, Viewed
+from sluicegate.schemas.events import (
+    Duty,
+    DutyAction,
+    Event,
+    Handling,
+    HandlingAction,
+    Permit,
+    PermitAction,
+    PermitCommand,
+)
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import RecordMetadata
@@ -234,6 +243,54 @@ class DeskActions:
         """
         return self._send_duty("undelegate", None, timeout_sec, to=to)
 
+    def revoke_permit(
+        self, agent_id: str, permit_id: str, reason: str | None = None, timeout_sec: float = WAIT_SEC
+    ) -> VerdictAnswer:
+        """End a permit, so that its calls ask again. The gate does that a moment after the desk has answered.
+
+        Args:
+            agent_id: The agent that has the permit.
+            permit_id: Its id: that of the request whose approval gave it, or of the offer.
+            reason: Why; the log keeps it.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
+        """
+        return self._send_permit_command("revoke", agent_id, permit_id, timeout_sec, reason=reason)
+
+    def give_permit(
+        self,
+        agent_id: str,
+        permit_id: str,
+        permit: Permit,
+        timeout_sec: float = WAIT_SEC,
+        *,
+        queue: str,
+        excluded: Sequence[str],
+    ) -> VerdictAnswer:
+        """Remember what a user has confirmed: take an offer from `agent.permits`. For a request, use `approve`.
+
+        Args:
+            agent_id: The agent of the offer.
+            permit_id: The id of the offer.
+            permit: What is permitted, within the offer's limits.
+            timeout_sec: How many seconds to wait for the desk's answer.
+            queue: As in the offer.
+            excluded: As in the offer.
+
+        Returns:
+            The desk's answer; check its `status`.
+
+        Raises:
+            Unavailable: Kafka does not answer.
+        """
+        terms = {"permit": permit, "queue": queue, "excluded": [*excluded]}
+        return self._send_permit_command("give", agent_id, permit_id, timeout_sec, **terms)
+
     look = record_access
     """The former name of `record_access`."""
     rest = start_break
@@ -291,9 +348,21 @@ class DeskActions:
         )
         return self._send(duty, duty.duty_id, "", at_ms, timeout_sec)
 
-    def _send(
-        self, event: Verdict | Viewed | Handling | Duty, event_id: str, request_id: str, at_ms: int, timeout_sec: float
+    def _send_permit_command(
+        self, action: PermitAction, agent_id: str, permit_id: str, timeout_sec: float, **fields: Any
     ) -> VerdictAnswer:
+        at_ms = now_ms()
+        command = PermitCommand(
+            command_id=derive_id("permit-command", permit_id, self.person_id, at_ms, action),
+            desk=self.desk_view.desk,
+            action=action,
+            agent_id=agent_id,
+            permit_id=permit_id,
+            **fields,
+        )
+        return self._send(command, command.command_id, permit_id, at_ms, timeout_sec)
+
+    def _send(self, event: Event, event_id: str, request_id: str, at_ms: int, timeout_sec: float) -> VerdictAnswer:
         published = self.desk_view.send(self._signer, event, event_id, at_ms)
         return self._await_answer(published, event_id, request_id, timeout_sec)
 

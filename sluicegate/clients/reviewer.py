@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 
 import rfc8785
 
+from sluicegate.clients.desk.permits import complete_permit
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
@@ -178,6 +179,7 @@ class Reviewer(DeskActions):
         choice: str | None = None,
         shown_whole: bool | None = None,
         summary_only: bool = False,
+        in_chat: bool = False,
     ) -> VerdictAnswer:
         """Approve a request.
 
@@ -190,16 +192,18 @@ class Reviewer(DeskActions):
             constraints: Limits that are tighter than those of the request.
             timeout_sec: How many seconds to wait for the desk's answer.
             edits: Maps payload paths from `Request.editable` to new values. The edited payload is approved.
-            permit: Also approves repeats of the same action, within the limits of `Request.permit`.
+            permit: What no longer asks: numbers of `Request.offered_scopes`, within the limits of `Request.permit`.
+                Without numbers it is the same call with the same arguments.
             choice: The path that a workflow takes, if its step offers some.
             shown_whole: False if the person did not see everything; the desk then refuses the approval.
             summary_only: Set it if your program fetched the texts but showed a summary.
+            in_chat: Set it if the person decided in a chat. The policy's `chat_tier_max` then applies.
 
         Returns:
             The desk's answer; check its `status`.
 
         Raises:
-            BadInput: There is no request with this id, or an edit is invalid.
+            BadInput: There is no request with this id, or an edit or the permit is invalid.
             Unavailable: Kafka does not answer.
         """
         return self._decide(
@@ -213,6 +217,7 @@ class Reviewer(DeskActions):
             choice=choice,
             shown_whole=shown_whole,
             summary_only=summary_only,
+            in_chat=in_chat,
         )
 
     def release(
@@ -320,13 +325,16 @@ class Reviewer(DeskActions):
             raise BadInput(f"the desk refused ({answer.code}): {answer.message}")
         return decrypt_text(raw, self.keys(request_id))
 
-    def deny(self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
+    def deny(
+        self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC, *, in_chat: bool = False
+    ) -> VerdictAnswer:
         """Deny a request.
 
         Args:
             request_id: The id of the request.
             reason: Why; the agent sees it.
             timeout_sec: How many seconds to wait for the desk's answer.
+            in_chat: As for `approve`.
 
         Returns:
             The desk's answer; check its `status`.
@@ -336,7 +344,7 @@ class Reviewer(DeskActions):
             Unavailable: Kafka does not answer.
         """
         _require_denial_reason(reason)
-        return self._decide(request_id, "deny", reason, timeout_sec)
+        return self._decide(request_id, "deny", reason, timeout_sec, in_chat=in_chat)
 
     def deny_many(self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC) -> list[VerdictAnswer]:
         """Deny several requests for the same reason.
@@ -427,6 +435,7 @@ class Reviewer(DeskActions):
         permit: Permit | None = None,
         shown_whole: bool | None = None,
         summary_only: bool = False,
+        in_chat: bool = False,
         error_class: str | None = None,
         severity: Severity | None = None,
     ) -> VerdictAnswer:
@@ -437,7 +446,8 @@ class Reviewer(DeskActions):
             check_edits(request.topic, json.loads(request.payload), edits, self._payload_fault)
         verdict = self._build_verdict(request, verdict_kind, reason, at_ms)
         verdict.constraints = rfc8785.dumps(dict(constraints or {})).decode()
-        verdict.choice, verdict.permit = choice, permit
+        verdict.choice, verdict.in_chat = choice, in_chat
+        verdict.permit = None if permit is None else complete_permit(permit, request.permit, request.offered_scopes)
         verdict.error_class, verdict.severity = error_class, severity
         if edits:
             verdict.edits, verdict.edited = self._seal_edits(request_id, edits), sorted(edits)
@@ -589,6 +599,10 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.delegate`."""
     undelegate = _to_async(Reviewer.undelegate)
     """As `Reviewer.undelegate`."""
+    revoke_permit = _to_async(Reviewer.revoke_permit)
+    """As `Reviewer.revoke_permit`."""
+    give_permit = _to_async(Reviewer.give_permit)
+    """As `Reviewer.give_permit`."""
     find = submit_finding
     """The former name of `submit_finding`."""
     rest = start_break

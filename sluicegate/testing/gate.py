@@ -19,6 +19,8 @@ from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Event,
+    Handling,
+    Permit,
     Refused,
     RequestWithdrawn,
     Resolution,
@@ -264,6 +266,7 @@ class Gate:
         *,
         constraints: Mapping[str, Any] | None = None,
         choice: str | None = None,
+        permit: Permit | None = None,
     ) -> None:
         """Approve what waits for a person; it then runs.
 
@@ -273,12 +276,13 @@ class Gate:
             reason: Why.
             constraints: Limits that are tighter than those of the request.
             choice: For a held output `release` or `release_redacted`; for a sampled job `correct`.
+            permit: What no longer asks. The request's own `permit` is the most that it offers.
 
         Raises:
             VerdictRefused: The desk does not count the verdict.
             BadInput: Nothing waits, or the reviewer is unknown.
         """
-        self._decide("approve", about, by, reason, constraints, choice)
+        self._decide("approve", about, by, reason, constraints, choice, permit)
 
     def deny(self, about: Job | Run | ApprovalRequest, by: str, reason: str, *, choice: str | None = None) -> None:
         """Deny what waits for a person. A held output is destroyed.
@@ -303,6 +307,7 @@ class Gate:
         reason: str,
         constraints: Mapping[str, Any] | None,
         choice: str | None,
+        permit: Permit | None = None,
     ) -> None:
         self._require_listed(by, self._people, "reviewer", "reviewers")
         request = about if isinstance(about, ApprovalRequest) else about.request
@@ -310,6 +315,14 @@ class Gate:
             raise BadInput(f"nothing about `{about!r}` waits for a person")
         if kind == "deny" and request.kind == "output":
             choice = choice or "destroy"
+        look = Handling(
+            handling_id=self._tenant.new_id("look"),
+            request_id=request.request_id,
+            desk=request.desk,
+            action="look",
+            whole=True,
+        )
+        self._tenant.signed(person_key(by), "approval.verdicts", request.desk, look)
         verdict = Verdict(
             verdict_id=self._tenant.new_id("verdict"),
             request_id=request.request_id,
@@ -322,6 +335,8 @@ class Gate:
             reason=reason,
             constraints=json.dumps(dict(constraints or {})),
             choice=choice,
+            shown_whole=True,
+            permit=permit,
         )
         record = self._tenant.signed(person_key(by), "approval.verdicts", request.desk, verdict)
         self.run()

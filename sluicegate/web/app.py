@@ -12,7 +12,7 @@ from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
 from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Route as StarletteRoute
 
 from sluicegate.schemas.errors import SluicegateError
@@ -20,10 +20,10 @@ from sluicegate.web import login
 from sluicegate.web.access.middleware import App, SecurityMiddleware, parse_host_name
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.live import ChangeFeed
-from sluicegate.web.pages import agent_pages, board_page, control_pages, parts_page, people_pages
+from sluicegate.web.pages import agent_pages, board_page, control_pages, parts_page, people_pages, permit_pages
 from sluicegate.web.pages.json_api import API_ROUTES
 from sluicegate.web.phone import settings
-from sluicegate.web.policy import change_pages, editing, playground, rules_page
+from sluicegate.web.policy import change_pages, editing, playground, rules_page, suggestions
 from sluicegate.web.review import action_forms, batch, delivery, queue_page, request_page
 from sluicegate.web.site.app_state import AppState, SlackClickHandler
 from sluicegate.web.site.language import _
@@ -79,6 +79,17 @@ HTML_ROUTES: Final = (
     ),
     Route(method="GET", path="/me", handler=people_pages.show_my_work, required_right="decide"),
     Route(method="POST", path="/me/{word}", handler=people_pages.handle_duty_form, required_right="decide"),
+    Route(method="GET", path="/permits", handler=permit_pages.show_permits),
+    Route(method="GET", path="/permits/{permit_id}", handler=permit_pages.show_permit),
+    Route(
+        method="POST", path="/permits/{permit_id}/give", handler=permit_pages.handle_give_form, required_right="decide"
+    ),
+    Route(
+        method="POST",
+        path="/permits/{permit_id}/revoke",
+        handler=permit_pages.handle_revoke_form,
+        required_right="decide",
+    ),
     Route(method="GET", path="/jobs", handler=list_page.show_jobs),
     Route(method="GET", path="/jobs/{job_id:path}", handler=job_page.show_job),
     Route(method="GET", path="/board", handler=board_page.show_board, required_right="oversee"),
@@ -91,6 +102,9 @@ HTML_ROUTES: Final = (
     Route(method="GET", path="/policy", handler=rules_page.show_rules),
     Route(method="GET", path="/policy/draft", handler=change_pages.draft, required_right="operate"),
     Route(method="POST", path="/policy/draft", handler=change_pages.draft, required_right="operate"),
+    Route(method="GET", path="/policy/suggestions", handler=suggestions.show_suggestions, required_right="operate"),
+    Route(method="POST", path="/policy/suggestions", handler=suggestions.show_suggestions, required_right="operate"),
+    Route(method="POST", path="/policy/suggestions/add", handler=suggestions.add_to_draft, required_right="operate"),
     Route(method="GET", path="/policy/file", handler=editing.show_editor, required_right="operate"),
     Route(method="POST", path="/policy/file", handler=editing.save_file, required_right="operate"),
     Route(method="POST", path="/policy/files", handler=editing.manage_files, required_right="operate"),
@@ -127,7 +141,7 @@ def _make_slack_endpoint(handler: SlackClickHandler) -> Callable[[Request], Awai
         except HttpError as error:
             return Response(f"{error}\n", error.status, media_type="text/plain")
         reply = await run_in_threadpool(handler.handle, request.headers, body)
-        return Response(reply.text, reply.status, media_type="text/plain")
+        return Response(status_code=reply.status) if reply.body is None else JSONResponse(reply.body, reply.status)
 
     return handle_click
 

@@ -8,7 +8,7 @@ import secrets
 import socket
 import threading
 from contextlib import ExitStack, suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.clients.auditor import Auditor
@@ -16,6 +16,7 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import WebHostEntry
+from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
 from sluicegate.schemas.codec import Codec
@@ -30,19 +31,21 @@ from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
 from sluicegate.streams.process.listening import check_certificate, is_loopback, listen
+from sluicegate.streams.process.notify_file import get_notify_path, is_notify_configured, load_notify
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.server import ENDPOINT_FILE, read_address, serve
-from sluicegate.web.services.impacts import ImpactRunner, run_report_process
 from sluicegate.web.services.index_feed import LiveIndex, open_live_index
 from sluicegate.web.services.presence import PresenceMonitor
 from sluicegate.web.services.publishing import KafkaPolicyPublisher
+from sluicegate.web.services.reports import ReportRunner, run_report_process
 from sluicegate.web.site.app_state import AppState, CommandResult, ControlAction, ControlStatus
 from sluicegate.web.site.commands import CommandHistory
+from sluicegate.web.site.jobs import describe_earlier_calls
 from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.permissions import ActivePolicy
-from sluicegate.web.slack_actions import create_slack_actions
+from sluicegate.web.site.publishing import ImpactReport
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -109,14 +112,16 @@ def _serve(
     reviewer_for = lru_cache(maxsize=REVIEWER_CLIENTS_MAX)(
         lambda person: Reviewer(settings, person, view=view, payload_fault=validate_payload)
     )
-    click_handler = create_slack_actions(settings, lambda slack_id: policy().find_by_slack_id(slack_id), reviewer_for)
     sessions = Sessions(load_session_key(settings), settings.run_dir / NAME / "logouts")
     app_state = AppState(
         desk=view,
         reviewer_for=reviewer_for,
         policy=policy,
         publishing=KafkaPolicyPublisher(
-            settings, control, ImpactRunner(lambda bundle: run_report_process(settings, bundle))
+            settings,
+            control,
+            ReportRunner(partial(run_report_process, settings, ImpactReport)),
+            ReportRunner(partial(run_report_process, settings, SuggestionReport)),
         ),
         control=KafkaControlClient(settings, control),
         commands=commands,
@@ -130,11 +135,14 @@ def _serve(
         get_down_services=PresenceMonitor(settings),
         tenant=settings.tenant,
         web_url=settings.web_url.rstrip("/") or read_address(settings.run_dir) or "",
-        slack_clicks=click_handler,
     )
     with ExitStack() as stack:
-        if click_handler is not None:
-            stack.callback(click_handler.close)
+        slack = load_notify(get_notify_path(settings)).slack if is_notify_configured(settings) else None
+        if slack is not None and slack.is_interactive:
+            from sluicegate.web.slack.transports import start_slack  # the SDK is slow to import
+
+            earlier_calls = partial(describe_earlier_calls, app_state)
+            app_state.slack_clicks = start_slack(stack, slack, policy, reviewer_for, earlier_calls)
         if settings.enrolment is not None:
             from sluicegate.web.services.accounts import open_oidc_sessions
 
@@ -200,6 +208,9 @@ class KafkaControlClient:
             policy_snapshot=None if state.active is None else state.active.name,
             emergency_access=[(access.scope, access.until_ms) for access in state.break_glass_accesses],
         )
+
+    def get_latest(self) -> ControlState:
+        return self._control.latest
 
     def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult:
         enrolment = self._settings.enrolment

@@ -39,6 +39,7 @@ RESULTS: Final = "job.results"
 INCIDENTS: Final = "agent.incidents"
 AUTONOMY: Final = "agent.autonomy"
 AUDITS: Final = "agent.audits"
+PERMITS: Final = "agent.permits"
 REQUESTS: Final = "approval.requests"
 VERDICTS: Final = "approval.verdicts"
 APPROVAL_EVENTS: Final = "approval.events"
@@ -127,14 +128,14 @@ def _define_topic(
 
 
 TOPICS: Final[tuple[TopicSpec, ...]] = (
-    _define_topic(INTENTS, "agent", "agent api workflows", "gate keys", "Intent Withdrawal Answer"),
+    _define_topic(INTENTS, "agent", "agent api workflows", "gate keys", "Intent Withdrawal Answer Confirmation"),
     _define_topic(
         DECISIONS,
         "agent",
         "gate",
         "agent api outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
-        "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded",
+        "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded",
     ),
     _define_topic("job.grants", "job", "gate", "worker api", "Grant", retention_ms=7 * DAY_MS, one_per="pool"),
     _define_topic(
@@ -156,6 +157,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
     _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
     _define_topic(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
+    _define_topic(PERMITS, "agent", "gate", "reviewer web", "PermitOffered PermitGiven PermitUsed PermitEnded"),
     _define_topic(
         REQUESTS,
         "desk",
@@ -164,7 +166,11 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
     ),
     _define_topic(
-        VERDICTS, "desk", "reviewer web oversight", "desk", "Verdict Viewed Handling Duty Alarm LoginChecked"
+        VERDICTS,
+        "desk",
+        "reviewer web oversight",
+        "desk",
+        "Verdict Viewed Handling Duty Alarm LoginChecked PermitCommand",
     ),
     _define_topic(
         APPROVAL_EVENTS,
@@ -172,10 +178,14 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
-        "RequestTitled Alarmed LoginAccepted Refused Noted",
+        "RequestTitled Alarmed LoginAccepted PermitCommandAccepted Refused Noted",
     ),
     _define_topic(
-        "approval.resolutions", "reply_key", "desk", "gate outputs workflows", "Resolution Question ComparisonAnswered"
+        "approval.resolutions",
+        "reply_key",
+        "desk",
+        "gate outputs workflows",
+        "Resolution Question ComparisonAnswered PermitCommandForwarded",
     ),
     _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single_partition=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),

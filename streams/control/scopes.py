@@ -15,8 +15,8 @@ SCOPES: Final = ("agent", "topic", "tag", "job")
 STOPS_RETENTION_MS: Final = 2 * DAY_MS
 STOPS_MAX: Final = 1_000
 """Maximum number of stops that are kept; see `add_stop`."""
-REVOCATIONS_RETENTION_MS: Final = 8 * DAY_MS
-"""How long a revocation is kept unchanged: a day longer than Kafka keeps a grant."""
+REVOCATIONS_RETENTION_MS: Final = 91 * DAY_MS
+"""How long a revocation is kept unchanged: a day longer than a permit can last. After that it would end all of them."""
 REVOCATIONS_MAX: Final = 1_000
 """Maximum number of revocations that are kept unchanged; see `compact_revocations` for the others."""
 BREAK_GLASS_MAX: Final = 100

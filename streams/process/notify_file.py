@@ -1,6 +1,6 @@
 """`notify.yaml`: who gets messages about what, and through which channel. It names secrets but never contains one.
 
-Notify reads it, and the web UI's process reads it for the secret with which Slack signs clicks. It is in the run folder
+Notify reads it, and the web UI's process reads it for the secrets with which it answers Slack. It is in the run folder
 and not with the policies, because policies are published to everybody.
 """
 
@@ -26,7 +26,6 @@ CHANNELS_MAX: Final = 50
 WEBHOOK_SECRET: Final = "whsec_"
 WEBHOOK_SECRET_BYTES_MIN: Final = 24
 SLACK_URL: Final = "https://slack.com/api"
-SLACK_ANSWERS_URL: Final = "https://hooks.slack.com/"
 
 NotificationKind = Literal["opened", "escalated", "alarm", "resolved"]
 ChannelName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$")]
@@ -66,13 +65,19 @@ class SecretEntry(StrictModel):
 
 
 class SlackEntry(StrictModel):
-    """One Slack app. With a signing secret, requests of tier low have buttons."""
+    """One Slack app. With an app token or a signing secret, requests have a button that opens them in a dialog."""
 
     token: SecretEntry
+    app_token: SecretEntry | None = None
+    """For Socket Mode."""
     signing_secret: SecretEntry | None = None
+    """For interactions that Slack posts to a public address."""
     url: HttpUrl = SLACK_URL
-    answers_url: HttpUrl = SLACK_ANSWERS_URL
-    """The first part of the address to which answers to clicks are sent."""
+
+    @property
+    def is_interactive(self) -> bool:
+        """Whether the web UI's process answers its buttons."""
+        return self.app_token is not None or self.signing_secret is not None
 
 
 class MailEntry(StrictModel):

@@ -16,7 +16,7 @@ CODES: Final = {
     404: "unknown_job unknown_path",
     405: "wrong_method",
     408: "too_slow",
-    409: "id_reused too_late not_permitted no_question erased",
+    409: "id_reused too_late not_permitted no_question no_confirmation erased",
     413: "too_large payload_bytes_max intent_bytes_max",
     422: "invalid_request unknown_topic unfit_payload",
     429: "too_many_calls intents_per_min_max in_flight_max open_requests_max topics_per_day_max",

@@ -129,7 +129,7 @@ def _get_gate_state(event: SubmissionEvent) -> JobState | None:
         case Held() | Compared():
             return "paused"
         case Decision() if event.decision != "DENY":
-            return "waiting" if event.request_id else "queued"
+            return "waiting" if event.request_id or event.asks_user else "queued"
         case AttemptLost():
             return "waiting"
         case Granted() | Reopened():

@@ -37,7 +37,7 @@ UNSAVED_MAX: Final = 500
 """The view is saved after this long, or after this many changed requests. What a crash loses is read again."""
 BACKLOG_MAX: Final = 10_000
 """With more unread records than this, the sink checks whether rebuilding the view would read less."""
-_VERSION: Final = 1
+_VERSION: Final = 2
 """Raise it when the fold changes: stored views are then rebuilt."""
 _TABLES: Final = """
 CREATE TABLE requests(request_id TEXT PRIMARY KEY, ended_ms INTEGER, unopened_ms INTEGER, state BLOB);

@@ -48,13 +48,13 @@ def answered(grant_id: str, word: Any, command_id: str = "c") -> StopAnswered:
     return StopAnswered(**ids(grant_id), command_id=command_id, answer=word)
 
 
-@pytest.mark.parametrize(("text", "sec"), [("90s", 90), ("30m", 1800), ("1h", 3600)])
+@pytest.mark.parametrize(("text", "sec"), [("90s", 90), ("30m", 1800), ("1h", 3600), ("2d", 172_800)])
 def test_a_duration_is_a_number_with_its_unit(text: str, sec: int) -> None:
-    """Seconds, minutes, hours."""
+    """Seconds, minutes, hours, days."""
     assert parse_duration_sec(text) == sec
 
 
-@pytest.mark.parametrize("text", ["", "0m", "30", "1d", "-5m", "1.5h", "30m "])
+@pytest.mark.parametrize("text", ["", "0m", "30", "1w", "-5m", "1.5h", "30m "])
 def test_any_other_duration_is_refused(text: str) -> None:
     """The error says that the text is not a duration."""
     with pytest.raises(BadInput, match="is not a duration"):

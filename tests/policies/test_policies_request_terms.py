@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from world import policy_files
 
+from sluicegate.policies.authoring.request import preview_request
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
@@ -132,5 +133,7 @@ def test_the_tightest_of_times_and_permits_holds() -> None:
     second = ", timeout_sec: 90, extend_sec: 10, permit: { uses_max: 9, lasts_sec: 30, budget_usd: 7 }"
     request_settings = terms(policy(first, second))
     assert (request_settings.timeout_sec, request_settings.extension_sec) == (60, 10)
-    assert request_settings.permit == Permit(uses_max=5, lasts_sec=30, budget_usd=7.0)
-    assert terms(policy(first)).permit is None
+    subject = Subject(topic="job.x", risk_tags=(), agent_id="reader", agent_class="default", facts={}, level=0)
+    previews = [preview_request(one, subject, one.judge(subject), 60) for one in (policy(first, second), policy(first))]
+    permits = [preview and preview.permit for preview in previews]
+    assert permits == [Permit(uses_max=5, lasts_sec=30, budget_usd=7.0), None]

@@ -68,8 +68,9 @@ def test_explain_says_what_becomes_of_a_request(workspace: PolicyWorkspace) -> N
         "people": ["`money/r`: 2 of the members of `default`"],
         "escalates_to": None,
         "extension_sec": 0,
-        "permit": {"uses_max": 3, "lasts_sec": 600, "budget_usd": 50.0},
+        "permit": {"uses_max": 3, "lasts_sec": 600, "budget_usd": 50.0, "scopes": [], "conversation_only": False},
         "editable": [],
+        "user_confirms": False,
     }
     assert run(["policy", "explain", "--policies", "p", "--intent", "intent.json"]) == 0
     out = workspace.capsys.readouterr().out

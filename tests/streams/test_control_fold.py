@@ -326,7 +326,7 @@ def test_a_reader_without_bundles_has_the_same_pauses_stops_and_revocations(seed
 def test_the_limits_are_named() -> None:
     """Everything has a limit with a name and a unit."""
     assert (STOPS_RETENTION_MS, recent_ids.KEPT_MS) == (48 * HOUR_MS, 48 * HOUR_MS)
-    assert control_scopes.REVOCATIONS_RETENTION_MS == 192 * HOUR_MS
+    assert control_scopes.REVOCATIONS_RETENTION_MS == 91 * 24 * HOUR_MS
     assert BREAK_GLASS_MAX == 100
 
 

@@ -65,6 +65,7 @@ FOLLOWED: Final = (
     "job.decisions",
     "job.results",
     "agent.audits",
+    "agent.permits",
     "agent.autonomy",
     "control.commands",
     "workflow.runs",

@@ -453,7 +453,15 @@ def attack_remaining_topics(world: World) -> None:
         appended_at_ms=1,
     )
     world.attack("admin", "dead.letters", "forged", "made up", world.plain("nobody", letter), VERIFY)
-    for topic in ("agent.autonomy", "agent.audits", "approval.logins", "approval.notices", "key.events", "key.issues"):
+    for topic in (
+        "agent.autonomy",
+        "agent.audits",
+        "agent.permits",
+        "approval.logins",
+        "approval.notices",
+        "key.events",
+        "key.issues",
+    ):
         world.attack("admin", topic, "forged", "no event may stand here", world.plain("nobody", letter), VERIFY)
 
 

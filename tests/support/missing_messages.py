@@ -8,6 +8,8 @@ import sys
 from babel.messages.extract import extract_from_dir
 from project_sources import ROOT
 
+from sluicegate.clients.desk import permits
+from sluicegate.policies.suggestions import wording
 from sluicegate.web.site.language import load_translations
 
 SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
@@ -15,7 +17,7 @@ SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")
 
 def collect_translatable_texts() -> dict[str, str]:
     """Every text that the web UI marks for translation, with a file that contains it."""
-    return {
+    return {text: module.__name__ for module in (permits, wording) for text in module.TEXTS.values()} | {
         text: file
         for folder in ("sluicegate/web",)
         for file, _, texts, _, _ in extract_from_dir(ROOT / folder, SOURCES, {"templates/*.html": {"silent": "false"}})

@@ -15,8 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 import yaml
+from slack_socket import SocketServer
 
 TOKEN: Final = "xoxb-of-the-test"
+APP_TOKEN = "xapp-of-a-test"
 SIGNING_SECRET: Final = "signing-secret-of-the-test"
 CHANNEL: Final = "C0TEST"
 WEBHOOK_KEY: Final = b"k" * 32
@@ -86,9 +88,29 @@ class FakeSlack:
         self.asked = 0
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
-        self.server = FakeHttpServer(self._answer)
+        self.views: list[dict[str, Any]] = []
+        """What dialogs were updated to."""
+        self.server, self.socket = FakeHttpServer(self._answer), SocketServer()
+
+    def _answer_interactive(self, path: str, headers: dict[str, str], body: bytes) -> dict[str, Any]:
+        is_connection = path == "/apps.connections.open"
+        if headers.get("authorization") != f"Bearer {APP_TOKEN if is_connection else TOKEN}":
+            return {"ok": False, "error": "invalid_auth"}
+        if is_connection:
+            return {"ok": True, "url": self.socket.url}
+        view = json.loads(body)["view"]
+        with self._changed:
+            self.faults += [fault for block in view["blocks"] for fault in _block_faults(block)]
+            self.faults += ["the title or the dialog is too long"] * (
+                len(view["title"]["text"]) > 24 or len(view["blocks"]) > 100
+            )
+            self.views += [view] * (path == "/views.update")
+            self._changed.notify_all()
+        return {"ok": True, "view": {"id": "V1"}}
 
     def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any] | None:
+        if path.startswith(("/apps.", "/views.")):
+            return 200, {"Content-Type": "application/json"}, self._answer_interactive(path, headers, body)
         with self._lock:
             self.asked += 1
             behaviour = self.behaviours.pop(0) if self.behaviours else "ok"
@@ -157,8 +179,11 @@ def _block_faults(block: dict[str, Any]) -> Iterator[str]:
                 yield from _text(element, "context")
         case "input":
             yield from _text(block["label"], "label", plain_only=True)
-            if block["element"]["type"] != "plain_text_input" or len(block["block_id"]) > 255:
+            if block["element"]["type"] not in ("plain_text_input", "radio_buttons") or len(block["block_id"]) > 255:
                 yield "an input of this kind is unknown"
+        case "rich_text":
+            text = block["elements"][0]["elements"][0]["text"]
+            yield from _text({"type": "plain_text", "text": text.replace("\n", " ")}, "section")
         case "actions":
             if not 1 <= len(block["elements"]) <= 25:
                 yield "too many buttons"
@@ -285,7 +310,7 @@ class World:
     def document(self, **channels: Any) -> dict[str, Any]:
         """A document with these channels."""
         token, signing = self.secret("token", TOKEN), self.secret("signing", SIGNING_SECRET)
-        urls = {"url": self.slack.server.url, "answers_url": self.slack.server.url}
+        urls = {"url": self.slack.server.url, "app_token": self.secret("app", APP_TOKEN)}
         server = {"host": "127.0.0.1", "port": self.mail.port, "security": "none", "sender": "gate@example.com"}
         return {
             "slack": {"token": token, "signing_secret": signing, **urls},
@@ -303,6 +328,7 @@ class World:
     def close(self) -> None:
         """End all."""
         self.slack.server.close()
+        self.slack.socket.close()
         self.receiver.server.close()
         self.mail.close()
 

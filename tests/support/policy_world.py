@@ -15,6 +15,8 @@ from sluicegate.admin.active_policy import to_snapshot
 from sluicegate.clients.operator import CommandResult, Operator
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.suggestions.evaluate import SuggestionReport
+from sluicegate.processors.reports.opinions import suggest_from_log
 from sluicegate.processors.reports.replay import compute_log_impact
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -23,8 +25,8 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.settings import Settings
 from sluicegate.testing.tenant import CODEC
-from sluicegate.web.services.impacts import ImpactRunner
 from sluicegate.web.services.publishing import KafkaPolicyPublisher
+from sluicegate.web.services.reports import ReportRunner
 from sluicegate.web.site.permissions import ActivePolicy
 from sluicegate.web.site.publishing import ImpactReport
 
@@ -49,11 +51,11 @@ class FreshControl:
 def keyless_publishing(run_dir: Path, policy: Callable[[], ActivePolicy]) -> KafkaPolicyPublisher:
     """For a page without a log, in a run folder without keys."""
 
-    def no_report(bundle: Bundle) -> ImpactReport:
+    def no_report(bundle: Bundle) -> Any:
         raise Unavailable("there is no log")
 
     control = FreshControl(lambda: ControlState(active=_snapshot(policy())))
-    return KafkaPolicyPublisher(Settings(run_dir=run_dir), control, ImpactRunner(no_report))
+    return KafkaPolicyPublisher(Settings(run_dir=run_dir), control, ReportRunner(no_report), ReportRunner(no_report))
 
 
 class PublishingTenant(World):
@@ -87,12 +89,18 @@ class PublishingTenant(World):
         impact_report = compute_log_impact(self.records(), CODEC, compile_bundle(bundle))
         return msgspec.json.decode(msgspec.json.encode(impact_report), type=ImpactReport)
 
+    def suggest(self, bundle: Bundle) -> SuggestionReport:
+        report = suggest_from_log(self.records(), CODEC, bundle)
+        return msgspec.json.decode(msgspec.json.encode(report), type=SuggestionReport)
+
 
 class InMemoryPublisher(KafkaPolicyPublisher):
     """Publishes to the in-memory tenant. No gate process acknowledges its commands."""
 
     def __init__(self, tenant: PublishingTenant, settings: Settings) -> None:
-        super().__init__(settings, FreshControl(tenant.state), ImpactRunner(tenant.report))
+        super().__init__(
+            settings, FreshControl(tenant.state), ReportRunner(tenant.report), ReportRunner(tenant.suggest)
+        )
         self._tenant = tenant
 
     def _send(self, write: Callable[[Operator], str], *, operator: str = "", person: str = "") -> CommandResult:

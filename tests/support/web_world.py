@@ -39,6 +39,7 @@ from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
@@ -301,6 +302,9 @@ class FakeControlClient:
 
     def get_state(self) -> ControlStatus:
         return ControlStatus(paused=["topic:job.crm.*"], policy_snapshot=POLICY.bundle.snapshot_name)
+
+    def get_latest(self) -> ControlState:
+        return ControlState()
 
     def send_command(self, person: str, action: str, scope: str, reason: str) -> CommandResult:
         self.sent_commands.append((person, action, scope, reason))

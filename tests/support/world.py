@@ -234,6 +234,7 @@ class World(Tenant):
             "agent.autonomy",
             "approval.logins",
             "agent.audits",
+            "agent.permits",
         ]
         topics += [f"timer.fired.{owner}" for owner in TIMER_OWNERS]
         return [record for topic in dict.fromkeys(topics) for record in self.log.records(topic)]

@@ -191,7 +191,7 @@ def test_showing_part_of_a_request_records_a_partial_look(desk_channels: DeskCha
 
 
 def test_a_program_that_showed_a_summary_says_so(desk_channels: DeskChannels) -> None:
-    """With `summary_only`, which Slack uses, the verdict is not `shown_whole`."""
+    """With `summary_only`, the verdict is not `shown_whole`."""
     desk_channels.reviewer().show("r1")
     desk_channels.reviewer().approve("r1", summary_only=True)
     assert desk_channels.shown_whole() is None

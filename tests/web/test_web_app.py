@@ -15,12 +15,12 @@ from web_world import WebUi, policy
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.payload import wrap_unencrypted
-from sluicegate.schemas.records import Permit, Sealed
+from sluicegate.schemas.records import Sealed
 from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
 from sluicegate.web.app import make_app
-from sluicegate.web.slack_actions import Reply
+from sluicegate.web.site.app_state import SlackReply
 
 HOSTILE = '</code><script>alert(1)</script>\u202egnp.exe\u200b\x1b[2J" onclick="x'
 
@@ -227,9 +227,9 @@ def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -
     class Clicks:
         """A fake Slack handler that records its input."""
 
-        def handle(self, headers: Mapping[str, str], body: bytes) -> Reply:
+        def handle(self, headers: Mapping[str, str], body: bytes) -> SlackReply:
             asked.append((headers.get("x-slack-signature"), body))
-            return Reply(401, "not signed by Slack")
+            return SlackReply(401, {"error": "not signed"})
 
     web_ui = WebUi(tmp_path)
     try:
@@ -237,7 +237,7 @@ def test_a_click_in_slack_needs_no_login_and_its_own_signature(tmp_path: Path) -
         web_ui.app_state.slack_clicks = Clicks()
         app = TestClient(make_app(web_ui.app_state, web_ui.changes), base_url="http://127.0.0.1:8000")
         answer = app.post("/slack/actions", content=b"payload=1", headers={"x-slack-signature": "v0=ab"})
-        assert (answer.status_code, answer.text, asked) == (401, "not signed by Slack", [("v0=ab", b"payload=1")])
+        assert (answer.status_code, answer.json(), asked) == (401, {"error": "not signed"}, [("v0=ab", b"payload=1")])
     finally:
         web_ui.close()
 
@@ -330,14 +330,11 @@ def test_hosts_can_be_taken_from_a_list_and_none_added(web_ui: WebUi) -> None:
     assert constraints == [{"network_allowlist": ["b.example"]}, {"network_allowlist": []}]
 
 
-def test_edits_and_permits_go_with_an_approval(web_ui: WebUi) -> None:
-    """Where the rule allows them; a permit is never longer than its rule's."""
-    permit = Permit(uses_max=5, lasts_sec=600, budget_usd=None)
-    web_ui.desk.ask("r1", editable=["version"], permit=permit)
-    send(web_ui, "ken", "/requests/r1/approve", **{"edit.version": "1.4.3", "uses": "3", "minutes": "60"})
-    approved = next(item for item in web_ui.done if item[1] == "approve")
-    assert approved[6] == {"version": "1.4.3"}
-    assert approved[7] == {"permit": Permit(uses_max=3, lasts_sec=600, budget_usd=None), "choice": None}
+def test_edits_go_with_an_approval(web_ui: WebUi) -> None:
+    """Where the rule allows them."""
+    web_ui.desk.ask("r1", editable=["version"])
+    send(web_ui, "ken", "/requests/r1/approve", **{"edit.version": "1.4.3"})
+    assert next(item for item in web_ui.done if item[1] == "approve")[6] == {"version": "1.4.3"}
 
 
 def test_the_loser_of_two_is_told_who_was_first(web_ui: WebUi) -> None:

@@ -13,7 +13,7 @@ from web_world import WebUi
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.app import make_app
-from sluicegate.web.slack_actions import Reply
+from sluicegate.web.site.app_state import SlackReply
 
 
 @pytest.fixture
@@ -30,9 +30,9 @@ def test_an_oversized_slack_request_is_refused(web_ui: WebUi) -> None:
     class Clicks:
         """Counts what it is given."""
 
-        def handle(self, headers: Mapping[str, str], body: bytes) -> Reply:
+        def handle(self, headers: Mapping[str, str], body: bytes) -> SlackReply:
             taken.append(len(body))
-            return Reply(200)
+            return SlackReply(200)
 
     web_ui.app_state.slack_clicks = Clicks()
     app = TestClient(make_app(web_ui.app_state, web_ui.changes), base_url="http://127.0.0.1:8000")

@@ -81,7 +81,7 @@ def payments() -> World:
     pay("person", "ask", agent="other")
     world.decide("person", "deny", "mia", reason="about the other agent")
     pay("person", "ask")
-    world.decide("person", "approve", permit=Permit(uses_max=1, lasts_sec=60))
+    world.decide("person", "approve", permit=Permit(uses_max=1, lasts_sec=60, scopes=[1]))
     pay("permit", "ask")
     for work in (world.start, world.finish):
         world.advance(1)

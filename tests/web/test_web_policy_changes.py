@@ -21,7 +21,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command
 from sluicegate.streams.keys.enrolment import Enrolment
-from sluicegate.web.services.impacts import ImpactRunner
+from sluicegate.web.services.reports import ReportRunner
 
 STOP = '# no exports\nrules:\n  - id: stop\n    match: { topics: ["job.export.*"] }\n    decision: deny\n'
 BY_LEAD = {"bundle.yaml": "sign_off: { roles: [lead] }"}
@@ -244,8 +244,24 @@ def test_one_report_runs_at_a_time_and_a_failure_frees_the_slot() -> None:
         go.wait(20)
         raise Unavailable("no Kafka")
 
-    impacts = ImpactRunner(work)
+    impacts = ReportRunner(work)
     assert (impacts.get_or_start(POLICY.bundle).state, impacts.get_or_start(other).state) == ("running", "waiting")
     go.set()
     wait_for_reports()
     assert (impacts.get_or_start(POLICY.bundle).error, impacts.get_or_start(other).state) == ("no Kafka", "running")
+
+
+def test_a_suggestion_goes_into_the_draft_and_no_further(web_ui: WebUi, tenant: PublishingTenant) -> None:
+    """Only an operator with a key sees it, because it quotes payloads."""
+    for number in range(3):
+        tenant.log.advance(86_400_000)
+        tenant.submit(f"j{number}", "job.deploy.web")
+        tenant.decide(f"j{number}", "deny")
+    Tab(web_ui, "rosa", "/policy/suggestions")
+    wait_for_reports()
+    tab, active = Tab(web_ui, "rosa", "/policy/suggestions"), tenant.state().active
+    assert "Deny job.deploy.web" in tab.text
+    assert "always-denied.yaml" in tab.send("suggestions/add").text
+    assert tenant.state().active == active
+    assert tab.send("suggestions/add", id="other").status == 409
+    assert Tab(web_ui, "ken", "/policy/suggestions").status == 403

@@ -61,6 +61,7 @@ rules:
       risk_tags: [unknown_target]
     decision: require_approval
     reason: "The user did not name this account"
+    permit: { uses_max: 500, lasts_sec: 2592000, budget_usd: 1000 }  # an approval may remember the account
     route: support-leads
     on_timeout: deny
 

@@ -24,6 +24,7 @@ from sluicegate.adapters.tools import was_interrupted_before
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 from sluicegate.schemas.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
 from sluicegate.schemas.files.tool_definitions import definition_text
+from sluicegate.schemas.safe_text import escape_line, escape_text
 
 RESULT_DEFINITION: Final[Message] = {
     "name": RESULT_TOOL,
@@ -32,6 +33,7 @@ RESULT_DEFINITION: Final[Message] = {
 }
 TOOLS_SEC_MAX: Final = 5.0
 """How long a list of tools waits for the agent API. Clients give a server little time to start."""
+ASKED_CHARS_MAX: Final = 4_000
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."
 EARLIER: Final = "This is the result of an equal call that was made earlier. Nothing new has run."
 LOST: Final = "An equal call has started before, and its result is lost. Do not repeat it. Ask the user to check."
@@ -42,11 +44,13 @@ class CallCallbacks(NamedTuple):
     """The callbacks of one call: run a tool, get its definition, and tell the user that a wait begins.
 
     ``run`` returns the server's response. ``get_definition`` takes a name, and whether to bypass the cache of tools.
+    ``ask_user`` is None if the client cannot ask. It returns their answer, or None if they gave none.
     """
 
     run: Callable[[str, Any], Awaitable[Message]]
     get_definition: Callable[[str, bool], Awaitable[Message]]
     report_progress: Callable[[str], None]
+    ask_user: Callable[[str], Awaitable[bool | None]] | None = None
 
 
 class _ToolChanged(Failed):
@@ -175,10 +179,32 @@ class ToolJobs:
                 raise
             if status.done:
                 return self._build_answer(status, tool, earlier=before == (note.job_id, note.started))
+        if status.user_question:
+            status = await self._ask_user(status, params, callbacks)
+            deadline = time.monotonic() + self.wait_sec
+            if status.state in ("queued", "ready") or status.done:
+                return self._build_answer(await self._wait(status.job_id, tool, callbacks, self.wait_sec or 1), tool)
         callbacks.report_progress(status.message.partition(". ")[0])
         if (remaining_sec := deadline - time.monotonic()) > 0:
             status = await self._wait(status.job_id, tool, callbacks, remaining_sec)
         return self._build_answer(status, tool)
+
+    async def _ask_user(self, status: Status, params: Message, callbacks: CallCallbacks) -> Status:
+        """Ask the user about a call, and report their answer. A call that is too long to be read goes to reviewers."""
+        arguments = escape_text(json.dumps(get_object(params, "arguments"), ensure_ascii=False, indent=2))
+        call = f"{escape_line(params['name'])} of {self.name}, with {arguments}"
+        try:
+            answer = None
+            if callbacks.ask_user is not None and len(call) <= ASKED_CHARS_MAX:
+                answer = await callbacks.ask_user(f"Sluicegate: {status.user_question}\n\nRun {call}?")
+        except asyncio.CancelledError:
+            with suppress(SluicegateError):
+                await asyncio.shield(self.api.withdraw(status.job_id))
+            raise
+        try:
+            return await self.api.confirm(status.job_id, answer)
+        except Refused:  # it has expired meanwhile, or an equal call was answered first
+            return await self.api.get(status.job_id, wait_sec=0)
 
     async def _submit(self, note: CallNote, params: Message, definition: Message, callbacks: CallCallbacks) -> Status:
         """Submit the job, and run it if no person is needed."""
@@ -207,6 +233,7 @@ class ToolJobs:
             enforces=self.enforces,
             context=None if to_topic_segment(tool) == tool else {"tool": tool},
             tool_definition=definition,
+            user_can_confirm=callbacks.ask_user is not None,
             session=None if self.workspace is None else {"workspace": self.workspace},
         )
         if claim:

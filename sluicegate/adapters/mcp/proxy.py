@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -32,6 +33,12 @@ _RELAYED_SERVER_NOTIFICATIONS: Final = re.compile(
 )
 _META: Final = (messages.VERSION, messages.CAPABILITIES, f"{messages.PROTOCOL}clientInfo", "traceparent")
 """What the server gets of the `_meta` of a tool call. The rest would be arguments that nobody has judged."""
+_CONFIRMATION_SCHEMA: Final = {
+    "type": "object",
+    # A field that must be ticked, because some clients accept a form without fields by themselves.
+    "properties": {"run": {"type": "boolean", "title": "Run this call", "default": False}},
+    "required": ["run"],
+}
 
 T = TypeVar("T")
 
@@ -69,6 +76,9 @@ class Proxy:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._requests: dict[Any, asyncio.Task[Message]] = {}
         self._awaiting_input: dict[str, Call] = {}
+        self._questions: dict[Any, asyncio.Future[Message]] = {}
+        """The proxy's own requests to the client, by an id that the server cannot guess."""
+        self._client_capabilities: Message = {}
         self._running: dict[str, Call] = {}
         self._order_lock, self._definitions = asyncio.Lock(), DefinitionCache(server)
         server.on_message = self._on_server_message
@@ -129,6 +139,9 @@ class Proxy:
         if method == "notifications/cancelled":
             if is_id(request_id := get_object(message, "params").get("requestId")) and request_id in self._requests:
                 _cancel(self._requests[request_id])
+        elif method is None and message["id"] in self._questions:
+            if not (question := self._questions[message["id"]]).done():
+                question.set_result(message)
         elif method is None or method.startswith("notifications/"):  # a server may run a `tools/call` without an id
             _ = self._start_task(self._send_to_server(message))
         return None
@@ -144,6 +157,8 @@ class Proxy:
         async with self._order_lock:  # over HTTP a request could overtake `notifications/initialized`
             self._strip_capabilities(get_object(request, "params", "capabilities"))
             self._strip_capabilities(get_object(request, "params", "_meta", messages.CAPABILITIES))
+            if request["method"] == "initialize":
+                self._client_capabilities = get_object(request, "params", "capabilities")
         try:
             return await (
                 self._handle_tool_call(request) if request["method"] == "tools/call" else self._relay(request)
@@ -224,7 +239,10 @@ class Proxy:
     async def _run_job(self, call: Call) -> None:
         RELAYED_TRACEPARENT.set(str(call.meta.get("traceparent", "")))
         callbacks = CallCallbacks(
-            partial(self._run_tool, call), partial(self._get_definition, call), partial(self._report_progress, call)
+            partial(self._run_tool, call),
+            partial(self._get_definition, call),
+            partial(self._report_progress, call),
+            partial(self._ask_user, call) if self._can_ask_user(call) else None,
         )
         try:
             answer = await self._jobs.answer(call.request["params"], callbacks)
@@ -235,6 +253,33 @@ class Proxy:
         call.results.put_nowait(
             make_result(call.request, answer["result"]) if "result" in answer else envelope | answer
         )
+
+    def _can_ask_user(self, call: Call) -> bool:
+        """Return whether the client shows forms. An empty capability means that, too."""
+        capabilities = get_object(call.meta, messages.CAPABILITIES) or self._client_capabilities
+        elicitation = capabilities.get("elicitation")
+        return isinstance(elicitation, dict) and (not elicitation or "form" in elicitation)
+
+    async def _ask_user(self, call: Call, question: str) -> bool | None:
+        """Ask by elicitation. Return None if the user has dismissed the form, or nobody has answered in time."""
+        params = {"message": question, "requestedSchema": _CONFIRMATION_SCHEMA}
+        request_id, answer = f"sluicegate-{new_id()}", Message()
+        with suppress(TimeoutError):
+            if messages.VERSION in call.meta:
+                answers = await self._request_input(
+                    call, {request_id: {"method": "elicitation/create", "params": params}}
+                )
+                answer = get_object(answers, request_id)
+            else:
+                future = self._questions[request_id] = asyncio.get_running_loop().create_future()
+                self._write(make_notification("elicitation/create", **params) | {"id": request_id})
+                try:
+                    answer = get_object(await asyncio.wait_for(future, INPUT_SEC_MAX), "result")
+                finally:
+                    del self._questions[request_id]
+        if answer.get("action") == "accept":
+            return get_object(answer, "content").get("run") is True
+        return False if answer.get("action") == "decline" else None
 
     async def _get_definition(self, call: Call, tool: str, must_list: bool) -> Message:
         if must_list:

@@ -23,6 +23,8 @@ export interface Status {
   /** Whether the call was cancelled, or could not keep a constraint. To try it again, submit a new job. */
   interrupted: boolean;
   reviewer_question: string | null;
+  /** For the user, never for the model: a question that waits for `confirm`. */
+  user_question: string | null;
   /** What your function threw. If review has changed it: an error of its class, with the reviewed fields. */
   error?: unknown;
   /** Whether this very call took the permission. */
@@ -66,6 +68,8 @@ export interface CallOptions extends ResumeOptions {
     risk_tags?: string[];
     correlation_id?: string;
     on_behalf_of?: string;
+    /** Whether you can ask your user. The status may then have a `user_question`. */
+    user_can_confirm?: boolean;
     session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string };
   };
 }
@@ -115,6 +119,8 @@ export class Client {
   get(jobId: string, waitSec?: number): Promise<Status>;
   /** End a job that has not started. Throws `too_late` if it has. */
   withdraw(jobId: string): Promise<Status>;
+  /** Report the user's answer to the `user_question` of a job; null if they could not be asked. Then `resume`. */
+  confirm(jobId: string, isConfirmed: boolean | null): Promise<Status>;
   /** Answer the `reviewer_question` of a job. */
   answer(jobId: string, answer: unknown): Promise<Status>;
   /** What this agent may ask for. */

@@ -76,6 +76,11 @@ export class Client {
     return this.#send("DELETE", pathOf(jobId));
   }
 
+  confirm(jobId, isConfirmed) {
+    const answer = isConfirmed === true ? "confirmed" : isConfirmed === false ? "declined" : "nobody";
+    return this.#send("POST", pathOf(jobId, "/confirm"), { answer });
+  }
+
   answer(jobId, answer) {
     return this.#send("POST", pathOf(jobId, "/answer"), { answer });
   }
@@ -98,7 +103,7 @@ export class Client {
     try {
       const first = submission && { ...conversations.getStore(), ...submission, payload_types: types.length ? types : undefined };
       status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), first);
-      while (!status.done && status.state !== "permitted" && remainingSec()) status = await start(pathOf(jobId, "/start"));
+      while (!status.done && status.state !== "permitted" && !status.user_question && remainingSec()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();
     } catch (error) {
       if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without an agent API the job expires

@@ -20,6 +20,7 @@ import msgspec
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.job import Job, derive_runner_id
 from sluicegate.api.prompts import SessionPrompts
+from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.grants.attempts import WorkerEvents, check_output
 from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
 from sluicegate.clients.grants.consumer import find_signature_fault
@@ -38,9 +39,10 @@ from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
-from sluicegate.schemas.events import ApiReview, Event, Grant, Refused, Withdrawal
+from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
@@ -218,7 +220,9 @@ class AgentJobs:
             job_id, lambda job: not job.by_agent or job.state != "queued", time.monotonic() + RECHECK_SEC
         )
         while is_available(
-            job := await self.wait_until(job_id, lambda job: job.has_ended or is_available(job), deadline)
+            job := await self.wait_until(
+                job_id, lambda job: job.has_ended or job.asks_user or is_available(job), deadline
+            )
         ):
             await check_caller()
             judgement, (grant, record) = await self._judge(job), _require_grant(job)
@@ -288,6 +292,9 @@ class AgentJobs:
         job = await self.permitted(job_id)
         if not job.accepts_report(wall_clock.now_ms()):
             return job
+        if job.confirmation == "prompted" and not interrupted:  # the host runs such a job only after the user's yes
+            with suppress(Declined):
+                await self._send_confirmation(job, "confirmed")
         (grant, record), events = _require_grant(job), self._create_worker_events(job.runner or "")
         # A worker does not count the text of an error either.
         is_error = not succeeded and max(len(content), size_bytes) <= ERROR_CHARS_MAX
@@ -330,6 +337,32 @@ class AgentJobs:
         )
         record_id = derive_id("answer", self.agent_id, question.question_id)
         return await self._send_to_gate(job_id, event, record_id, lambda job: job.fold.question != question)
+
+    async def confirm(self, job_id: str, answer: ConfirmationAnswer) -> Job:
+        """Report on the question to a job's user. It is safe to repeat. Raises Declined if none is open."""
+        job = await self.require_job(job_id)
+        return job if job.confirmation == answer else await self._send_confirmation(job, answer)
+
+    async def _send_confirmation(self, job: Job, answer: ConfirmationAnswer) -> Job:
+        event = Confirmation(job_id=job.job_id, agent_id=self.agent_id, job_hash=job.job_hash, answer=answer)
+        record_id = derive_id("confirmation", self.agent_id, job.job_id, answer)
+
+        def has_effect(current: Job) -> bool:
+            has_request = current.decision is not None and not current.decision.asks_user
+            return current.confirmation == answer and (current.state != "waiting" or has_request)
+
+        return await self._send_to_gate(job.job_id, event, record_id, has_effect)
+
+    async def describe_question(self, job: Job) -> str | None:
+        """Return what a job's user is asked, as safe text; None if policy does not ask them."""
+        if job.decision is None or not job.decision.asks_user:
+            return None
+        sealed = job.decision.effects
+        document = None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
+        effects = build_effects(document, None).effects
+        return "\n".join(
+            [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
+        )
 
     async def get_outcome(self, job: Job) -> Outcome | None:
         """Return how a job ended, with its decrypted result; None if it has not ended."""

@@ -11,6 +11,7 @@ from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     AttemptEnded,
     Closed,
+    ConfirmationAnswer,
     Event,
     Grant,
     Quarantined,
@@ -84,6 +85,19 @@ class Job:
     def by_agent(self) -> bool:
         """Whether the agent runs it itself."""
         return self.decision is not None and self.decision.pool == AGENT_POOL
+
+    @property
+    def confirmation(self) -> ConfirmationAnswer | None:
+        """What was last reported about the question to its user."""
+        recorded = self.fold.submission.confirmation
+        return None if recorded is None else recorded.answer
+
+    @property
+    def asks_user(self) -> bool:
+        """Whether it waits for its user's confirmation."""
+        return (
+            self.state == "waiting" and self.decision is not None and self.decision.asks_user and not self.confirmation
+        )
 
     def accepts_report(self, now_ms: int) -> bool:
         """Whether `outputs` would review a report now: the job is running, or recently timed out without a report."""

@@ -32,16 +32,16 @@ def open_reviewer(person: str) -> Reviewer:
     return Reviewer(
         settings,
         name,
-        payload_fault=lambda topic, payload: _load_control().policy.get_action(topic).find_schema_violation(payload),
+        payload_fault=lambda topic, payload: load_control().policy.get_action(topic).find_schema_violation(payload),
     )
 
 
 def load_desk_terms() -> DeskTerms:
     """People, queues and limits of the active policy. Raises BadInput when none is active."""
-    return _load_control().desk
+    return load_control().desk
 
 
-def _load_control() -> Control:
+def load_control() -> Control:
     """The active policy and the logins. Raises BadInput when no policy is active."""
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.processors.base.control import Control

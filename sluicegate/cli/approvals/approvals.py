@@ -12,8 +12,8 @@ from typer import Argument, Option
 from sluicegate.cli import output
 from sluicegate.cli.approvals.answers import load_desk_terms, open_reviewer, report_answers
 from sluicegate.cli.approvals.autonomy import preview_level, print_preview
+from sluicegate.cli.approvals.permits import ConversationOption, LimitsOption, RememberOption, choose_permit
 from sluicegate.cli.approvals.request import print_block, print_request
-from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request, VerdictAnswer
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.processors.reports.impact import ImpactReport
-    from sluicegate.schemas.events import Permit
 
 app = typer.Typer(no_args_is_help=True, help="List, approve and deny approval requests.")
 
@@ -147,10 +146,9 @@ def approve(
         list[str] | None, Option(metavar="NAME=JSON", help="Tighten a limit: `max_runtime_sec=60`.")
     ] = None,
     edit: Annotated[list[str] | None, Option(metavar="PATH=JSON", help="Change an editable value.")] = None,
-    permit: Annotated[
-        str,
-        Option(metavar="USES,TIME[,USD]", help="Also pre-approve repeats: `10,8h,500` is 10 uses, 8 hours, 500 USD."),
-    ] = "",
+    remember: RememberOption = None,
+    limits: LimitsOption = "",
+    conversation_only: ConversationOption = False,
     choice: Annotated[str, Option(help="One of the request's choices; see the description above.")] = "",
     error_class: Annotated[str, Option("--class", help="The kind of error, such as `wrong-customer`.")] = "",
     severity: Annotated[Severity | None, Option(help="How bad the error is.")] = None,
@@ -162,13 +160,15 @@ def approve(
     Choices are `release` and `release_redacted` for a held output; `correct`, `wrong` and `harmful` for a sampled job,
     where an error needs --class, --severity and --reason; and the ways in which a workflow's step can continue.
 
+    `approvals show` numbers what --remember can choose. It needs --this-conversation or --permit.
+
     An edited job is judged again before it runs. Several requests must have the same topic and rule, and none may be of
     tier high. Exit code 1: the desk refused, for example because somebody else decided first.
     """
     constraints = dict([_parse_assignment("constraint", text) for text in constraint or ()])
     edits = dict([_parse_assignment("edit", text) for text in edit or ()])
-    permitted = _parse_permit(permit) if permit else None
-    if len(requests) > 1 and (constraints or edits or permitted or choice):
+    out, remembers = Output(as_json), bool(remember or limits or conversation_only)
+    if len(requests) > 1 and (constraints or edits or remembers or choice):
         raise BadInput("constraints, edits, permits and choices apply to one request; approve the others separately")
     if choice in FINDINGS[1:] and not (reason.strip() and error_class.strip() and severity is not None):
         raise BadInput(f"`{choice}` needs --class, --severity and --reason: the kind of error, how bad it is, and why")
@@ -186,25 +186,17 @@ def approve(
                 )
             ]
         else:
+            permitted = None
+            if remembers:
+                request = reviewer.show(requests[0])
+                offer = request.agent_id, request.topic, request.offered_scopes, request.permit
+                permitted = choose_permit(out, offer, remember or (), limits, conversation_only=conversation_only)
             answers = [
                 reviewer.approve(
                     requests[0], reason or None, constraints, edits=edits, permit=permitted, choice=choice or None
                 )
             ]
-    report_answers(Output(as_json), answers, f"recorded `{escape_line(choice)}` for" if choice else "approved")
-
-
-def _parse_permit(text: str) -> Permit:
-    from sluicegate.schemas.events import Permit
-
-    uses, _, rest = text.partition(",")
-    duration, _, budget = rest.partition(",")
-    try:
-        return Permit(
-            uses_max=int(uses), lasts_sec=parse_duration_sec(duration), budget_usd=float(budget) if budget else None
-        )
-    except ValueError:
-        raise BadInput(f"permit `{text}` is not USES,TIME[,USD]; write for example `10,8h,500`") from None
+    report_answers(out, answers, f"recorded `{escape_line(choice)}` for" if choice else "approved")
 
 
 def _parse_assignment(option: str, text: str) -> tuple[str, Any]:

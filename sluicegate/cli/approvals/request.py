@@ -13,7 +13,7 @@ from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import NamedValue, Request, RunSummary
-    from sluicegate.schemas.events import Threshold
+    from sluicegate.schemas.events import Permit, Threshold
     from sluicegate.streams.views.requests import HistoryEntry
 
 _PAYLOAD_LABELS: Final = {"output": "output, masked", "level": "the agent's record"}
@@ -66,6 +66,10 @@ def print_request(out: Output, request: Request) -> None:
         _print_chain(out, request.chain)
     elif request.context is not None:
         print_block(out, "what the agent says (not verified)", request.context)
+    if request.user_request is not None:
+        print_block(out, "what the user asked for (as the agent's adapter reports it)", request.user_request)
+    if request.permit is not None and request.outcome is None:
+        _print_permit_scopes(out, request, request.permit)
     for inquiry in request.inquiries:
         print_block(out, f"{escape_line(inquiry.by)} asked the agent", inquiry.text)
         print_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
@@ -116,8 +120,8 @@ def _list_fields(request: Request) -> Iterator[tuple[str, str]]:
     if request.run_by_agent:
         yield "note", NOT_ENFORCED
     yield "editable", ", ".join(request.editable) or "nothing"
-    if request.permit is not None:
-        yield "permit", _format_permit(request)
+    if request.conversation:
+        yield "conversation", request.conversation
     yield "policy", request.policy_snapshot
     yield "created", format_time(request.created_at_ms)
     if request.kind == "audit":
@@ -148,12 +152,13 @@ def _format_threshold(threshold: Threshold) -> str:
     return f"{people} of {threshold.groups.replace(',', ' or ')}" if threshold.groups else people
 
 
-def _format_permit(request: Request) -> str:
-    permit = request.permit
-    if permit is None:
-        return "none"
-    budget = "" if permit.budget_usd is None else f", {permit.budget_usd:g} USD in all"
-    return f"the same again at most {permit.uses_max} times within {permit.lasts_sec} s{budget}"
+def _print_permit_scopes(out: Output, request: Request, maximum: Permit) -> None:
+    from sluicegate.clients.desk.permits import describe_scope, format_span
+
+    budget = "" if maximum.budget_usd is None else f", {maximum.budget_usd:.10g} USD in all"
+    limits = f"at most {maximum.uses_max} times within {format_span(maximum.lasts_sec)}{budget}"
+    lines = [f"{scope.number}: {describe_scope(scope, request.topic)}" for scope in request.offered_scopes]
+    print_block(out, f"with --remember NUMBER an approval stops questions about this ({limits})", "\n".join(lines))
 
 
 def _format_facts(request: Request) -> str:

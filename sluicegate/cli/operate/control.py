@@ -38,7 +38,7 @@ ScopeArgument = Annotated[str, Argument(help=f"{SCOPES}.", show_default=False)]
 ScopeOrRun = Annotated[str, Argument(help=f"{SCOPES}; or `run:ID`, a workflow run.", show_default=False)]
 NOT_UNDONE_NOTE: Final = "what a job did outside before it stopped is not undone"
 AGENT_RUN_NOTE: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
-_UNITS: Final = {"s": 1, "m": 60, "h": 3600}
+_UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 
 @app.command()
@@ -221,10 +221,10 @@ def _check_break_glass(state: ControlState, name: str, lasts_sec: int) -> None:
 
 
 def parse_duration_sec(text: str) -> int:
-    """Seconds of `90s`, `30m` or `1h`. Raises BadInput."""
-    match = re.fullmatch(r"([1-9][0-9]{0,6})([smh])", text)
+    """Seconds of `90s`, `30m`, `1h` or `7d`. Raises BadInput."""
+    match = re.fullmatch(r"([1-9][0-9]{0,6})([smhd])", text)
     if match is None:
-        raise BadInput(f"`{text}` is not a duration; give a number with s, m or h, such as `30m`")
+        raise BadInput(f"`{text}` is not a duration; give a number with s, m, h or d, such as `30m`")
     return int(match[1]) * _UNITS[match[2]]
 
 

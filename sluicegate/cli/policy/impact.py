@@ -29,6 +29,15 @@ if TYPE_CHECKING:
 
 BASELINE_FILE: Final = Path("baseline.json")
 """The name of the baseline in a folder of policies."""
+TracesOption = Annotated[
+    Path | None,
+    Option(metavar="PATH", help="Judge recorded runs instead: a file of runs, or a folder such as ~/.claude/projects."),
+]
+NameOption = Annotated[str, Option(help="With --traces: the name of the tools in topics, job.NAME.TOOL.")]
+AgentOption = Annotated[str, Option(help="With --traces: the agent that made the calls. Default: the first.")]
+HandlingOption = Annotated[
+    int | None, Option(min=1, metavar="SEC", help="How long a person needs for one request. Default: 240.")
+]
 
 
 def impact(
@@ -39,21 +48,14 @@ def impact(
     against: Annotated[
         list[Path] | None, Option(metavar="OLD", help="With --intents: the old policies to compare with.")
     ] = None,
-    traces: Annotated[
-        Path | None,
-        Option(
-            metavar="PATH", help="Judge recorded runs instead: a file of runs, or a folder such as ~/.claude/projects."
-        ),
-    ] = None,
-    name: Annotated[str, Option(help="With --traces: the name of the tools in topics, job.NAME.TOOL.")] = "claude",
-    agent: Annotated[str, Option(help="With --traces: the agent that made the calls. Default: the first.")] = "",
+    traces: TracesOption = None,
+    name: NameOption = "claude",
+    agent: AgentOption = "",
     baseline: Annotated[
         bool, Option("--baseline", help="Instead compute the baseline for anomaly scores from the log.")
     ] = False,
     to: Annotated[Path, Option("--out", metavar="FILE", help="With --baseline: the file to write.")] = BASELINE_FILE,
-    handling_sec: Annotated[
-        int | None, Option(min=1, metavar="SEC", help="How long a person needs for one request. Default: 240.")
-    ] = None,
+    handling_sec: HandlingOption = None,
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:

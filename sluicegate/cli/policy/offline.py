@@ -71,7 +71,7 @@ def check(
         bundle, faults = try_load_bundle(policy_paths)
         if workers is not None:
             faults = tuple(sorted((*faults, *_find_worker_faults(workers, policy_paths, bundle))))
-        cases, case_faults = ([], ()) if bundle is None else _run_case_files(policy_paths, bundle)
+        cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
         faults = (*faults, *case_faults)
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)
     for fault in faults:
@@ -119,7 +119,7 @@ def _compare_policies(out: Output, before: Path, bundle: Bundle) -> dict[str, An
     return {"before": old.snapshot_name, "differences": diff_bundles(old, bundle)}
 
 
-def _run_case_files(paths: Sequence[Path], bundle: Bundle) -> tuple[list[dict[str, Any]], tuple[Fault, ...]]:
+def run_case_files(paths: Sequence[Path], bundle: Bundle) -> tuple[list[dict[str, Any]], tuple[Fault, ...]]:
     """Run the test cases beside the policies. Return their results, or the faults in the case files."""
     from sluicegate.policies.authoring.cases import read_cases, run_case
     from sluicegate.policies.parsing.faults import PolicyFaults
@@ -153,7 +153,7 @@ def run_cases(
         if not (folder / CASES_FOLDER).is_dir():
             raise BadInput(f"no folder `{folder / CASES_FOLDER}`; put cases there, in files of YAML")
         bundle, _ = load_policy(out, [folder])
-        results, faults = _run_case_files([folder], bundle)
+        results, faults = run_case_files([folder], bundle)
         if faults:
             raise PolicyFaults(faults)
     for result in results:

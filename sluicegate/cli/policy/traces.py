@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
@@ -18,7 +18,8 @@ from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.admin.trace_impact import Score, TraceReport
+    from sluicegate.admin.trace_files import BadLine
+    from sluicegate.admin.trace_impact import Score, TraceJudge, TraceReport
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.policies.snapshot.load import Bundle
 
@@ -26,19 +27,35 @@ BAD_LINES_NAMED_MAX: Final = 20
 ROWS_MAX: Final = 10
 
 
-def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, server: str, agent: str) -> None:
-    """Judge the runs and print the report. Raises BadInput if none can be read."""
+class JudgedTraces(NamedTuple):
+    """Recorded runs that were judged."""
+
+    judge: TraceJudge
+    report: TraceReport
+    bad_lines: list[BadLine]
+
+
+def resolve_trace_policies(out: Output, policies: list[Path] | None) -> list[Path]:
+    """Return the named policies, else the user's, else the bundle `coding`."""
+    paths = resolve_paths(policies)
+    if policies or not is_built_in(paths[0]):
+        return paths
+    out.note("you have no policies yet, so these are those of the bundle `coding`")
+    return [get_built_in_folder().with_name("coding")]
+
+
+def judge_traces(
+    out: Output, policy: CompiledPolicy, traces: Path, server: str, agent: str, *, keeps_jobs: bool = False
+) -> JudgedTraces:
+    """Judge the runs, and name the bad lines. Raises BadInput if no run can be read."""
     from sluicegate.admin.trace_files import TraceReader
     from sluicegate.admin.trace_impact import TraceJudge
 
-    reader, paths = TraceReader(traces), resolve_paths(policies)
-    if not policies and is_built_in(paths[0]):
-        paths = [get_built_in_folder().with_name("coding")]
-        out.note("you have no policies yet, so these are those of the bundle `coding`")
-    bundle, policy = load_policy(out, paths)
+    reader = TraceReader(traces)
     if agent and policy.agents and policy.get_agent(agent) is None:
         raise BadInput(f"the policies have no agent `{agent}`; {suggest(agent, policy.agents)}")
-    judge = TraceJudge(policy, agent or next(iter(policy.agents), "agent"), to_topic_segment(server))
+    agent_id = agent or next(iter(policy.agents), "agent")
+    judge = TraceJudge(policy, agent_id, to_topic_segment(server), keeps_jobs=keeps_jobs)
     with out.show_progress(lambda: f"judged {format_count(len(judge.calls), 'call')}"):
         report = judge.judge_runs(reader)
     for bad in reader.bad_lines[:BAD_LINES_NAMED_MAX]:
@@ -48,7 +65,14 @@ def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, ser
         raise BadInput(
             f"`{traces}` has no run that can be read, and {format_count(len(reader.bad_lines), 'bad line')}; {advice}"
         )
-    bad_lines = msgspec.to_builtins(reader.bad_lines)
+    return JudgedTraces(judge, report, reader.bad_lines)
+
+
+def report_on_traces(out: Output, policies: list[Path] | None, traces: Path, server: str, agent: str) -> None:
+    """Judge the runs and print the report. Raises BadInput if none can be read."""
+    bundle, policy = load_policy(out, resolve_trace_policies(out, policies))
+    _, report, skipped = judge_traces(out, policy, traces, server, agent)
+    bad_lines = msgspec.to_builtins(skipped)
     out.print_json(
         {"ok": True, "bad_line_count": len(bad_lines), "bad_lines": bad_lines, **msgspec.to_builtins(report)}
     )

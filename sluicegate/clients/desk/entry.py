@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.clients.desk.permits import build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
 from sluicegate.schemas.events import ApprovalRequest, Sealed
 from sluicegate.schemas.ids import RUN_BY_AGENT
@@ -94,6 +95,9 @@ class Entry:
             context=state.request.context,
             output=state.request.output,
             effects=state.request.effects,
+            session=state.request.session,
+            offered_scopes=state.request.offered_scopes,
+            offered_subjects=state.request.offered_subjects,
             answers=dict(state.answers),
         )
 
@@ -158,6 +162,8 @@ class Entry:
             on_timeout=request.on_timeout or "deny",
             thresholds=tuple(request.thresholds),
             permit=request.permit,
+            offered_scopes=build_scopes(request.offered_scopes, None),
+            conversation=request.correlation_id,
             latest_ms=max(deadline_ms, request.expires_at_ms + request.extension_sec * 1000),
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,

@@ -19,6 +19,7 @@ from sluicegate.schemas.events import (
     Event,
     Handled,
     Noted,
+    PermitCommandAccepted,
     Refused,
     RequestEscalated,
     Sealed,
@@ -144,6 +145,8 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
             return event.cause, _accepted(event.request_id, event.handling_id, until_ms=event.until_ms)
         case RequestEscalated():
             return event.cause, _accepted(event.request_id, "", until_ms=event.expires_at_ms)
+        case PermitCommandAccepted():
+            return event.cause, _accepted(event.permit_id, event.command_id)
         case DutyChanged():
             return event.cause, _accepted("", event.duty_id, until_ms=event.until_ms)
         case Alarmed():

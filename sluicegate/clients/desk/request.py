@@ -9,13 +9,14 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effects
+from sluicegate.clients.desk.permits import ShownScope, build_scopes, open_subjects
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import Permit, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
+from sluicegate.schemas.events import Permit, PermitScope, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import Keyring
-from sluicegate.schemas.titles import Title
+from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
 
 DEFAULT_DESK: Final = "desk"
@@ -170,7 +171,13 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     thresholds: tuple[Threshold, ...] = ()
     """How many people each rule needs; a rule that is not listed needs one."""
     permit: Permit | None = None
-    """The largest permit for repeats that an approval may include; None if there can be none."""
+    """The largest permit for later jobs that an approval may include; None if there can be none."""
+    offered_scopes: tuple[ShownScope, ...] = ()
+    """What such a permit can name. Lists without texts omit the subjects."""
+    conversation: str | None = None
+    """The job's correlation id."""
+    user_request: str | None = None
+    """What the user has asked for, as the agent's adapter reports it; safe text. Lists without texts omit it."""
     latest_ms: int = 0
     """The latest deadline that reviewers can set."""
     escalates_at_ms: int | None = None
@@ -268,6 +275,9 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     context: Sealed | None
     output: Sealed | None
     effects: Sealed | None = None
+    session: Sealed | None = None
+    offered_scopes: list[PermitScope] = []
+    offered_subjects: Sealed | None = None
     answers: dict[str, Sealed]
 
 
@@ -279,8 +289,15 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         for inquiry in view.inquiries
     ]
     by_workflow = view.agent_id.startswith(WORKFLOW)  # an agent could imitate this format in its context
+    session, (subjects,) = (
+        _try_decrypt(texts.session, keys).value,
+        open_subjects([texts.offered_subjects], KeyringTitleReader(keys)),
+    )
+    user_request = session.get("request") if isinstance(session, dict) else None
     return msgspec.structs.replace(
         view,
+        offered_scopes=build_scopes(texts.offered_scopes, subjects),
+        user_request=escape_text(user_request) if user_request and isinstance(user_request, str) else None,
         payload=payload.text or "",
         context=context.text,
         **build_effects(_try_decrypt(texts.effects, keys).value, payload.value)._asdict(),

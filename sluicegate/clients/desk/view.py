@@ -54,10 +54,11 @@ class DeskView:
         history: bool = True,
     ) -> None:
         self.desk = desk
-        self._settings, self._user, self._title_reader, self._has_history = settings, user, titles, history
+        self._settings, self._user, self._has_history = settings, user, history
         self._codec = Codec(get_registry(settings.registry_url))
         self._publisher = Publisher(settings, user)
-        self._titles = DeskTitles(titles or KeyringTitleReader(NoKeyring()), self._titles_changed)
+        self.titles = titles or KeyringTitleReader(NoKeyring())
+        self._titles = DeskTitles(self.titles, self._titles_changed)
         self._fold = DeskFold(self._titles.add) if history else DeskFold(self._titles.add, CLOSED_SHOWN_MAX)
         self._follower = Follower(settings, user, RequestsSink(settings, user, self._fold, desk, history=history))
         self._changed = self._follower.changed
@@ -121,7 +122,7 @@ class DeskView:
             if self._follower.closed:
                 return self
             if self._history is None:
-                self._history = DeskView(self._settings, desk=self.desk, user=self._user, titles=self._title_reader)
+                self._history = DeskView(self._settings, desk=self.desk, user=self._user, titles=self.titles)
         self._history.refresh()
         return self._history
 

@@ -77,6 +77,7 @@ def build_intent(
     run_id: str | None = None,
     plan_hash: str | None = None,
     tool_hash: str | None = None,
+    user_can_confirm: bool = False,
     session: Session | None = None,
 ) -> Intent:
     """Build the intent for a job. Equal arguments give equal bytes and hash. Raises BadInput, BadPayload."""
@@ -90,14 +91,9 @@ def build_intent(
     if len(content) + SALT_BYTES > payload_bytes_max:
         text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
         raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
-    context_json = None if context is None else to_json_bytes(context)
-    if context_json is not None and len(context_json) > CONTEXT_BYTES_MAX:
-        raise RecordTooLarge(
-            f"the context has {len(context_json)} bytes, more than {CONTEXT_BYTES_MAX}; give reviewers a shorter one"
-        )
+    context_json = None if context is None else _encode_context(context)
     salt, context_id = signer.salt(job_id), f"{job_id}#context"
-    keyring = NoKeyring() if keys is None else keys
-    key_id = job_key(tenant, agent_id, now_ms, job_id).text
+    keyring, key_id = NoKeyring() if keys is None else keys, job_key(tenant, agent_id, now_ms, job_id).text
     intent = Intent(
         job_id=job_id,
         agent_id=agent_id,
@@ -115,6 +111,7 @@ def build_intent(
         correlation_id=correlation_id,
         tenant=tenant,
         tool_hash=tool_hash,
+        user_can_confirm=user_can_confirm,
     )
     _check_identifiers(intent)  # before a key is requested
     sealed_payload = keyring.seal(content, salt, key_id, job_id)
@@ -125,6 +122,15 @@ def build_intent(
         session_id = f"{job_id}#session"
         intent.session = keyring.seal(_encode_session(session), signer.salt(session_id), key_id, session_id)
     return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
+
+
+def _encode_context(context: Any) -> bytes:
+    encoded = to_json_bytes(context)
+    if len(encoded) > CONTEXT_BYTES_MAX:
+        raise RecordTooLarge(
+            f"the context has {len(encoded)} bytes, more than {CONTEXT_BYTES_MAX}; give reviewers a shorter one"
+        )
+    return encoded
 
 
 def shorten_request(request: str) -> str:

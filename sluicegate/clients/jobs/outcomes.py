@@ -20,6 +20,7 @@ from sluicegate.schemas.events import (
     Cause,
     Closed,
     Compared,
+    ConfirmationRecorded,
     Decision,
     DecisionKind,
     Event,
@@ -87,7 +88,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     break_glass: str | None = None
     """The emergency access command that lets the job run without approval."""
     permit_id: str | None = None
-    """The earlier approval request that also approved this job."""
+    """The permit under which the job runs without a question; the first one, if it needs several."""
     done: Literal[True] = True
 
 
@@ -240,6 +241,7 @@ class Submission:
         self.title_event: Decision | Held | Compared | None = None
         self.closed: Closed | None = None
         self.result: Result | None = None
+        self.confirmation: ConfirmationRecorded | None = None
         self.granted_seq = 0
         """The `seq` of the last grant. Questions before it are no longer open."""
         self.questions: dict[str, Questioned] = {}
@@ -261,6 +263,8 @@ class Submission:
                 self.closed = _pick_later(self.closed, event)
             case Result():
                 self.result = _pick_later(self.result, event)
+            case ConfirmationRecorded():
+                self.confirmation = _pick_later(self.confirmation, event)
             case Questioned():
                 self.questions[event.question_id] = event
             case Answered():
@@ -362,7 +366,7 @@ class JobFold:
                 policy_snapshot=decision.policy_snapshot,
                 mode=decision.mode,
                 break_glass=decision.break_glass,
-                permit_id=decision.permit_id,
+                permit_id=next(iter(decision.permit_ids), None),
                 again=self._repeated is not None,
             )
         if self._repeated is not None and self._repeated.decision is not None:

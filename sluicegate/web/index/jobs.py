@@ -21,6 +21,7 @@ from sluicegate.schemas.events import (
     AttemptLost,
     Closed,
     Compared,
+    ConfirmationRecorded,
     Decision,
     Granted,
     Held,
@@ -41,7 +42,7 @@ _TABLES: Final = f"""
 CREATE TABLE jobs(
     id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
     at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
-    decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT,
+    decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT, conversation TEXT,
     way TEXT DEFAULT '',  -- what would let it run, by the latest decision
     basis TEXT DEFAULT '', request_id TEXT,  -- what let it run, at its first grant
     amount_usd REAL, amount_rank REAL DEFAULT {-UNREADABLE}, affected_users REAL,
@@ -50,6 +51,7 @@ CREATE TABLE jobs(
 );
 CREATE UNIQUE INDEX jobs_by_id ON jobs(job_id, agent, submission_seq);
 CREATE INDEX jobs_by_agent ON jobs(agent, at_ms);
+CREATE INDEX jobs_by_conversation ON jobs(conversation, at_ms) WHERE conversation IS NOT NULL;
 -- It has every column that a search asks for, so no search reads the table.
 CREATE INDEX jobs_by_time ON jobs(
     at_ms, id, outcome, basis, amount_rank, quarantined, granted_ms, ended_ms, decision, topic, agent, job_id, reviewers
@@ -80,7 +82,7 @@ WHERE agent = ? AND job_id = ?"""
 _DECIDED: Final = """
 UPDATE jobs SET
     decided_ms = coalesce(decided_ms, :at_ms), topic = :topic, decision = :decision, reason = :reason, pool = :pool,
-    run_id = :run_id, way = :way, affected_users = :affected_users,
+    run_id = :run_id, conversation = :conversation, way = :way, affected_users = :affected_users,
     request_id = iif(attempts, request_id, coalesce(:request_id, request_id)),
     -- What was permitted once may have run, so after a grant the amount only rises.
     amount_usd = iif(attempts AND amount_rank > :amount_rank, amount_usd, :amount_usd),
@@ -116,8 +118,10 @@ def _join(db: Connection, agent: str, job_id: str) -> None:
 def _classify_basis(event: Decision) -> str:
     if event.break_glass:
         return "emergency"
-    if event.permit_id:
+    if event.permit_ids:
         return "permit"
+    if event.asks_user or event.is_confirmed:
+        return "confirmed" if event.is_confirmed else "prompted"
     return "observe" if event.observed and event.observed.decision in ("REQUIRE_APPROVAL", "DENY") else "policy"
 
 
@@ -129,6 +133,7 @@ def _on_decision(db: Connection, event: Decision) -> None:
         **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
         **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
         "job": job,
+        "conversation": event.correlation_id,
         "way": _classify_basis(event),
         "request_id": event.request_id,
         "amount_rank": UNREADABLE if rank is None else rank,
@@ -156,6 +161,13 @@ def _on_granted(db: Connection, event: Granted) -> None:
     terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id}
     db.execute(_GRANTED, {"job": _apply(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
+
+
+def _on_confirmation(db: Connection, event: ConfirmationRecorded) -> None:
+    """Record the user's yes, which comes before the grant, or after it if the agent's host has asked."""
+    if event.answer == "confirmed":
+        sql = "UPDATE jobs SET way = 'confirmed', basis = iif(basis = 'prompted', 'confirmed', basis) WHERE id = ?"
+        db.execute(sql, (_apply(db, event),))
 
 
 def _on_closed(db: Connection, event: Closed) -> None:
@@ -220,11 +232,12 @@ PROJECTION: Final = Projection(
         AttemptLost: _apply,
         Reopened: _on_reopened,
         Granted: _on_granted,
+        ConfirmationRecorded: _on_confirmation,
         Closed: _on_closed,
         Refused: _on_refused,
         RequestOpened: _on_request_opened,
         VerdictAccepted: _on_verdict_accepted,
         Resolved: _on_resolved,
     },
-    version=2,
+    version=3,
 )

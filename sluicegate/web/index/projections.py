@@ -2,10 +2,17 @@
 
 from typing import Final
 
-from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS, AUTONOMY, DECISIONS
-from sluicegate.web.index import agents, board, jobs, rules, titles
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS, AUTONOMY, DECISIONS, PERMITS
+from sluicegate.web.index import agents, board, jobs, permits, rules, titles
 
-TOPICS: Final = (DECISIONS, APPROVAL_EVENTS, AUTONOMY, AUDITS)
+TOPICS: Final = (DECISIONS, APPROVAL_EVENTS, AUTONOMY, AUDITS, PERMITS)
 """Only the gate and the desk can write these, so their events need no signature check."""
-PROJECTIONS: Final = (jobs.PROJECTION, titles.PROJECTION, agents.PROJECTION, board.PROJECTION, rules.PROJECTION)
+PROJECTIONS: Final = (
+    jobs.PROJECTION,
+    titles.PROJECTION,
+    agents.PROJECTION,
+    board.PROJECTION,
+    rules.PROJECTION,
+    permits.PROJECTION,
+)
 """Each event is folded in this order."""

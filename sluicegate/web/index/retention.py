@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
+from sluicegate.policies.documents.desk import PERMIT_SEC_MAX
 from sluicegate.web.index.store import HOUR_MS, Index
 
 BATCH: Final = 5_000
@@ -19,6 +20,8 @@ _OLD_REQUESTS: Final = """SELECT request_id FROM requests r
 WHERE opened_ms < :before AND ended_ms < :before AND NOT EXISTS (
     SELECT 1 FROM jobs j WHERE j.job_id = r.job_id AND j.agent = r.agent AND j.at_ms < :before)
 LIMIT :count"""
+_OLD_PERMIT_EVENTS: Final = """DELETE FROM permit_events
+WHERE type IN ('PermitOffered', 'PermitGiven', 'PermitUsed', 'PermitEnded') AND at_ms < ?"""
 _IDS: Final = "(SELECT value FROM json_each(?))"
 _LAST_USE: Final = "NOT EXISTS (SELECT 1 FROM jobs j WHERE j.job_id = old.job_id AND j.agent = old.agent)"
 
@@ -49,4 +52,5 @@ def delete_expired(index: Index, before_ms: int) -> bool:
             db.executemany(f"DELETE FROM {table} WHERE request_id = ?", requests)
         for table in ("agent_troubles", "audit_hours", "audit_samples"):
             db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))
+        db.execute(_OLD_PERMIT_EVENTS, (before_ms - PERMIT_SEC_MAX * 1000,))
     return BATCH in (len(jobs), len(requests))

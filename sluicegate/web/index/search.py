@@ -26,6 +26,7 @@ class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
     words: str = ""
     agent: str = ""
     topic: str = ""
+    conversation: str = ""
     outcome: str = ""
     decision: str = ""
     rule: str = ""
@@ -42,7 +43,8 @@ class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
 class Job(msgspec.Struct, kw_only=True):
     """One job. Times are in ms since the epoch. ``id`` is its row, which only this web UI knows.
 
-    ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `request` while the
+    ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
+    user, or `prompted` while nothing shows that they said yes; `request` while the
     desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request behind that.
     """
 
@@ -65,6 +67,7 @@ class Job(msgspec.Struct, kw_only=True):
     quarantined: bool
     pool: str
     run_id: str | None
+    conversation: str | None = None
     attempts: int
     held_ms: int | None
     held_by: str | None
@@ -84,6 +87,9 @@ class SearchResult(msgspec.Struct):
 
 _CONDITIONS: Final = {
     "agent": "agent = :agent",
+    # The id of a subagent's conversation is that of the whole one, `/` and more; `0` follows `/`.
+    "conversation": "conversation >= :conversation AND conversation < :conversation || '0' "
+    "AND substr(conversation, length(:conversation) + 1, 1) IN ('', '/')",
     "outcome": "outcome = :outcome",
     "decision": "decision = :decision",
     "amount_above": "amount_rank > :amount_above",
@@ -135,8 +141,9 @@ def search_jobs(
     if query.after is not None:
         params.update(zip(("key", "at_ms", "id", "now_ms"), query.after, strict=True))
         where.append(f"({order}) {'<' if query.sort == 'newest' else '>'} ({cursor_sql})")
+    sql_index = "jobs_by_conversation" if query.conversation else "jobs_by_agent" if query.agent else "jobs_by_time"
     rows = index.rows(
-        f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {"jobs_by_agent" if query.agent else "jobs_by_time"}
+        f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {sql_index}
         WHERE {" AND ".join(where)} ORDER BY {"at_ms DESC, id DESC" if query.sort == "newest" else order}
         LIMIT {COUNTED_MAX + 1}""",
         params,

@@ -42,7 +42,7 @@ class TitleIndex:
     """Decrypts titles each time they are shown, and keeps their text for searching. One thread calls `catch_up`."""
 
     def __init__(self, index: Index, reader: TitleReader, clock: Callable[[], int]) -> None:
-        self._index, self._reader, self._clock = index, reader, clock
+        self._index, self.reader, self._clock = index, reader, clock
         self._lock = threading.Lock()
         self._search_texts: list[str] = []
         """The searchable title of each row of `jobs`, from `_first_row` on."""
@@ -59,7 +59,7 @@ class TitleIndex:
             for _, job, algorithm, key_id, nonce, content in rows
             if algorithm
         }
-        return dict(zip(sealed, self._reader.open(list(sealed.values())), strict=True))
+        return dict(zip(sealed, self.reader.open(list(sealed.values())), strict=True))
 
     def attach_titles(self, jobs: Sequence[Job]) -> None:
         """Set the title of each job, unless it was erased or the key service is down."""
@@ -99,7 +99,7 @@ class TitleIndex:
         file_generation = self._index.generation
         last_row = self._index.rows("SELECT max(job) FROM titles")[0][0] or 0
         # The key service is asked about erasures, not the log: `erase` can fail after deleting and before recording.
-        generation = (file_generation, self._reader.generation() if last_row else "")
+        generation = (file_generation, self.reader.generation() if last_row else "")
         if generation != self._generation:
             self._clear()
         self._generation, self._confirmed_ms = generation, self._clock()

@@ -28,7 +28,7 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
 }
 _OLD_STATES: Final = {"held": "paused", "granted": "queued"}
 """The former names of states, which links from earlier versions still use."""
-TEXT_PARAMS: Final = ("words", "agent", "topic", "rule", "reviewer")
+TEXT_PARAMS: Final = ("words", "agent", "topic", "conversation", "rule", "reviewer")
 PARAM_NAMES: Final = (*TEXT_PARAMS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)
 """Three digits after a separator are thousands, fewer are cents. So a link means the same in every language."""

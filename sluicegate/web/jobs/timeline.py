@@ -43,6 +43,7 @@ class TimelineEntry(msgspec.Struct):
     quote: str | None = None
     rules: Sequence[str] = ()
     request_id: str | None = None
+    permit_id: str | None = None
 
 
 def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable[[str], str]) -> list[TimelineEntry]:
@@ -97,14 +98,13 @@ def _describe_hold_and_grant(job: Job) -> Iterator[TimelineEntry]:
             _("The agent had too many open requests.") if at_request_limit else _("Paused: {scope}", scope=job.held_by)
         )
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
-    if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout"):
-        permit_request_id = job.request_id if job.basis == "permit" else None
+    if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout", "confirmed", "prompted"):
         yield TimelineEntry(
             job.granted_ms,
             _(BASIS_LABELS[job.basis]),
             "wait",
             _("No person approved this job."),
-            request_id=permit_request_id,
+            permit_id=job.request_id if job.basis == "permit" else None,
         )
     elif job.granted_ms:
         yield TimelineEntry(job.granted_ms, _("Permitted to run"), "good")

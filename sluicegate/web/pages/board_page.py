@@ -10,6 +10,7 @@ from starlette.responses import Response
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.index.board import BoardQueries, query_held_share
+from sluicegate.web.index.permits import list_question_weeks
 from sluicegate.web.index.search import load_jobs
 from sluicegate.web.index.store import HOUR_MS
 from sluicegate.web.pages.metrics import WaitMetric, compute_median_and_p95
@@ -46,6 +47,7 @@ LIST_HEADINGS: Final = {
     "quarantined": N_("Quarantined results"),
     "reviewed": N_("Requests that {name} decided"),
 }
+WEEKS_SHOWN: Final = 12
 _TONES: Final = ("accent", "wait", "good", "", "bad")
 
 
@@ -115,13 +117,14 @@ def show_board(ctx: RequestContext) -> Response:
     period = ctx.query_param("period") or "week"
     if period not in PERIODS:
         raise BadInput(_("`{name}` in the address must be one of {words}", name="period", words=", ".join(PERIODS)))
-    context: dict[str, Any] = {**collect_board_metrics(ctx), "charts": {}, "held_share": None, "fault": ""}
+    context: dict[str, Any] = {**collect_board_metrics(ctx), "charts": {}, "held_share": None, "weeks": [], "fault": ""}
     _name, build_buckets, count = PERIODS[period]
     try:
         context["held_share"] = query_held_share(ctx.app_state.index, ctx.now_ms - 24 * HOUR_MS)
         if not ctx.query_param("live"):
             with ctx.app_state.index.reading():
                 context["charts"] = _build_charts(ctx, build_buckets(ctx.now_ms, count), context["waits"])
+                context["weeks"] = list_question_weeks(ctx.app_state.index, ctx.now_ms, WEEKS_SHOWN)
     except Unavailable as error:
         context["fault"] = ui_text.to_sentence(str(error))
     return ctx.render("board.html", period=period, periods=PERIODS, progress=ctx.app_state.index.progress, **context)

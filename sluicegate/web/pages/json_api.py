@@ -14,18 +14,19 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
+from sluicegate.admin.permits import PermitStatus
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.jobs import job_page, list_page
-from sluicegate.web.pages import control_pages, people_pages
+from sluicegate.web.pages import control_pages, people_pages, permit_pages
 from sluicegate.web.pages.metrics import QueueLoad, ReviewerLoad, WaitMetric
 from sluicegate.web.pages.people_pages import DutyChange
 from sluicegate.web.policy.playground import explain_trial
 from sluicegate.web.review import batch, queue_page, request_page
-from sluicegate.web.review.actions import ACTIONS, perform_action
+from sluicegate.web.review.actions import ACTIONS, ReasonBody, perform_action
 from sluicegate.web.site.app_state import CommandResult, ControlStatus
 from sluicegate.web.site.request_context import HttpError, RequestContext, Route
 
@@ -178,6 +179,22 @@ API_ROUTES: Final = (
     ),
     _make_route(
         "GET", "/board", _get_board, "Waiting times, queues and people", required_right="oversee", response_type=Board
+    ),
+    _make_route(
+        "GET",
+        "/permits",
+        permit_pages.list_permits_json,
+        "Permits, and offers of them",
+        response_type=list[PermitStatus],
+    ),
+    _make_route(
+        "POST",
+        "/permits/{permit_id}/revoke",
+        permit_pages.revoke_permit_json,
+        "End a permit",
+        required_right="decide",
+        request_type=ReasonBody,
+        response_type=VerdictAnswer,
     ),
     _make_route(
         "GET",

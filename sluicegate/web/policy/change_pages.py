@@ -31,11 +31,11 @@ from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import _
 from sluicegate.web.site.publishing import (
     ImpactReport,
-    ImpactStatus,
     LoosenedJob,
     PendingProposal,
     PolicyChange,
     PublishResult,
+    ReportStatus,
 )
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -95,11 +95,13 @@ def show_proposal(ctx: RequestContext, **context: Any) -> Response:
     )
 
 
-def _get_impact(ctx: RequestContext, change: PolicyChange) -> ImpactStatus | None:
+def _get_impact(ctx: RequestContext, change: PolicyChange) -> ReportStatus[ImpactReport] | None:
     return ctx.app_state.publishing.get_impact(change.after, refresh=ctx.form_field("impact") == "again")
 
 
-def _build_comparison_context(ctx: RequestContext, change: PolicyChange, impact: ImpactStatus | None) -> dict[str, Any]:
+def _build_comparison_context(
+    ctx: RequestContext, change: PolicyChange, impact: ReportStatus[ImpactReport] | None
+) -> dict[str, Any]:
     """Build the context for the changed rules, before and after, and what this user may see of the report."""
     old, new = (
         {(rule.name, rule.level): rule for rule in get_cached_rules(bundle)} for bundle in (change.before, change.after)

@@ -20,7 +20,7 @@ from sluicegate.web.review.actions import (
 )
 from sluicegate.web.review.limits import LIMIT_FIELD_PREFIX
 from sluicegate.web.review.queue_page import build_filter_query
-from sluicegate.web.site import ui_text
+from sluicegate.web.site import permit_form, ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -60,6 +60,10 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     validate_action(ctx, request, action_name, body)
     if action.approves and ctx.app_state.desk.record(me).rests_until_ms and not request.held_by(me):
         return _render_form_error(ctx, request, _(ui_text.BREAK_NOTICE))
+    permit, offer = getattr(body, "permit", None), request_page.get_offer(request)
+    if permit is not None and (confirmation := permit_form.build_confirmation(ctx.form, offer, permit)) is not None:
+        values = _collect_form_values(ctx)
+        return request_page.render_request_page(ctx, request, form_values=values, confirmation=confirmation)
     reviewer = ctx.app_state.reviewer_for(me)
     entry = delivery.enqueue_decision(
         ctx, [request], action_name, _collect_form_values(ctx), lambda: [action.perform(reviewer, request, body)]
@@ -88,7 +92,7 @@ def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
         for name, values in form.items()
         if name.startswith(EDIT_FIELD_PREFIX) and values[-1]
     }
-    return {**fields, "limits": limits, "edits": edits}
+    return {**fields, "limits": limits, "edits": edits, "permit": permit_form.collect_values(form)}
 
 
 def show_unmasked(ctx: RequestContext) -> Response:

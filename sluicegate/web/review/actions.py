@@ -17,6 +17,7 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.review import request_page
 from sluicegate.web.review.limits import parse_limits
 from sluicegate.web.site.language import N_, _
+from sluicegate.web.site.permit_form import parse_permit
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request
@@ -227,6 +228,8 @@ def validate_action(ctx: RequestContext, request: Request, action_name: str, bod
             _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loosened[0])
         )
     if getattr(body, "edits", None):
+        if body.permit is not None:
+            raise BadInput(_("an edited job cannot be remembered; leave out one of the two"))
         for path in body.edits:
             if path not in request.editable:
                 raise BadInput(_("`{path}` cannot be edited in this request; reload the page", path=path))
@@ -260,7 +263,7 @@ def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -
         reason=fields.get("reason", ""),
         constraints=parse_limits(ctx.form, request.constraints, ctx.policy.compiled),
         edits=edits,
-        permit=_parse_permit(fields, request),
+        permit=parse_permit(ctx.form, request_page.get_offer(request)),
         choice=fields.get("choice") or None,
     )
 
@@ -271,13 +274,3 @@ def _parse_json_or_text(text: str) -> Any:
         return json.loads(text)
     except (ValueError, RecursionError):
         return text
-
-
-def _parse_permit(fields: Mapping[str, str], request: Request) -> Permit | None:
-    uses, minutes = fields.get("uses", ""), fields.get("minutes", "")
-    if request.permit is None or not (uses or minutes):
-        return None
-    if not (request_page.NUMBER.fullmatch(uses) and request_page.NUMBER.fullmatch(minutes)):
-        raise BadInput(_("to approve repeats, enter both how many times and for how many minutes"))
-    lasts_sec = min(int(minutes) * 60, request.permit.lasts_sec)
-    return Permit(uses_max=int(uses), lasts_sec=lasts_sec, budget_usd=request.permit.budget_usd)

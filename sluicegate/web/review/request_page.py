@@ -17,8 +17,10 @@ from sluicegate.web.review.limits import build_limit_fields
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
 from sluicegate.web.site import ui_text
+from sluicegate.web.site.jobs import list_earlier_calls
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import PENDING_STATES
+from sluicegate.web.site.permit_form import PermitOffer, collect_values
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
 
 SIMILAR_MAX: Final = 5
@@ -27,7 +29,7 @@ HISTORY_MAX: Final = 500
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved in the web UI."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
-FIELDS: Final = ("reason", "note", "uses", "minutes", "error_class", "severity")
+FIELDS: Final = ("reason", "note", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
 
 
@@ -106,6 +108,14 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
     )
 
 
+_EMPTY_FORM: Final = {**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, "permit": collect_values({})}
+
+
+def get_offer(request: Request) -> PermitOffer:
+    """Return what an approval of a request can remember."""
+    return PermitOffer(request.agent_id, request.topic, request.offered_scopes, request.permit)
+
+
 def show_request(ctx: RequestContext) -> Response:
     """Show one request, and record that it was opened."""
     return render_request_page(ctx, get_request(ctx, ctx.path_param("request_id")))
@@ -157,8 +167,12 @@ def render_request_page(
     notice: Notice | None = None,
     form_values: Mapping[str, Any] = {},
     raw: str = "",
+    confirmation: Mapping[str, str] | None = None,
 ) -> Response:
-    """Render a request. ``form_values`` are the values of a form that had an error, ``raw`` is an unmasked output."""
+    """Render a request. ``form_values`` are the values of a form that had an error, ``raw`` is an unmasked output.
+
+    ``confirmation`` is the sentence of a permit that the person has chosen and not yet confirmed.
+    """
     item = build_queue_view(ctx).build_item(request)
     similar = find_similar_requests(ctx, request)
     last_decision = next(
@@ -203,7 +217,10 @@ def render_request_page(
         more_limits=extra,
         answers=ui_text.list_answer_buttons(request),
         colleagues={person: name for person, name in ctx.policy.names.items() if person != ctx.me.id},
-        form_values={**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "edits": {}, **form_values},
+        form_values={**_EMPTY_FORM, **form_values},
+        offer=get_offer(request),
+        confirmation=confirmation,
+        earlier_calls=[] if ctx.is_partial else list_earlier_calls(ctx.app_state, ctx.me.id, request),
         notice=notice or ctx.notice,
         raw=raw,
     )

@@ -22,6 +22,7 @@ from sluicegate.admin.sign_off import check_signers
 from sluicegate.clients.operator import CommandFields, CommandResult, Operator, listen_for_acks
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.policies.snapshot.load import Bundle, read_folder
+from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.schemas.errors import BadInput, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.step_settings import StepSettings
@@ -34,9 +35,9 @@ from sluicegate.streams.control.terms import (
     list_required_sign_offs,
 )
 from sluicegate.streams.keys.folder import load_operator_signer, load_person_signer, load_trusted_operators
-from sluicegate.web.services.impacts import ImpactRunner
+from sluicegate.web.services.reports import ReportRunner
 from sluicegate.web.site.language import _
-from sluicegate.web.site.publishing import ImpactStatus, PendingProposal, PolicyChange, PublishResult
+from sluicegate.web.site.publishing import ImpactReport, PendingProposal, PolicyChange, PublishResult, ReportStatus
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -58,7 +59,14 @@ class ControlSource(Protocol):
 class KafkaPolicyPublisher:
     """Implements `sluicegate.web.site.publishing.PolicyPublisher` on Kafka. Thread-safe."""
 
-    def __init__(self, settings: Settings, control: ControlSource, impacts: ImpactRunner) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        control: ControlSource,
+        impacts: ReportRunner[ImpactReport],
+        suggestions: ReportRunner[SuggestionReport],
+    ) -> None:
+        self._suggestions = suggestions
         self._settings, self._control, self._impacts = settings, control, impacts
         self._publish_lock = threading.Lock()
         self.drafts = settings.run_dir / "web" / "drafts"
@@ -185,8 +193,11 @@ class KafkaPolicyPublisher:
         )
         return self._build_result(result, snapshot, lambda updated: f"person/{person}" in updated.signed, [])
 
-    def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ImpactStatus | None:
+    def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[ImpactReport] | None:
         return self._impacts.get_or_start(bundle, refresh=refresh) if self._settings.enrolment is None else None
+
+    def get_suggestions(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[SuggestionReport] | None:
+        return self._suggestions.get_or_start(bundle, refresh=refresh) if self._settings.enrolment is None else None
 
     def _build_result(
         self, result: CommandResult, snapshot: Snapshot, was_applied: Callable[[Proposal], bool], warnings: list[str]

@@ -1,4 +1,4 @@
-"""Runs a bounded `policy impact --since 30d` as a process. It reads policy documents and prints the report, as JSON."""
+"""Runs a bounded `policy impact` or `policy suggest` as a process. It reads documents and prints a report, as JSON."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Collection
 from typing import Any, Final
 
 import msgspec
@@ -14,12 +15,15 @@ import msgspec
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.admin.verify_log import open_keyring
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
-from sluicegate.policies.snapshot.load import parse_documents
+from sluicegate.policies.snapshot.load import Bundle, parse_documents
+from sluicegate.policies.suggestions.evaluate import SuggestionReport
+from sluicegate.processors.reports import opinions
 from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import AUTONOMY, DAY_MS
 from sluicegate.streams.log.reading import fetch_offset_ranges, list_log_topics, read_with_archive
@@ -40,10 +44,24 @@ def build_report(
     If the log has more than ``records_max`` records, only the newest part is read. Its first half is not counted: it
     only warms up each agent's sums and first-seen times.
     """
+    records, since_ms, is_cut = _read_newest(settings, REQUIRED_TOPICS, records_max)
+    impact = compute_log_impact(records, Codec(get_registry(settings.registry_url)), policy, since_ms, keys)
+    return {**msgspec.structs.asdict(impact), "cut": is_cut}
+
+
+def build_suggestions(settings: Settings, bundle: Bundle, keys: Keyring) -> SuggestionReport:
+    """Return what the last 30 days suggest; see `build_report`. Objections count in all that was read."""
+    records, since_ms, is_cut = _read_newest(settings, opinions.REQUIRED_TOPICS, RECORDS_MAX)
+    report = opinions.suggest_from_log(records, Codec(get_registry(settings.registry_url)), bundle, since_ms, keys)
+    return msgspec.structs.replace(report, is_cut=is_cut)
+
+
+def _read_newest(settings: Settings, topics: Collection[str], records_max: int) -> tuple[list[Record], int, bool]:
+    """Return the records, the time from which they count, and whether that is less than 30 days ago."""
     partitions = [
         (topic, number)
         for topic, count in list_log_topics(settings).items()
-        if topic in REQUIRED_TOPICS
+        if topic in topics
         for number in range(count)
     ]
     now_ms, span_ms = wall_clock.now_ms(), 2 * SPAN_MS
@@ -61,10 +79,7 @@ def build_report(
         size += len(record.value)
         if size > BYTES_MAX:
             raise Unavailable("the jobs are too large for a report in the web UI; make it on the command line")
-    impact = compute_log_impact(
-        records, Codec(get_registry(settings.registry_url)), policy, now_ms - span_ms // 2, keys
-    )
-    return {**msgspec.structs.asdict(impact), "cut": span_ms <= SPAN_MS}
+    return records, now_ms - span_ms // 2, span_ms <= SPAN_MS
 
 
 def _exit_with_parent(parent_pid: int) -> None:
@@ -74,14 +89,16 @@ def _exit_with_parent(parent_pid: int) -> None:
 
 
 def main() -> int:
-    """Print the report, or with exit code 1 what went wrong. The argument is the process id of the web UI."""
+    """Print the report, or with exit code 1 what went wrong. Arguments: the parent's process id, and the class."""
     os.nice(5)
     threading.Thread(target=_exit_with_parent, args=(int(sys.argv[1]),), daemon=True).start()
     try:
-        policy = compile_bundle(parse_documents(json.load(sys.stdin.buffer)))
-        sys.stdout.buffer.write(
-            msgspec.json.encode(build_report(Settings(), policy, open_keyring(Settings(), LOG_REPORTER)))
-        )
+        bundle, settings = parse_documents(json.load(sys.stdin.buffer)), Settings()
+        keys = open_keyring(settings, LOG_REPORTER)
+        if sys.argv[2:] == [SuggestionReport.__name__]:
+            sys.stdout.buffer.write(msgspec.json.encode(build_suggestions(settings, bundle, keys)))
+        else:
+            sys.stdout.buffer.write(msgspec.json.encode(build_report(settings, compile_bundle(bundle), keys)))
     except SluicegateError as error:
         sys.stdout.write(str(error))
         return 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -16,6 +16,7 @@ from sluicegate.web.site.commands import CommandHistory
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor
     from sluicegate.clients.reviewer import Reviewer
+    from sluicegate.streams.control.state import ControlState
     from sluicegate.web.access.accounts import OidcSessions
     from sluicegate.web.access.devices import Devices
     from sluicegate.web.access.logins import Logins
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from sluicegate.web.site.outbox import Outbox
     from sluicegate.web.site.permissions import ActivePolicy
     from sluicegate.web.site.publishing import PolicyPublisher
-    from sluicegate.web.slack_actions import Reply
 
 
 class DeskReader(Protocol):
@@ -50,10 +50,17 @@ class DeskReader(Protocol):
     def records(self) -> list[ReviewerRecord]: ...
 
 
-class SlackClickHandler(Protocol):
-    """Handles clicks on Slack messages: `sluicegate.web.slack_actions.SlackActions`."""
+class SlackReply(NamedTuple):
+    """An HTTP status, and a JSON body if there is one."""
 
-    def handle(self, headers: Mapping[str, str], body: bytes) -> Reply: ...
+    status: int
+    body: Mapping[str, Any] | None = None
+
+
+class SlackClickHandler(Protocol):
+    """Handles clicks on Slack messages: `sluicegate.web.slack.transports.SignedRequests`."""
+
+    def handle(self, headers: Mapping[str, str], body: bytes) -> SlackReply: ...
 
 
 ControlAction = Literal["pause", "resume", "stop", "revoke"]
@@ -81,6 +88,7 @@ class ControlClient(Protocol):
     """Reads the control state and signs commands for a person."""
 
     def get_state(self) -> ControlStatus: ...
+    def get_latest(self) -> ControlState: ...
     def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult: ...
     def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool: ...
     def validate_scope(self, scope: str) -> str | None: ...

@@ -37,7 +37,9 @@ DECISIONS: Final = {
 BASIS_LABELS: Final = {
     "policy": N_("Allowed by policy"),
     "observe": N_("Let through in observe mode"),
-    "permit": N_("Covered by the approval of an earlier job"),
+    "permit": N_("Covered by a permit"),
+    "confirmed": N_("Confirmed by the agent's own user"),
+    "prompted": N_("Left to the prompt of the agent's own user"),
     "emergency": N_("Let through by emergency access"),
     "timeout": N_("Let through because nobody answered in time"),
     "person": N_("Approved by a person"),

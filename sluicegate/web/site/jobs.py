@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
-from sluicegate.web.index.search import JobQuery, SearchResult, search_jobs
+from contextlib import suppress
+from typing import Final
+
+from sluicegate.clients.desk.request import Request
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.web.index.search import Job, JobQuery, SearchResult, search_jobs
+from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.request_context import RequestContext
+
+EARLIER_CALLS_MAX: Final = 10
 
 
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
@@ -12,12 +20,13 @@ def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
     They are left out and not masked, because filters, order and an edited amount would reveal the first verdict.
     Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
-    if not ctx.me.may("decide"):
-        return set()
-    me = ctx.me.id
+    return _find_hidden_for(ctx.app_state, ctx.me.id) if ctx.me.may("decide") else set()
+
+
+def _find_hidden_for(state: AppState, me: str) -> set[tuple[str, str]]:
     return {
         (request.agent_id, request.job_id)
-        for request in ctx.app_state.desk.second_reviews(me)
+        for request in state.desk.second_reviews(me)
         if request.blind or (request.kind == "second_review" and me not in request.excluded)
     }
 
@@ -33,3 +42,21 @@ def list_jobs(
     )
     titles.attach_titles(result.jobs)
     return result
+
+
+def list_earlier_calls(state: AppState, person: str, request: Request) -> list[Job]:
+    """Return the last jobs of a request's conversation before its own, oldest first; none without the index."""
+    jobs: list[Job] = []
+    if request.conversation:
+        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
+        with suppress(Unavailable):
+            hidden = _find_hidden_for(state, person) | {(request.agent_id, request.job_id)}
+            jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
+            state.titles.attach_titles(jobs)
+    return jobs[::-1]
+
+
+def describe_earlier_calls(state: AppState, person: str, request: Request) -> list[str]:
+    """As `list_earlier_calls`, as one line for each."""
+    jobs = list_earlier_calls(state, person, request)
+    return [f"{job.outcome or 'open'}: {job.topic}{f' ({job.title.line})' if job.title else ''}" for job in jobs]

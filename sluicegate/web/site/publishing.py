@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Literal, Protocol
+from typing import Generic, Literal, Protocol, TypeVar
 
 import msgspec
 
 from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.suggestions.evaluate import SuggestionReport
+
+R = TypeVar("R", bound=msgspec.Struct)
 
 
 class PolicyChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,12 +101,12 @@ class ImpactReport(msgspec.Struct, frozen=True):
     cut: bool = False
 
 
-class ImpactStatus(msgspec.Struct, frozen=True):
+class ReportStatus(msgspec.Struct, Generic[R], frozen=True):
     """The status of a report on the log as of ``as_of_ms``. `waiting` means that another report is running."""
 
     state: Literal["waiting", "running", "done", "failed"]
     as_of_ms: int = 0
-    report: ImpactReport | None = None
+    report: R | None = None
     error: str = ""
 
 
@@ -134,5 +137,8 @@ class PolicyPublisher(Protocol):
     def sign_off(self, person: str, fingerprint: str, reason: str) -> PublishResult:
         """Sign off the proposal, if it still has the fingerprint that the person saw."""
 
-    def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ImpactStatus | None:
+    def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[ImpactReport] | None:
         """Return the status of a bundle's report, starting it if needed. Never blocks. None if unsupported."""
+
+    def get_suggestions(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[SuggestionReport] | None:
+        """As `get_impact`, for the changes that the log suggests."""

@@ -341,16 +341,16 @@ def test_a_batch_is_of_one_kind_and_never_of_tier_high(desk: Desk) -> None:
 @pytest.mark.parametrize(
     ("wanted", "code"),
     [
-        (Permit(uses_max=5, lasts_sec=600, budget_usd=100.0), None),
-        (Permit(uses_max=6, lasts_sec=600, budget_usd=100.0), "beyond_permit"),
-        (Permit(uses_max=5, lasts_sec=601, budget_usd=100.0), "beyond_permit"),
-        (Permit(uses_max=5, lasts_sec=600, budget_usd=None), "beyond_permit"),
-        (Permit(uses_max=0, lasts_sec=600, budget_usd=1.0), "beyond_permit"),
+        (Permit(uses_max=5, lasts_sec=600, budget_usd=100.0, scopes=[1]), None),
+        (Permit(uses_max=6, lasts_sec=600, budget_usd=100.0, scopes=[1]), "beyond_permit"),
+        (Permit(uses_max=5, lasts_sec=601, budget_usd=100.0, scopes=[1]), "beyond_permit"),
+        (Permit(uses_max=5, lasts_sec=600, budget_usd=None, scopes=[1]), "beyond_permit"),
+        (Permit(uses_max=0, lasts_sec=600, budget_usd=1.0, scopes=[1]), "beyond_permit"),
     ],
 )
 def test_a_permit_cannot_exceed_the_rules_permit(desk: Desk, wanted: Permit, code: str | None) -> None:
     """If the rule has no `permit`, an approval cannot grant one."""
-    desk.open_request("r1", permit=Permit(uses_max=5, lasts_sec=600, budget_usd=100.0))
+    desk.open_request("r1", permit=Permit(uses_max=5, lasts_sec=600, budget_usd=100.0, scopes=[1]))
     desk.open_request("r2")
     assert desk.send_verdict("r1", "approve", "ann", permit=wanted) == code
     assert desk.send_verdict("r2", "approve", "ann", permit=wanted) == "beyond_permit"

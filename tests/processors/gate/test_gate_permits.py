@@ -1,24 +1,23 @@
-"""Permits: an approval may allow a limited number of similar jobs, and nothing else."""
+"""The limits and the ends of permits, under a rule that asks about every payment."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
-from erasure_world import ACTIONS, FILES, ErasureWorld, make_erasure_world, pay
-from gate_world import faults, resolve
+from erasure_world import ACTIONS, FILES
+from gate_world import resolve
 from world import World, policy_files
 
 from sluicegate.processors.base.context import StepContext
-from sluicegate.processors.gate import permits as gate_permits
+from sluicegate.processors.gate import permit_store
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import Ask, AuditDrawn, Decision, Held, Permit
 
 RULES = yaml.safe_load(FILES["pay.yaml"])["rules"]
-PERMIT = Permit(uses_max=2, lasts_sec=3600, budget_usd=None)
+PERMIT = Permit(uses_max=2, lasts_sec=3600, scopes=[1])
 
 
 def files(rule: Any = None, **extra: str) -> dict[str, str]:
@@ -36,7 +35,7 @@ def world() -> World:
 def submit(world: World, job_id: str, amount: Any = 100, topic: str = "job.pay.out", **overrides: Any) -> Decision:
     """A payment, and what was decided of it."""
     fields = {name: overrides.pop(name) for name in ("agent", "ask", "risk_tags") if name in overrides}
-    payload = {"amount": amount, "to": job_id, "final": False, **overrides}
+    payload = {"amount": amount, "to": "landlord", "final": False, **overrides}
     world.submit(job_id, topic, json.dumps(payload).encode(), **fields)
     return next(event for event in world.events("job.decisions", Decision)[::-1] if event.job_id == job_id)
 
@@ -52,7 +51,7 @@ def test_the_same_again_runs_as_often_as_was_permitted(world: World) -> None:
     """Each use names the request that permitted it, and is counted; then people are asked again."""
     request_id = permitted(world)
     decisions = [submit(world, job_id) for job_id in ("a", "b", "c")]
-    assert [decision.permit_id for decision in decisions] == [request_id, request_id, None]
+    assert [decision.permit_ids for decision in decisions] == [[request_id], [request_id], []]
     assert [len(world.grants(job_id)) for job_id in ("a", "b", "c")] == [1, 1, 0]
     assert world.grants("a")[0].request_id == request_id
     assert decisions[2].request_id == world.request("c").request_id
@@ -63,6 +62,7 @@ def test_the_same_again_runs_as_often_as_was_permitted(world: World) -> None:
     "other",
     [
         {"note": "a key more"},
+        {"to": "stranger"},
         {"amount": "100"},
         {"topic": "job.pay.back"},
         {"agent": "other"},
@@ -71,17 +71,17 @@ def test_the_same_again_runs_as_often_as_was_permitted(world: World) -> None:
     ],
 )
 def test_what_is_not_the_same_is_asked_about(world: World, other: Any) -> None:
-    """Another form of the payload, another topic, agent or tag, and a job whose agent wants a person."""
+    """Other arguments, another topic, agent or tag, and a job whose agent wants a person."""
     permitted(world)
-    assert submit(world, "a", **other).permit_id is None
+    assert submit(world, "a", **other).permit_ids == []
     assert world.grants("a") == []
-    assert submit(world, "b").permit_id is not None
+    assert submit(world, "b").permit_ids
 
 
 def test_nobodys_permit_lets_their_own_job_run(world: World) -> None:
     """Ken's permit covers jobs on behalf of others. A job on behalf of Ken needs another person's approval."""
     permitted(world)
-    payload = json.dumps({"amount": 100, "to": "ken", "final": False}).encode()
+    payload = json.dumps({"amount": 100, "to": "landlord", "final": False}).encode()
     world.submit("a", "job.pay.out", payload, on_behalf_of="ken")
     world.submit("b", "job.pay.out", payload, on_behalf_of="mia")
     assert [len(world.grants(job_id)) for job_id in ("a", "b")] == [0, 1]
@@ -92,18 +92,18 @@ def test_a_permit_ends_with_its_time(world: World) -> None:
     """It applies one second before its end, and not one second after."""
     permitted(world)
     world.advance(3599)
-    assert submit(world, "a").permit_id is not None
+    assert submit(world, "a").permit_ids
     world.advance(2)
-    assert submit(world, "b").permit_id is None
+    assert submit(world, "b").permit_ids == []
 
 
 def test_a_budget_is_taken_from_and_never_exceeded(world: World) -> None:
     """Amounts add up exactly; one that is missing or negative is not covered."""
-    permitted(world, permit=Permit(uses_max=9, lasts_sec=3600, budget_usd=0.3))
+    permitted(world, permit=Permit(uses_max=9, lasts_sec=3600, budget_usd=0.3, scopes=[1]))
     decisions = [
         submit(world, f"j{number}", amount) for number, amount in enumerate((0.1, None, 0.4, -5, 0.1, 0.1, 0.1))
     ]
-    assert [decision.permit_id is not None for decision in decisions] == [True, False, False, False, True, True, False]
+    assert [bool(decision.permit_ids) for decision in decisions] == [True, False, False, False, True, True, False]
     assert world.verify().clean
 
 
@@ -112,7 +112,7 @@ def test_a_rule_that_changed_is_not_covered(world: World, rule: Any, covered: bo
     """Rules are compared by content, so another snapshot with the same rule keeps the permit."""
     permitted(world)
     world.activate(files(rule, **{"bundle.yaml": "version: v2\n"}))
-    assert (submit(world, "a").permit_id is not None) is covered
+    assert bool(submit(world, "a").permit_ids) is covered
 
 
 def test_a_denial_and_a_pause_override_a_permit(world: World) -> None:
@@ -120,12 +120,12 @@ def test_a_denial_and_a_pause_override_a_permit(world: World) -> None:
     permitted(world)
     assert submit(world, "big", 901).decision == "DENY"
     world.command("pause", "agent:deployer")
-    world.submit("p", "job.pay.out", b'{"amount":100,"to":"x","final":false}')
+    world.submit("p", "job.pay.out", b'{"amount":100,"to":"landlord","final":false}')
     assert world.last("job.decisions", Held).job_id == "p"
     world.command("resume", "agent:deployer")
     world.advance(5)
-    assert world.last("job.decisions", Decision).permit_id is not None
-    assert [submit(world, job_id).permit_id is not None for job_id in ("a", "b")] == [True, False]
+    assert world.last("job.decisions", Decision).permit_ids
+    assert [bool(submit(world, job_id).permit_ids) for job_id in ("a", "b")] == [True, False]
 
 
 @pytest.mark.parametrize("scope", ["agent:deployer", "topic:job.pay.*", "job:deployer/first", "everything"])
@@ -133,9 +133,9 @@ def test_a_revocation_ends_a_permit(world: World, scope: str) -> None:
     """The revocation may name the agent, the topic, the job whose approval gave the permit, or everything."""
     permitted(world)
     world.command("revoke", scope, reason="no more")
-    assert submit(world, "a").permit_id is None
+    assert submit(world, "a").permit_ids == []
     permitted(world, "second")
-    assert submit(world, "b").permit_id is not None
+    assert submit(world, "b").permit_ids
 
 
 def test_the_approvals_constraints_apply_to_jobs_under_its_permit() -> None:
@@ -150,7 +150,7 @@ def test_an_approval_by_timeout_gives_no_permit(world: World) -> None:
     """A permit in a resolution without a person's verdict is ignored."""
     submit(world, "first")
     resolve(world, world.request("first"), "policy:pay/paid", permit=PERMIT)
-    assert submit(world, "a").permit_id is None
+    assert submit(world, "a").permit_ids == []
 
 
 def test_another_attempt_and_another_snapshot_take_no_second_use(world: World) -> None:
@@ -160,8 +160,8 @@ def test_another_attempt_and_another_snapshot_take_no_second_use(world: World) -
     world.activate(files(**{"bundle.yaml": "version: v2\n"}))
     world.lapse(world.grants("a")[0])
     again = world.last("job.decisions", Decision)
-    assert (again.job_id, again.permit_id is not None, len(world.grants("a"))) == ("a", True, 2)
-    assert [submit(world, job_id).permit_id is not None for job_id in ("b", "c")] == [True, False]
+    assert (again.job_id, bool(again.permit_ids), len(world.grants("a"))) == ("a", True, 2)
+    assert [bool(submit(world, job_id).permit_ids) for job_id in ("b", "c")] == [True, False]
 
 
 def test_the_giver_of_a_permit_cannot_audit_jobs_under_it() -> None:
@@ -177,27 +177,12 @@ def test_the_giver_of_a_permit_cannot_audit_jobs_under_it() -> None:
 
 def test_permits_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Above `PERMITS_MAX`, the permit that would expire first is dropped."""
-    monkeypatch.setattr(gate_permits, "PERMITS_MAX", 2)
+    monkeypatch.setattr(permit_store, "PERMITS_MAX", 2)
     topics = ["job.pay.a", "job.pay.b", "job.pay.c"]
     for number, topic in enumerate(topics):
         submit(world, f"first{number}", topic=topic)
-        world.decide(f"first{number}", "approve", permit=Permit(uses_max=2, lasts_sec=100 + number))
-    assert [submit(world, f"j{topic}", topic=topic).permit_id is not None for topic in topics] == [False, True, True]
-
-
-@pytest.mark.parametrize("gone", [("first",), ("a",), ("first", "a"), ("c",)])
-def test_permits_are_verified_after_an_erasure(tmp_path: Path, gone: tuple[str, ...]) -> None:
-    """The erased job may be the approved one, one that used the permit, or one that needed a new approval."""
-    world: ErasureWorld = make_erasure_world(tmp_path)
-    pay(world, "first")
-    resolve(world, world.request("first"), permit=PERMIT)
-    for job_id in ("a", "b", "c"):
-        pay(world, job_id)
-    assert [len(world.grants(job_id)) for job_id in ("a", "b", "c")] == [1, 1, 0]
-    assert faults(world) == []
-    for job_id in gone:
-        world.erase(job_id)
-    assert faults(world) == []
+        world.decide(f"first{number}", "approve", permit=Permit(uses_max=2, lasts_sec=100 + number, scopes=[1]))
+    assert [bool(submit(world, f"j{topic}", topic=topic).permit_ids) for topic in topics] == [False, True, True]
 
 
 def test_a_permit_costs_one_write_and_only_where_it_is_used(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -210,10 +195,10 @@ def test_a_permit_costs_one_write_and_only_where_it_is_used(world: World, monkey
         written.append(name)
         put(ctx, name, entry)
 
-    permitted(world)
+    permit_id = permitted(world)
     monkeypatch.setattr(StepContext, "put", counting)
     submit(world, "a")
-    assert [name for name in written if "permits" in name] == ["permits"]
+    assert [name for name in written if "permit" in name] == [f"permit/{permit_id}"]
     written.clear()
     submit(world, "b", note="another form")
-    assert [name for name in written if "permits" in name] == []
+    assert [name for name in written if "permit" in name] == []

@@ -184,15 +184,21 @@ def test_the_desks_second_review_reaches_the_gate() -> None:
     assert world.verify().clean
 
 
-def test_a_disagreement_is_an_incident_and_ends_what_was_permitted(world: World) -> None:
+def test_a_disagreement_is_an_incident_and_ends_what_was_permitted() -> None:
     """The permit is gone, and another attempt waits for people again."""
-    resolve(world, world.request("j1"), permit=Permit(uses_max=9, lasts_sec=3600))
+    match = 'match: { topics: ["job.*"] }'
+    rules = f"rules: [{{ id: r, {match}, decision: require_approval, permit: {{ uses_max: 9, lasts_sec: 3600 }} }}]"
+    world = World({**policy_files(), "safety-policy.yaml": rules})
+    world.submit("j1", "job.deploy.web")
+    resolve(world, world.request("j1"), permit=Permit(uses_max=9, lasts_sec=3600, scopes=[1]))
+    world.submit("j0", "job.deploy.web")
+    assert world.last("job.decisions", Decision).permit_ids
     second(world, "denied")
     assert notes(world) == ["second_review", "incident"]
     incident = world.last("job.decisions", IncidentRecorded)
     assert incident.detail == "a second reviewer disagrees with the approval: because"
     world.submit("j2", "job.deploy.web")
-    assert world.last("job.decisions", Decision).permit_id is None
+    assert world.last("job.decisions", Decision).permit_ids == []
     world.lapse(world.grants("j1")[0])
     assert (len(world.grants("j1")), world.last("job.decisions", Decision).request_id is not None) == (1, True)
     assert faults(world) == []

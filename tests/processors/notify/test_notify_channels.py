@@ -23,7 +23,7 @@ from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitlePart, seal_title
 from sluicegate.streams.process.notify_file import NotifyDocument
-from sluicegate.streams.process.slack import APPROVE, DENY, OPEN
+from sluicegate.streams.process.slack import OPEN, REVIEW
 
 CAUSE = Cause(topic="approval.events", partition=0, offset=7)
 HOSTILE = "<!channel> *bold* <https://evil.example|ok> \x1b[31mred\x1b[0m a\u202eb\u200bc\n@here " + "x" * 5_000
@@ -81,11 +81,10 @@ def test_plain_text_is_one_visible_line() -> None:
     assert strip_to_line("x" * 20, 10) == "x" * 9 + "…"
 
 
-def test_only_the_lowest_tier_has_buttons_that_decide() -> None:
+def test_only_a_waiting_job_has_a_button_that_opens_a_dialog() -> None:
     """Other requests only link to the web UI, which shows all details. A resolved one has no such buttons."""
-    assert actions(build_message(make_notification(), in_place=True)) == [APPROVE, DENY, OPEN]
+    assert actions(build_message(make_notification(), in_place=True)) == [REVIEW, OPEN]
     assert actions(build_message(make_notification(), in_place=False)) == [OPEN]
-    assert actions(build_message(make_notification(tier="medium"), in_place=True)) == [OPEN]
     assert actions(build_message(make_notification(kind="output"), in_place=True)) == [OPEN]
     ended = NotificationBuilder().build(resolved("r1"), CAUSE)
     assert ended is not None

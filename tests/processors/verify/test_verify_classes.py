@@ -9,6 +9,7 @@ import pytest
 from audit_world import build_audited_world
 from desk_world import Desk
 from login_world import LoginWorld
+from permit_world import PermitWorld, draft_coding_files
 from test_facts_of_others import TWICE, pay
 from test_facts_of_others import files as payments
 from test_gate_questions import answer, ask
@@ -20,7 +21,7 @@ from workflow_world import WorkflowWorld
 from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
-from sluicegate.schemas.events import Ask, Breached, Progressed
+from sluicegate.schemas.events import Ask, Breached, PermitOffered, Progressed
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TOPICS
@@ -55,6 +56,18 @@ def troubled() -> World:
     world.finish(breach)
     world.advance_ms(3_700_000)
     world.finish(late)
+    return world
+
+
+def permitted() -> World:
+    """A confirmed job becomes a permit, which is used and revoked."""
+    world = PermitWorld(draft_coding_files())
+    world.shell("git push", user_can_confirm=True)
+    world.answer("confirmed")
+    offer = world.last("agent.permits", PermitOffered)
+    world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
+    world.shell("git push")
+    world.command_permit("revoke", offer.permit_id)
     return world
 
 
@@ -109,7 +122,20 @@ def build_worlds() -> list[World]:
 
     company = LoginWorld()
     company.log_in("u-1", "ops")
-    return [jobs, leaking, trusted, again, desk, flow, twice, edited(), troubled(), company, build_audited_world(12)]
+    return [
+        jobs,
+        leaking,
+        trusted,
+        again,
+        desk,
+        flow,
+        twice,
+        edited(),
+        troubled(),
+        permitted(),
+        company,
+        build_audited_world(12),
+    ]
 
 
 class Specimen:

@@ -1,4 +1,4 @@
-"""Impact reports for the web UI: one at a time, each in a process of its own, so that pages stay fast and small."""
+"""Reports on the log for the web UI: one at a time, each in a process of its own, so that pages stay fast and small."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Generic
 
 import msgspec
 
@@ -18,7 +18,7 @@ from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.site.language import N_
-from sluicegate.web.site.publishing import ImpactReport, ImpactStatus
+from sluicegate.web.site.publishing import R, ReportStatus
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle
@@ -31,14 +31,14 @@ REPORT_TIMEOUT_SEC: Final = 180
 REPORT_FAILED: Final = N_("the report could not be made; the log of the web UI says why")
 
 
-class ImpactRunner:
+class ReportRunner(Generic[R]):
     """Runs reports and caches the newest by policy digest. ``build_report`` may raise SluicegateError."""
 
-    def __init__(self, build_report: Callable[[Bundle], ImpactReport]) -> None:
+    def __init__(self, build_report: Callable[[Bundle], R]) -> None:
         self._build_report, self._lock = build_report, threading.Lock()
-        self._statuses: dict[str, ImpactStatus] = {}
+        self._statuses: dict[str, ReportStatus[R]] = {}
 
-    def get_or_start(self, bundle: Bundle, *, refresh: bool = False) -> ImpactStatus:
+    def get_or_start(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[R]:
         """Return the report's status, starting it if needed. There is no queue: after `waiting`, call again."""
         digest = bundle.snapshot_digest
         with self._lock:
@@ -49,27 +49,27 @@ class ImpactRunner:
                 return cached
             self._statuses.pop(digest, None)
             if any(status.state == "running" for status in self._statuses.values()):
-                return ImpactStatus("waiting")
-            started = ImpactStatus("running", now_ms())
+                return ReportStatus("waiting")
+            started: ReportStatus[R] = ReportStatus("running", now_ms())
             threading.Thread(target=self._run, args=(bundle, started.as_of_ms), name="impact", daemon=True).start()
             return put_in_cache(self._statuses, digest, started, REPORTS_MAX)
 
     def _run(self, bundle: Bundle, as_of_ms: int) -> None:
-        status = ImpactStatus("failed", as_of_ms, error=REPORT_FAILED)
+        status: ReportStatus[R] = ReportStatus("failed", as_of_ms, error=REPORT_FAILED)
         try:
-            status = ImpactStatus("done", as_of_ms, self._build_report(bundle))
+            status = ReportStatus("done", as_of_ms, self._build_report(bundle))
         except SluicegateError as error:
-            status = ImpactStatus("failed", as_of_ms, error=str(error))
+            status = ReportStatus("failed", as_of_ms, error=str(error))
         finally:
             with self._lock:
                 self._statuses[bundle.snapshot_digest] = status
 
 
-def run_report_process(settings: Settings, bundle: Bundle) -> ImpactReport:
+def run_report_process(settings: Settings, kind: type[R], bundle: Bundle) -> R:
     """Run `sluicegate.web.services.replay`. Raises Unavailable, at the latest after `REPORT_TIMEOUT_SEC`."""
     try:
         process = subprocess.run(
-            [sys.executable, "-P", "-m", "sluicegate.web.services.replay", str(os.getpid())],
+            [sys.executable, "-P", "-m", "sluicegate.web.services.replay", str(os.getpid()), kind.__name__],
             input=msgspec.json.encode(dict(bundle.documents)),
             env={**os.environ, **settings_to_env(settings)},
             capture_output=True,
@@ -79,6 +79,6 @@ def run_report_process(settings: Settings, bundle: Bundle) -> ImpactReport:
     except subprocess.TimeoutExpired:
         raise Unavailable(N_("the report took too long; make it on the command line")) from None
     if process.returncode:
-        log.warning("an impact report failed: %s", process.stderr[-2_000:].decode(errors="replace"))
+        log.warning("a report failed: %s", process.stderr[-2_000:].decode(errors="replace"))
         raise Unavailable(process.stdout[:400].decode(errors="replace") or REPORT_FAILED)
-    return from_json(process.stdout, ImpactReport)
+    return from_json(process.stdout, kind)

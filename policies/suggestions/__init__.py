@@ -1,0 +1,1 @@
+"""Changes that a policy's own history suggests. Nothing here publishes anything."""

@@ -1,0 +1,329 @@
+"""Find changes that history speaks for: a target for a list, a program for the table, a threshold, or a stricter rule.
+
+Each is as narrow as its evidence, and repetition adds none: one page that was approved a hundred times gives that page,
+not its host. `evaluate` then tries each on all of history. Pure.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+from sluicegate.policies.authoring.edits import Edit
+from sluicegate.policies.calls.effects import KINDS, get_rank
+from sluicegate.policies.calls.programs import Invocation, Value
+from sluicegate.policies.parsing.json_paths import parse_json_path
+from sluicegate.policies.parsing.normal_forms import Url, parse_url
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.suggestions.history import AGREEING, OBJECTING, Outcome, PastJob, count_occasions
+from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.files.names import to_topic_segment
+from sluicegate.schemas.paths import read_path
+
+OCCASIONS_MIN: Final = 2
+"""In how many conversations people must have agreed before a change is found."""
+PAGES_MIN: Final = 3
+"""How many different parts of a folder or a host must have been approved before all of it is suggested."""
+THRESHOLD_FACTOR_MAX: Final = 2
+DENIALS_MIN: Final = 3
+RULE_FILES: Final = {"ask": "found-wrong.yaml", "deny": "always-denied.yaml"}
+PROGRAMS_FILE: Final = "programs.yaml"
+_FIXED_FACTS: Final = ("confidence", "anomaly_score", "retry_count")
+"""They say something about the agent, which approvals of its jobs cannot show."""
+_COMMAND_END: Final = re.compile(r"[;&|\n)]|\d?[<>]")
+_OPTION: Final = re.compile(r"(-[A-Za-z]|-[a-z]{2,3}|--[a-z]+(?:-[a-z]+)*)(=.*)?")
+"""Anything longer after one dash may be an option with a password."""
+_WORD: Final = r"[A-Za-z][\w:-]*"
+_PROGRAM_NAME: Final = re.compile(r"[\w.-]+(?: [a-z]+(?:[:_-][a-z]+)*)*")
+_PRIVATE_HOST: Final = re.compile(r"\A[^.]*\Z|\A[\d.]+\Z|\A\[|\.(?:localhost|local|internal)\Z|hooks?\.")
+"""Local services often trust whoever reaches them, and the URL of a webhook is its password."""
+_SHARED_HOST: Final = re.compile(r"[^/]*\.(?:amazonaws\.com|googleapis\.com|google\.com|windows\.net)")
+"""Anybody can rent a folder there, and read the requests for it."""
+_PRIVATE_PATH: Final = re.compile(r"[@?%]|hook|(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z\d]{12}")
+
+SuggestionKind = Literal["target", "program", "command", "threshold", "lower_threshold", "remove_target", "ask", "deny"]
+
+
+class Candidate(NamedTuple):
+    """A change with the jobs that it was found on, oldest first. ``subject`` quotes what it is about."""
+
+    kind: SuggestionKind
+    subject: str
+    edits: tuple[Edit, ...]
+    evidence: Sequence[PastJob]
+
+    @property
+    def is_stricter(self) -> bool:
+        """Whether it stops more."""
+        return self.kind not in ("target", "program", "command", "threshold")
+
+
+class Threshold(NamedTuple):
+    """A number in a rule, which lets more run the higher it is."""
+
+    file: str
+    path: tuple[str | int, ...]
+    rule: str
+    fact: str
+    value: float
+    is_inclusive: bool
+    """Whether a job with exactly this value runs."""
+
+    def move(self, kind: SuggestionKind, value: float, evidence: Sequence[PastJob]) -> Candidate:
+        """Return the change of this number."""
+        number = int(value) if value == int(value) else value
+        subject = f"{self.path[-1]} of {self.rule}: {self.value:.10g} → {number:.10g}"
+        return Candidate(kind, subject, (Edit(self.file, "replace", self.path, number),), evidence)
+
+
+def _take_first_evidence(jobs: Sequence[PastJob]) -> Sequence[PastJob]:
+    """Return the jobs up to the one that completes the evidence; none if there are too few."""
+    occasions = set()
+    for index, job in enumerate(jobs):
+        occasions.add(job.occasion)
+        if len(occasions) >= OCCASIONS_MIN:
+            return jobs[: index + 1]
+    return ()
+
+
+class CandidateFinder:
+    """Finds the candidates of one policy. ``outcomes`` has its decision on each job, oldest first."""
+
+    def __init__(self, bundle: Bundle, policy: CompiledPolicy, outcomes: Mapping[PastJob, Outcome]) -> None:
+        self._bundle, self._policy, self._outcomes = bundle, policy, outcomes
+        self._held = [job for job, outcome in outcomes.items() if outcome.decision == "REQUIRE_APPROVAL"]
+        self._agreed = [job for job in self._held if job.opinion in AGREEING]
+
+    def __iter__(self) -> Iterator[Candidate]:
+        yield from self._iter_targets()
+        yield from self._iter_programs()
+        yield from self._iter_commands()
+        yield from self._iter_higher_thresholds()
+        yield from self._iter_denials()
+        for job, outcome in self._outcomes.items():
+            if job.opinion == "wrong" and outcome.runs:
+                yield from self._iter_repairs(job)
+
+    def _iter_effects(self, kind: str, scope_kind: str) -> Iterator[tuple[PastJob, Effect]]:
+        effects = ((job, effect) for job in self._agreed for effect in job.subject.effects)
+        return ((job, effect) for job, effect in effects if (effect.kind, effect.scope_kind) == (kind, scope_kind))
+
+    # --- targets
+
+    def _iter_targets(self) -> Iterator[Candidate]:
+        jobs: defaultdict[tuple[str, str], list[PastJob]] = defaultdict(list)
+        pages: defaultdict[tuple[str, str], dict[str, PastJob]] = defaultdict(dict)
+        for job, effect in self._iter_effects("unknown_target", "target"):
+            url = parse_url(effect.scope) if effect.scope.startswith(("http://", "https://")) else None
+            if url is not None and _PRIVATE_HOST.search(url.host):
+                continue
+            for entry in effect.scope.split(", ") if "@" in effect.scope and url is None else [effect.scope]:
+                if _is_exact_entry(entry, url):
+                    jobs[job.subject.topic, entry].append(job)
+            for folder, part in _list_folders(url) if url else ():
+                if not _SHARED_HOST.fullmatch(folder):
+                    pages[job.subject.topic, folder].setdefault(part, job)
+        found = {key: _take_first_evidence(approved) for key, approved in jobs.items()}
+        for key, by_part in pages.items():
+            firsts = [*by_part.values()]
+            enough = (firsts[:count] for count in range(PAGES_MIN, len(firsts) + 1))
+            found[key] = found.get(key) or next((some for some in enough if count_occasions(some) >= PAGES_MIN), ())
+        for (topic, entry), evidence in found.items():
+            if evidence and not ("://" in entry and _PRIVATE_PATH.search(entry.split("/", 3)[-1])):
+                yield Candidate("target", entry, self._add_target(topic, entry), evidence)
+
+    def _add_target(self, topic: str, entry: str) -> tuple[Edit, ...]:
+        """Return the edits that make a target known for a tool, and for no tool that does more with it."""
+        names = [name for name in self._policy.get_action(topic).known_targets if self._is_as_narrow(name, topic)]
+
+        def count_alike(name: str) -> int:
+            return sum(_classify_entry(other) == _classify_entry(entry) for other in self._bundle.lists[name])
+
+        name = max(names, key=count_alike, default=None)
+        if name is not None:
+            return (Edit(self._find_file("lists", name), "append", ("lists", name), entry),)
+        name = f"{to_topic_segment(topic.removeprefix('job.').replace('.', '-'))}-targets"[-64:]
+        action = {"topics": [topic], "known_targets": [name]}
+        return (
+            Edit(f"{name}.yaml", "append", ("lists", name), entry),
+            Edit(self._find_file("actions"), "append", ("actions",), action),
+        )
+
+    def _is_as_narrow(self, list_name: str, topic: str) -> bool:
+        """Return whether a list serves only this tool, or only tools that read URLs."""
+        topics = {pattern.replace("*", "x") for entry in self._bundle.actions.actions for pattern in entry.topics}
+        actions = (self._policy.get_action(other) for other in sorted(topics - {topic}))
+        others = [action for action in actions if list_name in action.known_targets and action.reads_arguments]
+        return not (others and any(action.targets for action in (*others, self._policy.get_action(topic))))
+
+    def _find_file(self, key: str, name: str | None = None) -> str:
+        """Return the file that has a key at its top, and below it a name; empty if none has."""
+        files = (
+            file
+            for file, document in self._bundle.documents.items()
+            if isinstance(document, dict) and key in document and (name is None or name in document[key])  # type: ignore[operator]
+        )
+        return next(files, "")
+
+    # --- programs
+
+    def _iter_programs(self) -> Iterator[Candidate]:
+        uses: defaultdict[str, list[tuple[PastJob, Effect]]] = defaultdict(list)
+        for kind in ("program", "command"):
+            for job, effect in self._iter_effects("unknown_program", kind):
+                uses[effect.scope if kind == "program" else effect.scope.split()[0]].append((job, effect))
+        file, knowledge = self._find_file("programs") or PROGRAMS_FILE, self._policy.knowledge
+        for name, found in uses.items():
+            evidence = _take_first_evidence([job for job, _ in found])
+            is_risky = not knowledge.risky_words.isdisjoint(re.findall("[a-z]+", name.lower()))
+            if evidence and not is_risky and _PROGRAM_NAME.fullmatch(name) and name not in knowledge.programs:
+                words = [word for job, effect in found[: len(evidence)] for word in _list_arguments(job, effect, name)]
+                edit = Edit(file, "append", ("programs",), _build_program_entry(name, words))
+                yield Candidate("program", name, (edit,), evidence)
+
+    def _iter_commands(self) -> Iterator[Candidate]:
+        """Yield copies of entries such as `git push` without the tag `publish`. Their stricter variants stay."""
+        uses: defaultdict[str, list[PastJob]] = defaultdict(list)
+        for job, effect in self._iter_effects("publish", "program") if "publish" in self._policy.permits.tags else ():
+            uses[effect.scope].append(job)
+        for name, jobs in uses.items():
+            program, *words = (Value(word, 0, 0) for word in name.split())
+            match = self._policy.knowledge.programs.match(program, words)
+            if isinstance(match, Invocation) and (evidence := _take_first_evidence(jobs)):
+                entry = match.entry.model_dump(
+                    by_alias=True, exclude_defaults=True, exclude={"examples", "other_options"}
+                )
+                entry = {"commands": [], **entry} | {"commands": [name], "effect": "run_code", "stdin": "none"}
+                # Only the usage that a permit for this program would cover. `run_code` keeps it in the workspace.
+                plain = (option for option in entry.get("options", "").split() if not option.partition("=")[2])
+                entry["options"] = " ".join(option + "/(?s).*/" * option.endswith("=") for option in plain)
+                entry["arguments"] = text if (text := entry.get("arguments", "")).startswith("/") else r"/\d+/..."
+                for variant in entry.get("variants", ()):
+                    variant.setdefault("effect", "publish")
+                edit = Edit(self._find_file("programs") or PROGRAMS_FILE, "append", ("programs",), entry)
+                yield Candidate("command", name, (edit,), evidence)
+
+    # --- thresholds
+
+    def _iter_thresholds(self) -> Iterator[Threshold]:
+        for name, layer in self._bundle.layers.items():
+            document: Any = self._bundle.documents[layer.file]
+            for index, rule in enumerate(document["rules"]):
+                suffix = {"require_approval": "_above", "deny": None}.get(rule["decision"], "_below")
+                for key, value in rule["match"].items():
+                    fact = key.removesuffix(suffix or "")
+                    if fact != key and fact not in _FIXED_FACTS and value > 0:
+                        path, rule_name = ("rules", index, "match", key), f"{name}/{rule.get('id', index)}"
+                        yield Threshold(layer.file, path, rule_name, fact, value, is_inclusive=suffix == "_above")
+
+    def _iter_higher_thresholds(self) -> Iterator[Candidate]:
+        """Yield the highest value that two conversations reached in the first half, below all that was objected to."""
+        for threshold in self._iter_thresholds():
+            values = {
+                job: value for job in self._held if (value := _get_number(job, threshold.fact)) >= threshold.value
+            }
+            objected = min((value for job, value in values.items() if job.opinion in OBJECTING), default=float("inf"))
+            highest = threshold.value * THRESHOLD_FACTOR_MAX
+            agreed = [job for job, value in values.items() if job.opinion in AGREEING and value < objected]
+            evidence = agreed[: max(len(_take_first_evidence(agreed)), len(agreed) // 2)]
+            reached = _take_first_evidence(sorted(evidence, key=lambda job: -values[job]))
+            if reached and (value := min(values[reached[-1]], highest)) > threshold.value:
+                yield threshold.move("threshold", value, evidence)
+
+    # --- stricter
+
+    def _iter_denials(self) -> Iterator[Candidate]:
+        """Yield a rule that denies what people keep denying, so that they are not asked until one of them gives in."""
+        groups: defaultdict[str, list[PastJob]] = defaultdict(list)
+        for job in self._held:
+            if job.opinion in OBJECTING:
+                groups[json.dumps(_build_match(job))].append(job)
+        for jobs in groups.values():
+            if count_occasions(jobs) >= DENIALS_MIN:
+                yield self._add_rule("deny", jobs)
+
+    def _iter_repairs(self, job: PastJob) -> Iterator[Candidate]:
+        """Yield changes that might have stopped a job which ran unasked and was found wrong."""
+        text = json.dumps(job.payload, ensure_ascii=False).casefold()
+        for name in self._policy.get_action(job.subject.topic).known_targets:
+            for entry in self._bundle.lists[name]:
+                if entry.casefold().removeprefix("*.").rpartition("://")[2] in text:
+                    edit = Edit(self._find_file("lists", name), "remove", ("lists", name), entry)
+                    yield Candidate("remove_target", entry, (edit,), [job])
+        for threshold in self._iter_thresholds():
+            if 1 <= (value := _get_number(job, threshold.fact)) <= threshold.value:
+                yield threshold.move(
+                    "lower_threshold", math.ceil(value) - 1 if threshold.is_inclusive else value, [job]
+                )
+        yield self._add_rule("ask", [job])
+
+    def _add_rule(self, kind: Literal["ask", "deny"], jobs: Sequence[PastJob]) -> Candidate:
+        match = _build_match(jobs[0])
+        words = [*match["topics"], *match.get("risk_tags", ())]
+        rule = {
+            "id": "-".join([kind, *words]).replace("job.", "", 1)[:64],
+            "match": match,
+            "decision": "deny" if kind == "deny" else "require_approval",
+            "reason": "People have denied this again and again" if kind == "deny" else "Such a job was found wrong",
+        }
+        # A layer of its own, because the strictest layer wins. Within one, the first rule would.
+        edit = Edit(RULE_FILES[kind], "append", ("rules",), rule)
+        return Candidate(kind, " with ".join(words), (edit,), jobs)
+
+
+def _build_match(job: PastJob) -> dict[str, list[str]]:
+    """Return a match for a job's topic and its most serious effect."""
+    effect = min(job.subject.effects, key=get_rank, default=None)
+    return {"topics": [job.subject.topic]} | ({} if effect is None else {"risk_tags": [KINDS[effect.kind].tag]})
+
+
+def _get_number(job: PastJob, fact: str) -> float:
+    value = job.subject.facts.get(fact)
+    return -1 if value is None or isinstance(value, bool) else float(value)
+
+
+def _classify_entry(entry: str) -> str:
+    return "address" if "@" in entry else "site" if "." in entry else "name"
+
+
+def _is_exact_entry(entry: str, url: Url | None) -> bool:
+    """Return whether a list reads an entry as this one target. A host's front page would stand for all of it."""
+    if url is not None:
+        return bool(url.rest or url.path.strip("/"))
+    return not entry.startswith(("@", "*.")) and ("@" in entry or " " in entry or not {".", ":"} & {*entry})
+
+
+def _list_folders(url: Url) -> Iterator[tuple[str, str]]:
+    """Yield each folder above a page, and its host, each with the next part of the page's path."""
+    parts = [part for part in url.path.split("/") if part]
+    origin = f"{url.scheme}://{url.host}{f':{url.port}' if url.port else ''}"
+    for depth, part in enumerate(parts):
+        yield "/".join([origin, *parts[:depth]]) if depth or url.port else url.host, part
+
+
+def _list_arguments(job: PastJob, effect: Effect, name: str) -> list[str]:
+    """Return the words after a program and its subcommand. They are all plain, or it would have no scope."""
+    command, last = str(read_path(job.payload, parse_json_path(effect.argument) or ())), name.rpartition(" ")[2]
+    words = _COMMAND_END.split(command[effect.start :], maxsplit=1)[0].split()
+    return [word.strip("'\"") for word in words[words.index(last) + 1 :]] if last in words else []
+
+
+def _build_program_entry(name: str, words: Sequence[str]) -> dict[str, Any]:
+    """Return an entry for the options and the kind of arguments that were seen. Files count as written."""
+    options = sorted({match[1] + "=write" * bool(match[2]) for match in map(_OPTION.fullmatch, words) if match})
+    arguments = [word for word in words if not word.startswith("-")]
+    entry: dict[str, Any] = {"commands": [name], "effect": "run_code", "stdin": "none"}
+    entry |= {"options": " ".join(options)} if options else {}
+    has_subcommand = " " in name
+    if has_subcommand and arguments and all(re.fullmatch(r"\w[\w-]*", word) for word in arguments):
+        return entry | {"arguments": r"/\w[\w-]*/..."}
+    entry["arguments"] = "write..." if arguments else ""
+    if arguments:  # a bare word could be a subcommand, and a list could hide a path
+        unclear = r".*[,:@].*" if has_subcommand else rf"{_WORD}|.*[,:@].*"
+        entry["variants"] = [{"if_any": unclear, "effect": "unknown"}]
+    return entry

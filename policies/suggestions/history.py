@@ -1,0 +1,116 @@
+"""Past jobs with what people said about them, and what a changed policy would have decided. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS
+from sluicegate.policies.rules.evaluate import Subject
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.policies.snapshot.reasons import find_reasons
+from sluicegate.policies.snapshot.subject import build_subject
+from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.events import Intent
+from sluicegate.schemas.session import Session
+
+Opinion = Literal["approved", "confirmed", "assumed", "denied", "wrong", "permitted", "none"]
+"""What is known about a job.
+
+`approved`: a reviewer saw all of it and approved it as it was. `confirmed`: its user said yes. `assumed`: it is in a
+recorded run, which went on. `wrong`: an audit, a second review or an incident says so. `permitted`: it asked nobody.
+"""
+AGREEING: Final = ("approved", "confirmed", "assumed")
+OBJECTING: Final = ("denied", "wrong")
+DAY_MS: Final = 86_400_000
+
+
+@dataclass(slots=True, eq=False)
+class PastJob:
+    """One job as the present policy sees it. ``occasion`` is its conversation, or without one its day."""
+
+    subject: Subject
+    payload: Any
+    session: Session
+    claimed_tags: tuple[str, ...]
+    occasion: str
+    at_ms: int
+    opinion: Opinion = "none"
+
+    @classmethod
+    def from_intent(cls, intent: Intent, payload: Any, session: Session, subject: Subject, at_ms: int) -> PastJob:
+        """Return a job without an opinion. A subagent's calls belong to the conversation that started it."""
+        conversation = (intent.correlation_id or "").partition("/")[0]
+        occasion = f"{intent.agent_id} {conversation or at_ms // DAY_MS}"
+        return cls(subject, payload, session, tuple(intent.risk_tags), occasion, at_ms)
+
+    @property
+    def serious_effects(self) -> list[Effect]:
+        """Its effects beyond the routine of a workspace."""
+        return [effect for effect in self.subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
+
+    def for_agent(self, policy: CompiledPolicy, agent_id: str) -> PastJob:
+        """Return the job as if another agent had made it, at its initial level."""
+        level = policy.get_initial_level(agent_id, policy.get_domain(self.subject.topic))
+        agent_class = policy.get_agent_class(agent_id)
+        return replace(
+            self, subject=msgspec.structs.replace(self.subject, agent_id=agent_id, agent_class=agent_class, level=level)
+        )
+
+    def rebuild_subject(self, policy: CompiledPolicy) -> Subject:
+        """Return it as a changed policy sees it. Facts about its past stay as they were."""
+        subject = self.subject
+        rebuilt = build_subject(
+            policy,
+            topic=subject.topic,
+            agent_id=subject.agent_id,
+            risk_tags=self.claimed_tags,
+            payload=self.payload,
+            confidence=None,
+            session=self.session,
+        )
+        conditions = {one.name: rebuilt.facts[one.name] for one in policy.get_conditions(subject.topic)}
+        facts = {**subject.facts, **conditions}
+        return msgspec.structs.replace(subject, risk_tags=rebuilt.risk_tags, effects=rebuilt.effects, facts=facts)
+
+
+class Outcome(NamedTuple):
+    """A decision as if it were enforced. ``grounds`` are all rules and effects that speak against the job."""
+
+    decision: str
+    grounds: frozenset[object]
+
+    @property
+    def runs(self) -> bool:
+        """Whether the job runs unasked."""
+        return self.decision not in ("REQUIRE_APPROVAL", "DENY")
+
+
+def find_outcome(policy: CompiledPolicy, job: PastJob, *, is_changed: bool = True) -> Outcome:
+    """Return what a policy decides about a past job. Only one that people objected to gets its grounds."""
+    subject = job.rebuild_subject(policy) if is_changed else job.subject
+    judgement = policy.judge(subject)
+    judgement = judgement.observed or judgement
+    if job.opinion not in OBJECTING or judgement.decision != "REQUIRE_APPROVAL":
+        return Outcome(judgement.decision, frozenset())
+    rules = find_reasons(policy, subject, job.claimed_tags, judgement.rules, as_enforced=True).rules
+    serious = (effect for effect in subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS)
+    effects = ((effect.kind, effect.argument, effect.scope) for effect in serious)
+    return Outcome(judgement.decision, frozenset([*((rule.layer, rule.id) for rule in rules), *effects]))
+
+
+def count_occasions(jobs: Iterable[PastJob]) -> int:
+    """Return in how many conversations these jobs were made."""
+    return len({job.occasion for job in jobs})
+
+
+def iter_distinct(jobs: Iterable[PastJob]) -> Iterator[PastJob]:
+    """Yield the jobs, but a call that a conversation repeats only once."""
+    seen = set()
+    for job in jobs:
+        if (key := (job.occasion, job.subject.topic, repr(job.payload))) not in seen:
+            seen.add(key)
+            yield job

@@ -1,0 +1,66 @@
+"""The agent's own user confirms a job, where every rule that asks accepts that. Pure.
+
+The agent's adapter reports the answer, so it is only as good as the agent's token. That is why it serves only jobs that
+the agent runs itself, is never an approval, and earns no autonomy.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
+from sluicegate.processors.gate.limits import refuse_if_bad_sender
+from sluicegate.processors.gate.permits import distrust_scopes, offer_after_confirmation
+from sluicegate.processors.gate.requests import choose_queue
+from sluicegate.processors.gate.state import GateContext, Job, close_job, get_submission_ids, load_job, save_job
+from sluicegate.schemas.events import Confirmation, ConfirmationRecorded, Intent
+from sluicegate.schemas.ids import BY_USER
+
+DECLINED_REASON: Final = "the user did not confirm it"
+
+
+def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
+    """Record what the user has answered, and act on it."""
+    if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "confirmation"):
+        return
+    job = load_job(ctx, event.job_id)
+    # After `prompted` the job may run already, and only the user's yes is still to be recorded.
+    is_late = job is not None and job.confirmation == "prompted" and event.answer == "confirmed" and bool(job.intent)
+    if job is None or job.job_hash != event.job_hash or not (job.phase == "confirming" or is_late):
+        ctx.refuse(
+            job_id=event.job_id,
+            agent_id=event.agent_id,
+            subject="confirmation",
+            code="no_confirmation",
+            message="this job does not wait for its user's confirmation; get its status",
+            authenticated=True,
+            principal=f"agent/{event.agent_id}",
+        )
+        return
+    intent, job.confirmation = decode_intent(ctx, job), event.answer
+    ctx.journal(ConfirmationRecorded, **get_submission_ids(intent, job), answer=event.answer)
+    if event.answer == "confirmed":
+        offer_after_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
+    if is_late:
+        save_job(ctx, intent, job)
+        return
+    ctx.state.open_requests -= 1
+    if event.answer == "declined":
+        distrust_scopes(ctx, job.list_offered_targets(), "denied", intent.job_id, None)
+        close_job(ctx, intent, job, "denied", DECLINED_REASON, BY_USER)
+    elif event.answer == "nobody":
+        job.phase = "held"
+        judge_unless_stopped(ctx, intent, job)
+    else:
+        job.satisfy(job.rules_to_confirm)
+        job.permitted = job.is_confirmed = True
+        grant_next_attempt(ctx, intent, job)
+
+
+def end_unconfirmed(ctx: GateContext, intent: Intent, job: Job, *, is_withdrawn: bool) -> None:
+    """Close a job whose user has not answered: its agent has withdrawn it, or its deadline has come."""
+    ctx.state.open_requests -= 1
+    if is_withdrawn:
+        close_job(ctx, intent, job, "withdrawn", None, f"agent/{intent.agent_id}")
+    else:
+        close_job(ctx, intent, job, "expired", "the user did not answer in time", "gate")

@@ -1,0 +1,164 @@
+"""An agent's permits in the gate's state: give, find, use and end them. Pure.
+
+Each permit is an entry of its own, so a use writes little. One index of bounded size says which permit has which scope.
+Every change is an event in `agent.permits`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from sluicegate.policies.rules.windows import from_millionths, to_millionths
+from sluicegate.processors.gate.state import GateContext
+from sluicegate.schemas.events import (
+    PermitEnd,
+    PermitEnded,
+    PermitEvent,
+    PermitGiven,
+    PermitScope,
+    PermitTerms,
+    PermitUsed,
+)
+from sluicegate.streams.contract.topics import PERMITS
+
+if TYPE_CHECKING:
+    from sluicegate.policies.snapshot.compile import CompiledPolicy
+    from sluicegate.streams.control.state import ControlState
+
+INDEX_ENTRY: Final = "permits"
+PERMITS_MAX: Final = 500
+"""How many permits an agent holds at most. A further one ends the one that would end first."""
+_INDEXED_CHARS: Final = 8
+"""How much of a scope's digest the index has. The permit itself has all of it."""
+
+
+class StoredPermit(msgspec.Struct):
+    """A permit, how often it was used, and how much of its budget, in millionths."""
+
+    given: PermitGiven
+    uses: int = 0
+    spent: int = 0
+
+    def has_budget_for(self, share: int | None) -> bool:
+        """Return whether an amount in millionths fits. An unknown one fits only where amounts do not count."""
+        budget_usd = self.given.permit.budget_usd
+        return budget_usd is None or (share is not None and self.spent + share <= to_millionths(budget_usd))
+
+
+class _IndexEntry(msgspec.Struct, array_like=True):
+    until_ms: int
+    digests: list[str]
+
+
+class _Index(msgspec.Struct):
+    by_id: dict[str, _IndexEntry] = {}
+
+
+def _entry_name(permit_id: str) -> str:
+    return f"permit/{permit_id}"
+
+
+def list_chosen_scopes(terms: PermitTerms) -> list[PermitScope]:
+    """Return the scopes that a permit names, of all that were offered."""
+    return [terms.offered_scopes[number - 1] for number in terms.permit.scopes]
+
+
+def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: ControlState) -> PermitEnd | None:
+    """Return why a command or a policy has ended a permit or an offer; None if none has.
+
+    Neither is an input of the gate, so it writes that end only when a job would use the permit. Lists of permits call
+    this too, and show the end at once.
+    """
+    agent = policy.get_agent(terms.agent_id)
+    if control.find_revocation(terms.since_control_offset, terms.agent_id, terms.topic, terms.risk_tags, terms.job_id):
+        return "revoked"
+    if agent is None or agent.version != terms.agent_version:
+        return "agent_changed"
+    if isinstance(terms, PermitGiven) and not all(map(policy.get_reviewer, terms.listed_givers)):
+        return "reviewer_removed"
+    has_rules = (policy.rule_keys.issuperset(scope.rules.split()) for scope in list_chosen_scopes(terms))
+    return None if any(has_rules) else "rule_changed"
+
+
+def build_event_fields(ctx: GateContext, permit_id: str) -> dict[str, Any]:
+    """Return the fields of the agent's next event about a permit."""
+    ctx.state.permit_events += 1
+    numbers = {"number": ctx.state.permit_events, "agent_id": ctx.key, "permit_id": permit_id}
+    return {**ctx.build_journal_fields(), **numbers}
+
+
+def send_event(ctx: GateContext, event: PermitEvent) -> None:
+    """Write an event about a permit."""
+    ctx.send(PERMITS, ctx.key, event, f"gate/{ctx.key}/permit/{event.number}")
+
+
+def add_permit(ctx: GateContext, given: PermitGiven) -> None:
+    """Store a new permit, and delete those whose time is over."""
+    send_event(ctx, given)
+    index = ctx.get(INDEX_ENTRY, _Index) or _Index()
+    for permit_id in [permit_id for permit_id, entry in index.by_id.items() if entry.until_ms <= ctx.at_ms]:
+        del index.by_id[permit_id]
+        ctx.delete(_entry_name(permit_id))
+    oldest = min(index.by_id, key=lambda name: index.by_id[name].until_ms) if len(index.by_id) >= PERMITS_MAX else None
+    digests = [scope.digest[:_INDEXED_CHARS] for scope in list_chosen_scopes(given)]
+    index.by_id[given.permit_id] = _IndexEntry(given.until_ms, digests)
+    ctx.put(INDEX_ENTRY, index)
+    ctx.put(_entry_name(given.permit_id), StoredPermit(given))
+    end_permits(ctx, filter(None, [oldest]), "permits_max")
+
+
+def list_permit_ids(ctx: GateContext, digests: Collection[str] | None = None) -> list[str]:
+    """Return the ids of the agent's permits, oldest first; with ``digests``, of those that may name one of them."""
+    wanted = {digest[:_INDEXED_CHARS] for digest in digests or ()}
+    return [
+        permit_id
+        for permit_id, entry in (ctx.get(INDEX_ENTRY, _Index) or _Index()).by_id.items()
+        if entry.until_ms > ctx.at_ms and (digests is None or not wanted.isdisjoint(entry.digests))
+    ]
+
+
+def iter_valid_permits(ctx: GateContext, digests: Collection[str]) -> Iterator[StoredPermit]:
+    """Yield the permits that name one of these scopes. Those that a command or a policy has ended are ended here."""
+    for permit_id in list_permit_ids(ctx, digests):
+        permit = ctx.get(_entry_name(permit_id), StoredPermit)
+        if permit is None or not any(scope.digest in digests for scope in list_chosen_scopes(permit.given)):
+            continue
+        if (end := find_outside_end(permit.given, ctx.control.policy, ctx.control.state)) is None:
+            yield permit
+        else:
+            end_permits(ctx, [permit_id], end)
+
+
+def record_use(ctx: GateContext, permit: StoredPermit, job_id: str, topic: str, share: int) -> None:
+    """Count one job and its amount, in millionths."""
+    permit_id, permit.uses, permit.spent = permit.given.permit_id, permit.uses + 1, permit.spent + share
+    fields, spent_usd = build_event_fields(ctx, permit_id), float(from_millionths(permit.spent))
+    send_event(ctx, PermitUsed(**fields, job_id=job_id, topic=topic, uses=permit.uses, spent_usd=spent_usd))
+    ctx.put(_entry_name(permit_id), permit)
+    if permit.uses >= permit.given.permit.uses_max:
+        end_permits(ctx, [permit_id], "used_up")
+
+
+def end_permits(
+    ctx: GateContext,
+    permit_ids: Iterable[str],
+    end: PermitEnd,
+    *,
+    by: str | None = None,
+    job_id: str | None = None,
+    reason: str | None = None,
+) -> int:
+    """End those of these permits that still hold, and return how many that are."""
+    wanted = [*dict.fromkeys(permit_ids)]
+    index = (ctx.get(INDEX_ENTRY, _Index) if wanted else None) or _Index()
+    ended = [name for name in wanted if name in index.by_id and index.by_id[name].until_ms > ctx.at_ms]
+    for permit_id in ended:
+        del index.by_id[permit_id]
+        ctx.delete(_entry_name(permit_id))
+        send_event(ctx, PermitEnded(**build_event_fields(ctx, permit_id), end=end, by=by, job_id=job_id, reason=reason))
+    if ended:
+        ctx.put(INDEX_ENTRY, index)
+    return len(ended)

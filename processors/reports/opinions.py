@@ -1,0 +1,94 @@
+"""Read from the log what people said about each job, for `policy suggest`. Pure. The log is trusted here."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.suggestions.evaluate import SuggestionReport, suggest_changes
+from sluicegate.policies.suggestions.history import OBJECTING, Opinion
+from sluicegate.processors.reports import replay
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import (
+    ConfirmationRecorded,
+    Decision,
+    Event,
+    IncidentRecorded,
+    Resolution,
+    VerdictAccepted,
+)
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract.engine import Record
+
+REQUIRED_TOPICS: Final = (*replay.REQUIRED_TOPICS, "approval.events")
+_LATER_REVIEWS: Final = ("audit", "second_review", "break_glass")
+
+
+class _Opinions:
+    """What was said, by agent, job id and job hash. An incident names no hash, so it counts for each job of that id."""
+
+    def __init__(self, events: Iterable[Event | None]) -> None:
+        self._resolutions: defaultdict[tuple[str, str, str], list[Resolution]] = defaultdict(list)
+        self._answers: dict[tuple[str, int | None], str] = {}
+        self._incidents: set[tuple[str, str | None]] = set()
+        self._seen_whole: set[tuple[str, str]] = set()
+        for event in events:
+            if isinstance(event, Resolution) and event.verdicts:
+                self._resolutions[event.agent_id, event.job_id, event.job_hash].append(event)
+            elif isinstance(event, ConfirmationRecorded):
+                self._answers[event.agent_id, event.submission_seq] = event.answer
+            elif isinstance(event, IncidentRecorded):
+                self._incidents.add((event.agent_id, event.job_id))
+            elif isinstance(event, VerdictAccepted) and event.shown_whole:
+                self._seen_whole.add((event.request_id, event.verdict_id))
+
+    def find(self, decision: Decision) -> Opinion:
+        """Return the opinion on a job, from its first decision. An objection outweighs everything else."""
+        key = decision.agent_id, decision.job_id, decision.job_hash
+        resolutions = self._resolutions.get(key, [])
+        answer = self._answers.get((decision.agent_id, decision.submission_seq))
+        denied = {one.kind for one in resolutions if any(verdict.verdict == "deny" for verdict in one.verdicts)}
+        if key[:2] in self._incidents or not denied.isdisjoint(_LATER_REVIEWS):
+            return "wrong"
+        # Claude Code does not report a no. All that shows is that the call did not run after its prompt.
+        if "intent" in denied or answer in ("declined", "prompted"):
+            return "denied"
+        if decision.permit_ids:
+            return "permitted"
+        if any(map(self._is_plain_approval, resolutions)):
+            return "approved"
+        return "confirmed" if answer == "confirmed" else "none"
+
+    def _is_plain_approval(self, resolution: Resolution) -> bool:
+        """Return whether people approved the job as it was, each after they were shown all of it."""
+        is_unchanged = (resolution.kind, resolution.outcome, resolution.edits) == ("intent", "approved", None)
+        return is_unchanged and all(
+            (resolution.request_id, verdict.verdict_id) in self._seen_whole and verdict.constraints == "{}"
+            for verdict in resolution.verdicts
+        )
+
+
+def suggest_from_log(
+    records: Iterable[Record], codec: Codec, bundle: Bundle, since_ms: int = 0, keys: Keyring | None = None
+) -> SuggestionReport:
+    """Return what the log suggests for a policy. Objections count even if they are older than ``since_ms``.
+
+    Raises Unavailable if the key store cannot be read.
+    """
+    records = [*records]
+    topics = ("approval.resolutions", "approval.events", "job.decisions")
+    opinions = _Opinions(codec.decode_or_none(record.value) for record in records if record.topic in topics)
+    jobs, unreadable = [], 0
+    for decision, job in replay.list_past_jobs(records, codec, compile_bundle(bundle), keys):
+        opinion = opinions.find(decision)
+        if job is None:
+            unreadable += opinion in OBJECTING
+        elif decision.at_ms >= since_ms or opinion in OBJECTING:
+            job.opinion = opinion
+            jobs.append(job)
+    return msgspec.structs.replace(suggest_changes(bundle, jobs), unreadable_objections=unreadable)

@@ -1,0 +1,116 @@
+"""List an installation's permits, and the offers that users' confirmations have left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, Literal
+
+import msgspec
+
+from sluicegate.clients.desk.permits import ShownScope, build_scopes, open_subjects
+from sluicegate.policies.documents.desk import PERMIT_SEC_MAX
+from sluicegate.processors.gate.permit_store import find_outside_end
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import Event, Permit, PermitEnd, PermitGiven, PermitOffered
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import DAY_MS, PERMITS
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.views.permits import PermitView, fold_permits
+
+if TYPE_CHECKING:
+    from sluicegate.policies.snapshot.compile import CompiledPolicy
+    from sluicegate.schemas.titles import TitleReader
+    from sluicegate.streams.control.state import ControlState
+    from sluicegate.streams.settings import Settings
+
+LISTED_MS: Final = PERMIT_SEC_MAX * 1000 + DAY_MS
+"""How far back a list reaches: further than any permit lasts."""
+
+
+class PermitUse(msgspec.Struct, frozen=True):
+    """One job that ran under a permit."""
+
+    at_ms: int
+    job_id: str
+    topic: str
+
+
+class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """A permit or an offer, as it stands now. Times are in ms since the epoch.
+
+    ``state`` is `offered`, `active`, `expired`, or why it has ended early. ``permit`` has its limits; for an offer the
+    largest ones. ``job_id`` is the job that it comes from.
+    """
+
+    permit_id: str
+    state: Literal["offered", "active", "expired"] | PermitEnd
+    agent_id: str
+    job_id: str
+    topic: str
+    conversation: str | None
+    scopes: tuple[ShownScope, ...]
+    permit: Permit
+    given_by: tuple[str, ...]
+    at_ms: int
+    until_ms: int
+    use_count: int
+    spent_usd: float
+    uses: tuple[PermitUse, ...]
+    ended_at_ms: int | None
+    """When it ended, if that is known."""
+    ended_by: str | None
+    ended_reason: str | None
+    queue: str = ""
+    excluded: tuple[str, ...] = ()
+    """For an offer: the queue whose reviewers may take it, and the people who may not."""
+
+
+def read_permit_events(settings: Settings, user: str, now_ms: int) -> list[Event]:
+    """Read the events of all permits that may still hold. Raises LoginRefused, NotPermitted or Unavailable."""
+    codec = Codec(get_registry(settings.registry_url))
+    with closing(Tail(settings, user, (PERMITS,), start="end", once=True)) as tail:
+        tail.rewind_to(now_ms - LISTED_MS)
+        events = (codec.decode_or_none(record.value) for records in tail.read_to() for record in records)
+        return [event for event in events if event is not None]
+
+
+def list_permits(
+    events: Iterable[Event], policy: CompiledPolicy, control: ControlState, titles: TitleReader, now_ms: int
+) -> list[PermitStatus]:
+    """Return the permits, and the offers that can still be taken; the latest first."""
+    states = [(view, _find_state(view, policy, control, now_ms)) for view in fold_permits(events)]
+    listed = [(view, state) for view, state in states if state == "offered" or isinstance(view.terms, PermitGiven)]
+    subjects = open_subjects([view.terms.offered_subjects for view, _ in listed], titles)
+    return [
+        PermitStatus(
+            **{name: getattr(view.terms, name) for name in _COPIED_FIELDS},
+            state=state,
+            scopes=build_scopes(view.terms.offered_scopes, title),
+            given_by=tuple(view.terms.given_by) if isinstance(view.terms, PermitGiven) else (),
+            use_count=view.uses[-1].uses if view.uses else 0,
+            spent_usd=view.uses[-1].spent_usd if view.uses else 0.0,
+            uses=tuple(PermitUse(use.at_ms, use.job_id, use.topic) for use in view.uses),
+            ended_at_ms=view.ended.at_ms if view.ended else view.terms.until_ms if state == "expired" else None,
+            ended_by=None if view.ended is None else view.ended.by,
+            ended_reason=None if view.ended is None else view.ended.reason,
+            queue=view.terms.queue if isinstance(view.terms, PermitOffered) else "",
+            excluded=tuple(view.terms.excluded) if isinstance(view.terms, PermitOffered) else (),
+        )
+        for (view, state), title in zip(listed, subjects, strict=True)
+    ]
+
+
+_COPIED_FIELDS: Final = ("permit_id", "agent_id", "job_id", "topic", "conversation", "permit", "at_ms", "until_ms")
+
+
+def _find_state(
+    view: PermitView, policy: CompiledPolicy, control: ControlState, now_ms: int
+) -> Literal["offered", "active", "expired"] | PermitEnd:
+    if view.ended is not None:
+        return view.ended.end
+    if view.terms.until_ms <= now_ms:
+        return "expired"
+    return find_outside_end(view.terms, policy, control) or (
+        "active" if isinstance(view.terms, PermitGiven) else "offered"
+    )

@@ -1,0 +1,118 @@
+"""Permits as people see and choose them. Pure.
+
+Each text is a template that the caller may translate. What stands in quotation marks comes from the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import msgspec
+
+from sluicegate.policies.people.requests import check_permit
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import Permit, PermitScope, Sealed
+from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.titles import Title, TitleReader
+
+Translate = Callable[[str], str]
+TEXTS: Final = {
+    "target": "reaching “{subject}” with {topic}",
+    "target/send": "sending data to “{subject}” with {topic}",
+    "program": "running “{subject}”, also with other arguments",
+    "command": "running exactly “{subject}”",
+    "folder": "writing in the folder “{subject}” and below it",
+    "path": "running the file “{subject}”",
+    "path/clean_up": "deleting “{subject}”",
+    "path/delete": "deleting or overwriting “{subject}”",
+    "path/protected": "changing the protected file “{subject}”",
+    "path/secrets": "touching the secret “{subject}”",
+    "same_call": "this call of {topic} with the same arguments",
+    "same_targets": "calls of {topic} for “{subject}”, also with other texts",
+    "tool": "any call of {topic}, whatever its arguments",
+    "unreadable": "(cannot be shown)",
+    "sentence": "{agent} is no longer asked about {scopes}. This holds {limits}.",
+    "and": ", nor about ",
+    "conversation": "only in this conversation, at most {uses} times within {time}",
+    "time": "in all conversations, at most {uses} times within {time}",
+    "budget": "{limits}, for amounts of up to {amount} USD in all",
+    "sec": "{count} s",
+    "min": "{count} min",
+    "h": "{count} h",
+    "days": "{count} days",
+}
+
+
+class ShownScope(msgspec.Struct, frozen=True):
+    """One thing that a permit can name.
+
+    Attributes:
+        number: What `Permit.scopes` lists to choose it.
+        kind: Such as `target`, `program` or `folder`.
+        tag: The risk tag that it lifts; empty if it lifts a rule that asks without one.
+        subject: The target, program or folder, in the agent's words and as safe text; None if it cannot be decrypted.
+    """
+
+    number: int
+    kind: str
+    tag: str
+    subject: str | None
+
+
+def open_subjects(sealed: Sequence[Sealed | None], reader: TitleReader) -> list[Title | None]:
+    """Decrypt the subjects of some offers; None for those that are erased, or if the key service is down."""
+    titles: list[Title | None] = []
+    with contextlib.suppress(Unavailable):
+        titles = reader.open([envelope for envelope in sealed if envelope is not None])
+    opened = iter(titles)
+    return [None if envelope is None else next(opened, None) for envelope in sealed]
+
+
+def build_scopes(scopes: Sequence[PermitScope], subjects: Title | None) -> tuple[ShownScope, ...]:
+    """Return offered scopes with their decrypted subjects."""
+    texts = dict(enumerate(escape_line(piece.text, 2_000) for piece in (subjects.pieces if subjects else ())))
+    return tuple(ShownScope(index + 1, scope.kind, scope.tag, texts.get(index)) for index, scope in enumerate(scopes))
+
+
+def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) -> str:
+    """Say what a scope covers, as words that follow "is no longer asked about"."""
+    subject = translate(TEXTS["unreadable"]) if scope.subject is None else scope.subject.replace("”", '"')
+    return translate(TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS[scope.kind]).format(subject=subject, topic=topic)
+
+
+def format_span(sec: int, translate: Translate = str) -> str:
+    """Format seconds exactly, in the largest unit that fits."""
+    units = (("days", 86_400, 2), ("h", 3_600, 1), ("min", 60, 1), ("sec", 1, 0))
+    unit, length = next((unit, length) for unit, length, least in units if sec % length == 0 and sec >= least * length)
+    return translate(TEXTS[unit]).format(count=sec // length)
+
+
+def describe_permit(
+    agent_id: str, topic: str, scopes: Sequence[ShownScope], permit: Permit, translate: Translate = str
+) -> str:
+    """Say in a sentence all that a permit does."""
+    chosen = [describe_scope(scope, topic, translate) for scope in scopes if scope.number in permit.scopes]
+    template = translate(TEXTS["conversation" if permit.conversation_only else "time"])
+    limits = template.format(uses=permit.uses_max, time=format_span(permit.lasts_sec, translate))
+    if permit.budget_usd is not None:
+        limits = translate(TEXTS["budget"]).format(limits=limits, amount=f"{permit.budget_usd:.10g}")
+    return translate(TEXTS["sentence"]).format(
+        agent=agent_id, scopes=translate(TEXTS["and"]).join(chosen), limits=limits
+    )
+
+
+def complete_permit(chosen: Permit, maximum: Permit | None, scopes: Sequence[ShownScope]) -> Permit:
+    """Return a permit as it will be sent. Raises BadInput if it goes beyond the offer.
+
+    Without scopes it names the same call, if that is offered. Without a budget it has the largest one.
+    """
+    if maximum is None:
+        raise BadInput("nothing about this job can be remembered; approve it without a permit")
+    numbers = sorted({*chosen.scopes}) or [scope.number for scope in scopes if scope.kind == "same_call"]
+    budget_usd = maximum.budget_usd if chosen.budget_usd is None else chosen.budget_usd
+    permit = msgspec.structs.replace(chosen, scopes=numbers, budget_usd=budget_usd)
+    if (fault := check_permit(permit, maximum)) is not None:
+        raise BadInput(fault)
+    return permit

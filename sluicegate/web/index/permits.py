@@ -1,0 +1,111 @@
+"""The events of permits, and each day's counts of calls and questions, as tables of the index."""
+
+from __future__ import annotations
+
+from sqlite3 import Connection
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from sluicegate.schemas.codec import get_decoder
+from sluicegate.schemas.events import (
+    Decision,
+    Event,
+    PermitEnded,
+    PermitEvent,
+    PermitGiven,
+    PermitOffered,
+    PermitUsed,
+)
+from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.web.index.store import Index, Projection
+
+_CLASSES: Final[dict[str, type[PermitEvent]]] = {
+    kind.__name__: kind for kind in (PermitOffered, PermitGiven, PermitUsed, PermitEnded)
+}
+_TABLES: Final = """
+CREATE TABLE permit_events(permit_id TEXT, type TEXT, at_ms INTEGER, body BLOB);
+CREATE INDEX permit_events_by_id ON permit_events(permit_id, type);
+CREATE INDEX permit_events_by_time ON permit_events(type, at_ms);
+-- It never expires: a few rows a day.
+CREATE TABLE question_days(day INTEGER, what TEXT, snapshot TEXT, count INTEGER, PRIMARY KEY (day, what, snapshot));
+"""
+_COUNT: Final = "INSERT INTO question_days VALUES (?, ?, ?, 1) ON CONFLICT DO UPDATE SET count = count + 1"
+_JUDGED_COUNT: Final = """SELECT count(*) FROM judgements
+WHERE job = (SELECT id FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?))"""
+_MONDAY: Final = 4
+"""The first Monday, in days since the epoch."""
+
+
+class QuestionWeek(NamedTuple):
+    """One week in UTC: its calls by what happened at first, and what changed in it.
+
+    ``counts`` has `reviewer`, `user`, `permit` and `other` for calls, and `given` and `ended` for permits.
+    ``snapshots`` are the policies that judged their first call in it.
+    """
+
+    from_ms: int
+    counts: dict[str, int]
+    snapshots: list[str]
+
+    @property
+    def calls(self) -> int:
+        """How many calls were judged."""
+        return sum(self.counts.get(what, 0) for what in ("reviewer", "user", "permit", "other"))
+
+    @property
+    def asked_share(self) -> float:
+        """The share of them that waited for a reviewer or their user."""
+        return (self.counts.get("reviewer", 0) + self.counts.get("user", 0)) / max(1, self.calls)
+
+
+def _on_permit_event(db: Connection, event: PermitEvent) -> None:
+    row = (event.permit_id, type(event).__name__, event.at_ms, msgspec.msgpack.encode(event))
+    db.execute("INSERT INTO permit_events VALUES (?, ?, ?, ?)", row)
+    if isinstance(event, (PermitGiven, PermitEnded)):
+        db.execute(_COUNT, (event.at_ms // DAY_MS, "given" if isinstance(event, PermitGiven) else "ended", ""))
+
+
+def _on_decision(db: Connection, event: Decision) -> None:
+    key = (event.job_id, event.agent_id, event.submission_seq)
+    if event.seq == event.submission_seq or db.execute(_JUDGED_COUNT, key).fetchone()[0] == 1:
+        what = (
+            "reviewer" if event.request_id else "user" if event.asks_user else "permit" if event.permit_ids else "other"
+        )
+        db.execute(_COUNT, (event.at_ms // DAY_MS, what, event.policy_snapshot))
+
+
+def load_permit_events(index: Index, since_ms: int, permit_id: str = "") -> list[Event]:
+    """Return the events of the permits since a time, with the last use of each; or all of one permit."""
+    sql = """WITH changes AS (SELECT rowid AS id, * FROM permit_events
+        WHERE type IN ('PermitOffered', 'PermitGiven', 'PermitEnded') AND at_ms >= :since)
+    SELECT type, body FROM permit_events WHERE rowid IN (SELECT id FROM changes UNION ALL SELECT (
+        SELECT max(rowid) FROM permit_events WHERE permit_id = changes.permit_id AND type = 'PermitUsed') FROM changes)
+    ORDER BY rowid"""
+    if permit_id:
+        sql = "SELECT type, body FROM permit_events WHERE permit_id = :id ORDER BY rowid"
+    return [
+        get_decoder(_CLASSES[name]).decode(body) for name, body in index.rows(sql, {"since": since_ms, "id": permit_id})
+    ]
+
+
+def list_question_weeks(index: Index, now_ms: int, count: int) -> list[QuestionWeek]:
+    """Return those of the last weeks in which something happened, the latest first."""
+    first_day = ((now_ms // DAY_MS - _MONDAY) // 7 - count + 1) * 7 + _MONDAY
+    weeks: dict[int, QuestionWeek] = {}
+
+    def get_week(day: int) -> QuestionWeek:
+        monday = day - (day - _MONDAY) % 7
+        return weeks.setdefault(monday, QuestionWeek(monday * DAY_MS, {}, []))
+
+    for day, what, total in index.rows("SELECT day, what, count FROM question_days WHERE day >= ?", (first_day,)):
+        get_week(day).counts[what] = get_week(day).counts.get(what, 0) + total
+    firsts = """SELECT snapshot, min(day) AS first FROM question_days WHERE snapshot != '' GROUP BY snapshot
+    HAVING first >= ? ORDER BY min(rowid)"""
+    for snapshot, day in index.rows(firsts, (first_day,)):
+        get_week(day).snapshots.append(snapshot)
+    return [weeks[monday] for monday in sorted(weeks, reverse=True)]
+
+
+_FOLDS: Final[dict[type[Event], Any]] = {**dict.fromkeys(_CLASSES.values(), _on_permit_event), Decision: _on_decision}
+PROJECTION: Final = Projection(_TABLES, _FOLDS)

@@ -1,0 +1,79 @@
+"""The form in which a person chooses what no longer asks. They see their choice as a sentence before it counts."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from sluicegate.clients.desk import permits
+from sluicegate.clients.desk.permits import ShownScope
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.records import Permit
+from sluicegate.web.site.language import _
+
+CONVERSATION: Final = "conversation"
+_SPANS_SEC: Final = (3_600, 86_400, 7 * 86_400, 30 * 86_400)
+_FIELDS: Final = ("lasts", "uses", "budget")
+
+
+class PermitOffer(NamedTuple):
+    """What a request or a confirmed job offers."""
+
+    agent_id: str
+    topic: str
+    scopes: Sequence[ShownScope]
+    maximum: Permit | None
+
+    def describe(self, permit: Permit) -> str:
+        """Say what a permit does, in the user's language."""
+        return permits.describe_permit(self.agent_id, self.topic, self.scopes, permit, _)
+
+    def list_choices(self) -> list[tuple[int, str]]:
+        """Return the number and the words of each scope."""
+        return [(scope.number, permits.describe_scope(scope, self.topic, _)) for scope in self.scopes]
+
+    def list_spans(self) -> list[tuple[str, str]]:
+        """Return the values and labels of the field `lasts`."""
+        if self.maximum is None:
+            return []
+        longest = self.maximum.lasts_sec
+        spans = [(str(sec), permits.format_span(sec, _)) for sec in (*(s for s in _SPANS_SEC if s < longest), longest)]
+        return [(CONVERSATION, _("this conversation")), *spans] if self.maximum.conversation_only else spans
+
+
+def parse_permit(form: Mapping[str, Sequence[str]], offer: PermitOffer) -> Permit | None:
+    """Return the chosen permit; None if that part of the form is empty. Raises BadInput."""
+    return require_permit(form, offer) if any(collect_values(form).values()) else None
+
+
+def require_permit(form: Mapping[str, Sequence[str]], offer: PermitOffer) -> Permit:
+    """Return the chosen permit. Raises BadInput."""
+    lasts, uses, budget = (form.get(name, [""])[-1].strip() for name in _FIELDS)
+    if not form.get("scope"):
+        raise BadInput(_("tick what should no longer ask, or clear the other fields of that part"))
+    if offer.maximum is None or lasts not in dict(offer.list_spans()):
+        raise BadInput(_("choose how long it should be remembered"))
+    try:
+        chosen = Permit(
+            uses_max=int(uses or offer.maximum.uses_max),
+            lasts_sec=offer.maximum.lasts_sec if lasts == CONVERSATION else int(lasts),
+            budget_usd=float(budget) if budget else None,
+            scopes=[*map(int, form["scope"])],
+            conversation_only=lasts == CONVERSATION,
+        )
+    except ValueError:
+        raise BadInput(_("enter the number of times and the amount as numbers")) from None
+    return permits.complete_permit(chosen, offer.maximum, offer.scopes)
+
+
+def collect_values(form: Mapping[str, Sequence[str]]) -> dict[str, Any]:
+    """Return what was entered, so that the form can be shown again."""
+    return {"scopes": [*form.get("scope", ())], **{name: form.get(name, [""])[-1] for name in _FIELDS}}
+
+
+def build_confirmation(form: Mapping[str, Sequence[str]], offer: PermitOffer, permit: Permit) -> dict[str, str] | None:
+    """Return the sentence that the person has yet to see, with its `digest`; None if the form came with it."""
+    sentence = offer.describe(permit)
+    digest = hashlib.sha256(f"{sentence} {permit.scopes}".encode()).hexdigest()[:32]
+    return None if digest in form.get("shown", ()) else {"sentence": sentence, "digest": digest}

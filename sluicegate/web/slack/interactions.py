@@ -1,0 +1,155 @@
+"""Answers what people do in Slack: a click opens a request in a dialog, and the dialog's form is their verdict.
+
+Slack wants an answer within 3 seconds, so each interaction is acknowledged at once and the dialog is updated later.
+Being in a channel gives no rights: the person must be a reviewer, and the desk checks their verdict like any other.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any, Final
+
+from slack_sdk import WebClient
+from slack_sdk.errors import SlackClientError
+
+from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.streams.process.slack import REVIEW
+from sluicegate.web.slack import dialogs
+from sluicegate.web.slack.dialogs import Block
+
+if TYPE_CHECKING:
+    from sluicegate.clients.desk.request import Request, VerdictAnswer
+    from sluicegate.clients.reviewer import Reviewer
+    from sluicegate.web.site.permissions import ActivePolicy
+
+log = logging.getLogger(__name__)
+
+THREADS_MAX: Final = 4
+PENDING_MAX: Final = 200
+DESK_TIMEOUT_SEC: Final = 20.0
+
+
+class SlackInteractions:
+    """Processes interactions that are known to come from Slack. Thread-safe. Call ``close`` at the end.
+
+    ``reviewer_for`` raises SluicegateError if this machine has no key for a person. ``list_earlier_calls`` gives one
+    line for each call that came before a request in its conversation.
+    """
+
+    def __init__(
+        self,
+        client: WebClient,
+        policy: Callable[[], ActivePolicy],
+        reviewer_for: Callable[[str], Reviewer],
+        list_earlier_calls: Callable[[str, Request], Sequence[str]],
+    ) -> None:
+        self._client, self._policy, self._reviewer_for = client, policy, reviewer_for
+        self._list_earlier_calls = list_earlier_calls
+        self._pending_slots = threading.BoundedSemaphore(PENDING_MAX)
+        self._pool = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="slack")
+
+    def close(self) -> None:
+        """Finish what was acknowledged, and stop."""
+        self._pool.shutdown()
+
+    def handle(self, payload: Mapping[str, Any], acknowledge: Callable[[Block | None], None]) -> None:
+        """Acknowledge an interaction, and process it in the background. What is not ours is only acknowledged."""
+        try:
+            response, work = self._parse(payload)
+        except (KeyError, TypeError, IndexError, AttributeError):
+            response, work = None, None
+        if work is not None and not self._pending_slots.acquire(blocking=False):
+            response, work = response and _to_update("Too much is going on. Nothing was sent; use the web UI."), None
+        acknowledge(response)
+        if work is not None:
+            self._pool.submit(self._run, work)
+
+    def _parse(self, payload: Mapping[str, Any]) -> tuple[Block | None, Callable[[], None] | None]:
+        user = str(payload["user"]["id"])
+        if payload["type"] == "block_actions" and (action := payload["actions"][0])["action_id"] == REVIEW:
+            trigger_id, request_id = str(payload["trigger_id"]), str(action["value"])
+            return None, lambda: self._open_dialog(trigger_id, user, request_id)
+        if payload["type"] != "view_submission" or (view := payload["view"])["callback_id"] != dialogs.CALLBACK:
+            return None, None
+        fields, view_id, request_id = view["state"]["values"], str(view["id"]), str(view["private_metadata"])
+        approves = {"approve": True, "deny": False}[
+            fields[dialogs.VERDICT][dialogs.VERDICT]["selected_option"]["value"]
+        ]
+        reason = str(fields[dialogs.REASON][dialogs.REASON].get("value") or "").strip()[: dialogs.REASON_CHARS_MAX]
+        if not (approves or reason):
+            return {"response_action": "errors", "errors": {dialogs.REASON: "A denial needs a reason."}}, None
+
+        def decide() -> None:
+            self._update(view_id, lambda: self._send_verdict(user, request_id, reason, approves=approves))
+
+        return _to_update("Sending…"), decide
+
+    def _run(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except (SlackClientError, OSError) as error:  # its text can repeat what was sent
+            log.warning("Slack did not take a dialog (%s)", type(error).__name__)
+        finally:
+            self._pending_slots.release()
+
+    def _update(self, view_id: str, build: Callable[[], Block]) -> None:
+        try:
+            view = build()
+        except SluicegateError as error:
+            view = dialogs.build_notice(f"Not decided: {error}.")
+        except Exception:
+            log.exception("could not process an interaction in Slack")
+            view = dialogs.build_notice("Not decided because of an error. Use the web UI.")
+        self._client.views_update(view_id=view_id, view=view)
+
+    def _open_dialog(self, trigger_id: str, user: str, request_id: str) -> None:
+        """Open a dialog while the trigger is valid, and then fill it."""
+        opened = self._client.views_open(trigger_id=trigger_id, view=dialogs.build_notice("Opening the request…"))
+        self._update(opened["view"]["id"], lambda: self._build_form(user, request_id))
+
+    def _find_reviewer(self, user: str) -> Reviewer:
+        policy = self._policy()
+        person = policy.find_person(policy.find_by_slack_id(user) or "")
+        if person is None or not person.may("decide"):
+            raise BadInput(f"no reviewer has the Slack id {user}; add it as `slack_id` in `reviewers.yaml`")
+        return self._reviewer_for(person.id)
+
+    def _build_form(self, user: str, request_id: str) -> Block:
+        """Return the dialog of a request. Slack gets its payload only if the policy lets this person decide there."""
+        reviewer, policy = self._find_reviewer(user), self._policy()
+        request = reviewer.show(request_id, texts=False)
+        if request.outcome is not None:
+            return dialogs.build_notice(f"This request has ended: {request.outcome}.")
+        if not policy.compiled.may_decide_in_chat(request.kind, request.tier):
+            raise BadInput(f"the policy does not let chat decide this request of tier {request.tier}; use the web UI")
+        if not any(policy.desk.can_serve(reviewer.person_id, queue) for queue in (request.queue, *request.queues)):
+            raise BadInput(f"you do not serve the queue `{request.queue}`")
+        request = reviewer.desk_view.find(request_id, reviewer.keys, reader=reviewer.person_id) or request
+        content = dialogs.list_content(request, self._list_earlier_calls(reviewer.person_id, request))
+        if content is not None:
+            reviewer.record_access(request_id, whole=True)
+        return dialogs.build_form(request_id, content)
+
+    def _send_verdict(self, user: str, request_id: str, reason: str, *, approves: bool) -> Block:
+        reviewer = self._find_reviewer(user)
+        if approves:
+            answer = reviewer.approve(request_id, reason or None, timeout_sec=DESK_TIMEOUT_SEC, in_chat=True)
+        else:
+            answer = reviewer.deny(request_id, reason, DESK_TIMEOUT_SEC, in_chat=True)
+        return dialogs.build_notice(_describe_answer("approval" if approves else "denial", answer))
+
+
+def _to_update(text: str) -> Block:
+    return {"response_action": "update", "view": dialogs.build_notice(text)}
+
+
+def _describe_answer(verdict_name: str, answer: VerdictAnswer) -> str:
+    if answer.status == "accepted":
+        needed = f" More approvals are needed for {', '.join(answer.still_needed)}." if answer.still_needed else ""
+        return f"Your {verdict_name} was accepted.{needed}"
+    if answer.status == "refused":
+        return f"Your {verdict_name} was refused ({answer.code}): {answer.message}"
+    return f"No answer yet. Your {verdict_name} is saved and will be processed."

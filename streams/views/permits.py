@@ -1,0 +1,39 @@
+"""Permits and offers of permits, from the events in `agent.permits`. Pure. The command line and the web UI use this."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from sluicegate.schemas.events import Event, PermitEnded, PermitGiven, PermitOffered, PermitUsed
+
+
+class PermitView(msgspec.Struct):
+    """One permit, or an offer that nobody has taken. ``uses`` are in order, and may lack the earlier ones."""
+
+    terms: PermitGiven | PermitOffered
+    uses: list[PermitUsed] = []
+    ended: PermitEnded | None = None
+
+
+def fold_permits(events: Iterable[Event]) -> list[PermitView]:
+    """Return the permits and offers, the latest first. Each agent's events must be in order.
+
+    Of the offers of the same scopes only the latest stays, and none that a later permit names in full.
+    """
+    views: dict[str, PermitView] = {}
+    for event in events:
+        if isinstance(event, (PermitGiven, PermitOffered)):
+            views[event.permit_id] = PermitView(event)
+        elif isinstance(event, PermitUsed) and event.permit_id in views:
+            views[event.permit_id].uses.append(event)
+        elif isinstance(event, PermitEnded) and event.permit_id in views:
+            views[event.permit_id].ended = event
+    kept, seen = [], set[str]()
+    for view in sorted(views.values(), key=lambda view: (view.terms.at_ms, view.terms.number), reverse=True):
+        digests = {view.terms.offered_scopes[number - 1].digest for number in view.terms.permit.scopes}
+        if isinstance(view.terms, PermitGiven) or not digests <= seen:
+            kept.append(view)
+            seen |= digests if view.ended is None else set()
+    return kept

@@ -1,0 +1,191 @@
+"""A person alone with a laptop is asked where they work: in Claude Code, by their MCP client, or by their framework."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from claude_code import Step, claude, interactive
+from cli_runner import Cli
+from fixtures_api import ApiTenant
+from fixtures_kafka import RunningBroker
+from fixtures_up import running_up
+from mcp import Client, StdioServerParameters, types
+from permit_world import draft_coding_files
+from pydantic_ai import Agent, DeferredToolRequests, ModelResponse, TextPart, Tool, ToolCallPart
+from pydantic_ai.models.function import FunctionModel
+from waiting import until
+
+from sluicegate.adapters.claude_code import main
+from sluicegate.adapters.pydantic_ai import Sluicegate
+from sluicegate.admin.policy_folder import write_texts
+from sluicegate.api.hooks import RETRY_ADVICE
+from sluicegate.clients.operator import Operator
+from sluicegate.clients.reviewer import Reviewer
+
+pytestmark = pytest.mark.kafka
+
+OWN_FILES = {
+    "agents.yaml": "agents: [{ id: bot, owner: no-owner-yet, version: '1', key: { kind: hmac } }]",
+    "reviewers.yaml": "people: [{ id: ken, name: Ken, roles: [approver, lead] }]",
+    "shop.yaml": """rules: [{ id: pay, match: { topics: [job.shop.pay] }, decision: require_approval,
+                              reason: It pays, user_confirms: also_high_risk }]""",
+}
+SERVER = """
+from mcp.server.mcpserver import MCPServer
+server = MCPServer("shop", log_level="ERROR")
+@server.tool()
+def pay(to: str) -> str:
+    return f"paid {to}"
+server.run()
+"""
+
+
+def use_draft(policies: Path) -> None:
+    shutil.rmtree(policies)
+    files = draft_coding_files()
+    write_texts(
+        policies,
+        files | OWN_FILES | {"actions.yaml": files["actions.yaml"] + "  - { topics: [job.shop.pay], run_by: agent }\n"},
+    )
+
+
+@pytest.fixture(scope="module")
+def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiTenant]:
+    with (
+        running_up(broker, kafka_dir, tmp_path_factory.mktemp("alone"), "alone", use_draft) as tenant,
+        Operator(tenant.settings()) as operator,
+        Reviewer(tenant.settings(), "ken") as ken,
+    ):
+        yield ApiTenant(tenant, operator, ken)
+
+
+@pytest.fixture
+def cli(site: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Cli:
+    """The command line, in a clone that has the hooks. `git push` creates a branch in `remote.git`."""
+    monkeypatch.chdir(tmp_path)
+    for name, value in (site.environment | site.tenant.environment).items():
+        monkeypatch.setenv(name, value)
+    assert main(["install", "--wait=0"]) == 0
+    commit = "git -c user.name=k -c user.email=k@example.com commit -q --allow-empty -m first"
+    script = f"git init -q --bare remote.git && git init -q -b main && {commit} && git remote add origin remote.git"
+    subprocess.run(["sh", "-c", script], check=True)
+    return Cli(capsys)
+
+
+def push(branch: str) -> Step:
+    return "Bash", {"command": f"git push origin main:{branch}"}
+
+
+def list_branches() -> list[str]:
+    return sorted(path.name for path in Path("remote.git/refs/heads").iterdir())
+
+
+def test_in_claude_code_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
+    site: ApiTenant, cli: Cli, tmp_path: Path
+) -> None:
+    """Claude Code's own rules allow all commands here, so each prompt is ours."""
+    (tmp_path / ".claude/settings.json").write_text('{"permissions": {"allow": ["Bash"]}}')
+    with interactive(tmp_path, site.environment, push("first")) as after:
+        after("publishes", "")
+        assert list_branches() == []
+        after("", "\r")
+        after("Finis", "")
+    (offer,) = until(lambda: cli("permits", "list", "--json").json())
+    given = cli("permits", "give", offer["permit_id"], "--remember", "1", "--permit", "20,7d")
+    assert "no longer asked about running “git push”, also with other arguments" in given.err
+    with interactive(tmp_path, site.environment, push("second")) as after:
+        after("Finis", "")
+    assert "used 1 of 20 times" in cli("permits", "list").out
+    assert cli("permits", "revoke", offer["permit_id"]).code == 0
+    with interactive(tmp_path, site.environment, push("third")) as after:
+        after("publishes", "\x1b")
+    assert list_branches() == ["first", "second"]
+    assert cli("permits", "list", "--json").json() == [], "a prompt that was not confirmed offers nothing"
+    assert site.ken.requests() == []
+    assert cli("verify").code == 0
+
+
+@pytest.mark.usefixtures("cli")
+def test_headless_claude_code_asks_the_queue(site: ApiTenant, tmp_path: Path) -> None:
+    """Nobody sees a prompt there."""
+
+    def approve() -> None:
+        job_id = site.request("main:queued").job_id
+        site.approve("main:queued")
+        site.http.get(f"/v1/jobs/{job_id}")  # until the agent API knows
+
+    steps = [push("queued"), approve, push("queued")]
+    model, _ = claude(tmp_path, site.environment, *steps, flags="go --allowedTools=Bash")
+    assert (RETRY_ADVICE in model.results[0], list_branches()) == (True, ["queued"])
+
+
+@pytest.mark.parametrize("mode", ["bypassPermissions", "dontAsk", ""])
+def test_with_prompts_turned_off_it_goes_to_the_queue(site: ApiTenant, mode: str) -> None:
+    """So it does in a mode that is not known."""
+    call = {"tool_name": "Bash", "tool_input": {"command": f"git push origin off-{mode}-"}, "tool_use_id": f"t{mode}"}
+    event = {"session_id": "off", "cwd": "/srv/shop", "permission_mode": mode, **call}
+    headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Defer": "0 cli"}
+    answer = site.http.post("/v1/hooks/claude-code/PreToolUse", json=event, headers=headers).json()
+    assert answer["hookSpecificOutput"]["permissionDecision"] == "deny"
+    site.deny(f"off-{mode}-")
+
+
+@pytest.mark.parametrize("mode", ["legacy", "auto"])
+def test_an_mcp_client_asks_by_elicitation(site: ApiTenant, tmp_path: Path, mode: Any) -> None:
+    """Only a ticked box runs the call. A dismissed form goes to the queue."""
+    answers = {
+        "yes": types.ElicitResult(action="accept", content={"run": True}),
+        "unticked": types.ElicitResult(action="accept", content={"run": False}),
+        "no": types.ElicitResult(action="decline"),
+        "dismissed": types.ElicitResult(action="cancel"),
+    }
+    messages: list[str] = []
+
+    async def user(context: Any, params: Any) -> types.ElicitResult:
+        messages.append(params.message)
+        return next(answer for name, answer in answers.items() if f'"{name}-{mode}"' in params.message)
+
+    async def use() -> list[bool]:
+        words = ["mcp", "--name", "shop", "--wait", "1", "--", sys.executable, "-c", SERVER]
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        variables = site.environment | {"PATH": path, "XDG_STATE_HOME": str(tmp_path)}
+        proxy = StdioServerParameters(command="sluicegate", args=words, env=variables)
+        async with asyncio.timeout(180), Client(proxy, mode=mode, elicitation_callback=user) as client:
+            results = [str(await client.call_tool("pay", {"to": f"{name}-{mode}"})) for name in answers]
+            await asyncio.to_thread(site.deny, f"dismissed-{mode}")
+        return ["paid" in result for result in results]
+
+    assert asyncio.run(use()) == [True, False, False, False]
+    assert [message.startswith("Sluicegate: It pays.") for message in messages] == [True] * 4
+
+
+@pytest.mark.parametrize("answer", [True, False, None])
+def test_a_framework_asks_in_its_own_approval_step(site: ApiTenant, answer: bool | None) -> None:
+    """Without an answer it goes to the queue."""
+    gate, paid = Sluicegate("shop", url=site.url, token=site.token, user_confirms=True), list[str]()
+
+    def call_once(messages: Any, _: Any) -> ModelResponse:
+        return ModelResponse([ToolCallPart("pay", {"to": f"by-{answer}"}) if len(messages) == 1 else TextPart("done")])
+
+    def pay(to: str) -> None:
+        paid.append(to)
+
+    outputs = [str, DeferredToolRequests]
+    agent: Any = Agent(FunctionModel(call_once), tools=[Tool(pay)], capabilities=[gate], output_type=outputs)
+    parked = agent.run_sync("go")
+    ((job_id, question),) = until(lambda: gate.questions(parked.output)).items()
+    assert question == "It pays."
+    if answer is None:
+        gate.resume(parked.output, wait_sec=0)
+        site.approve("by-None")
+    results = gate.resume(parked.output, confirmed={} if answer is None else {job_id: answer})
+    assert agent.run_sync(message_history=parked.all_messages(), deferred_tool_results=results).output == "done"
+    assert paid == ([] if answer is False else [f"by-{answer}"])
