@@ -97,7 +97,10 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
         text or "." * (entry.optional or entry.kind == "read_path"), "/…" if is_named_only else place.cwd, place.home
     )
     kinds = ["unknown_value"] if path is None else knowledge.files.classify(_ACCESSES[entry.kind], path, place)
-    return [Effect(kind, path or text, "", 0, len(text), *find_path_scope(kind, path or "")) for kind in kinds]
+    # What is moved is gone from its folder, and a permit to write there does not cover that.
+    named = "" if entry.kind == "move_path" else path or ""
+    scopes = (find_path_scope(kind, named, only_reads=entry.kind == "read_path") for kind in kinds)
+    return [Effect(kind, path or text, "", 0, len(text), *scope) for kind, scope in zip(kinds, scopes, strict=True)]
 
 
 def _find_unknown_targets(

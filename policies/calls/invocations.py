@@ -34,10 +34,11 @@ _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
 _PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
 _SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
-_DRASTIC_OPTION: Final = re.compile(
+_DECISIVE_OPTION: Final = re.compile(
     r"-[A-Za-z]?[fryRH][A-Za-z]?\Z|--.*(?:force|hard|overwrite|yes|all|recursive|admin|host|server|url|remote|exec)"
+    r"|--(?:dry|no-?op|simulate|what-?if)"
 )
-"""Options that commonly make a command do more, or do it elsewhere."""
+"""Options that commonly make a command do more, do it elsewhere, or only pretend."""
 _SUBCOMMAND_WORDS_MAX: Final = 2
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
 _COMMAND_LIKE: Final = re.compile(
@@ -136,7 +137,7 @@ class InvocationReader:
                 continue
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
             for kind in self._knowledge.files.classify(access, path, self._place):
-                self.add(kind, value, shown, find_path_scope(kind, path))
+                self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access == "read"))
             if access == "run" and any(is_under(path, created) for created in self._created):
                 self.add("new_code", value)
             if creates and path != self._place.workspace and path not in folders:
@@ -202,7 +203,7 @@ class InvocationReader:
         count = max(known_count, _SUBCOMMAND_WORDS_MAX)
         # Without a subcommand its options decide what it does, and a wrapper may be given any program.
         is_wrapper = any(text in self._knowledge.programs for text in texts[1 + len(leading[:count]) :])
-        if len(leading) < max(1, known_count) or is_wrapper or any(map(_DRASTIC_OPTION.match, texts)):
+        if len(leading) < max(1, known_count) or is_wrapper or any(map(_DECISIVE_OPTION.match, texts)):
             return "command", " ".join(texts)
         return "program", " ".join([texts[0], *leading[:count]])
 
@@ -253,6 +254,9 @@ class InvocationReader:
                 output = read_rest(match, context)
             else:
                 self._read_use(use, match, context)
+        if any(use.role == "send_url" for use in match.uses):  # a permit for the URL does not cover a file
+            for upload in (use.value for use in match.uses if use.role == "read"):
+                self.add("send", upload)
         self._read_stdin(match, whole, context)
         workspace = self._place.workspace if self._is_in_workspace(context) else None
         return output or predict_output(words, context.stdin, workspace)

@@ -15,7 +15,6 @@ from sluicegate.policies.parsing.normal_forms import parse_addresses, parse_url
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
-from sluicegate.policies.rules.features import hash_structure
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.records import ScopeKind
 
@@ -50,8 +49,10 @@ def _to_key(*parts: Any) -> str:
     return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()
 
 
-def find_path_scope(effect_kind: str, path: str) -> ScopeText:
-    """Return what a permit names for an effect on a path in normal form."""
+def find_path_scope(effect_kind: str, path: str, *, only_reads: bool) -> ScopeText:
+    """Return what a permit names for an effect on a path in normal form. A secret may at most be read."""
+    if effect_kind == "secrets" and not only_reads:
+        return NO_SCOPE
     if effect_kind in ("write", "write_outside"):
         return "folder", path
     return ("path", path) if effect_kind in _EFFECTS_ON_ONE_PATH else NO_SCOPE
@@ -102,7 +103,7 @@ def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments:
     subject = ", ".join(dict.fromkeys(str(value) for _, value in targets))
     is_plain = all(isinstance(value, str | int) for _, value in targets) and subject.isprintable()
     if is_plain and 0 < len(subject) <= SUBJECT_CHARS_MAX and not action.effects:
-        # What rules can ask about stays as it was, and no argument is added that could name another target.
+        # What rules can ask about stays as it was, and so do numbers, ids and words such as `DELETE` or `owner`.
         facts = [fact.steps for name, fact in action.facts.items() if name != AMOUNT]
         facts += [fact.steps for fact in action.text_facts.values()]
         key = _to_key(
@@ -110,10 +111,19 @@ def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments:
             "same_targets",
             targets,
             _read_values(payload, facts),
-            hash_structure(payload),
+            _remove_prose(_remove_amount(action, payload)),
         )
         scopes.append(Scope("same_targets", subject, (key,)))
     return [*scopes, Scope("tool", "", (_to_key(topic, "tool"),))] if any_arguments else scopes
+
+
+def _remove_prose(value: Any) -> Any:
+    """Return a value without its texts of several words."""
+    if isinstance(value, dict):
+        return {key: _remove_prose(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [*map(_remove_prose, value)]
+    return " " if isinstance(value, str) and len(value.split(maxsplit=1)) > 1 else value
 
 
 def _read_values(payload: Any, paths: Iterable[PathSteps]) -> list[tuple[PathSteps, Any]]:

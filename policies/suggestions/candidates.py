@@ -11,6 +11,7 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.policies.authoring.edits import Edit
@@ -73,6 +74,15 @@ class Threshold(NamedTuple):
     value: float
     is_inclusive: bool
     """Whether a job with exactly this value runs."""
+    topics: Sequence[str]
+
+    def read(self, job: PastJob) -> float:
+        """Return a job's value of the fact; -1 if it has none, or if the rule is not about its topic."""
+        value, is_matched = (
+            job.subject.facts.get(self.fact),
+            any(fnmatchcase(job.subject.topic, one) for one in self.topics),
+        )
+        return float(value) if is_matched and value is not None and not isinstance(value, bool) else -1
 
     def move(self, kind: SuggestionKind, value: float, evidence: Sequence[PastJob]) -> Candidate:
         """Return the change of this number."""
@@ -219,14 +229,20 @@ class CandidateFinder:
                     fact = key.removesuffix(suffix or "")
                     if fact != key and fact not in _FIXED_FACTS and value > 0:
                         path, rule_name = ("rules", index, "match", key), f"{name}/{rule.get('id', index)}"
-                        yield Threshold(layer.file, path, rule_name, fact, value, is_inclusive=suffix == "_above")
+                        yield Threshold(
+                            layer.file,
+                            path,
+                            rule_name,
+                            fact,
+                            value,
+                            suffix == "_above",
+                            rule["match"].get("topics", ["*"]),
+                        )
 
     def _iter_higher_thresholds(self) -> Iterator[Candidate]:
         """Yield the highest value that two conversations reached in the first half, below all that was objected to."""
         for threshold in self._iter_thresholds():
-            values = {
-                job: value for job in self._held if (value := _get_number(job, threshold.fact)) >= threshold.value
-            }
+            values = {job: value for job in self._held if (value := threshold.read(job)) >= threshold.value}
             objected = min((value for job, value in values.items() if job.opinion in OBJECTING), default=float("inf"))
             highest = threshold.value * THRESHOLD_FACTOR_MAX
             agreed = [job for job, value in values.items() if job.opinion in AGREEING and value < objected]
@@ -256,7 +272,7 @@ class CandidateFinder:
                     edit = Edit(self._find_file("lists", name), "remove", ("lists", name), entry)
                     yield Candidate("remove_target", entry, (edit,), [job])
         for threshold in self._iter_thresholds():
-            if 1 <= (value := _get_number(job, threshold.fact)) <= threshold.value:
+            if 1 <= (value := threshold.read(job)) <= threshold.value:
                 yield threshold.move(
                     "lower_threshold", math.ceil(value) - 1 if threshold.is_inclusive else value, [job]
                 )
@@ -280,11 +296,6 @@ def _build_match(job: PastJob) -> dict[str, list[str]]:
     """Return a match for a job's topic and its most serious effect."""
     effect = min(job.subject.effects, key=get_rank, default=None)
     return {"topics": [job.subject.topic]} | ({} if effect is None else {"risk_tags": [KINDS[effect.kind].tag]})
-
-
-def _get_number(job: PastJob, fact: str) -> float:
-    value = job.subject.facts.get(fact)
-    return -1 if value is None or isinstance(value, bool) else float(value)
 
 
 def _classify_entry(entry: str) -> str:

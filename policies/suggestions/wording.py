@@ -31,7 +31,7 @@ TEXTS: Final = {
     "url": "It covers all that lies below. Data can leave in a URL, so strangers must not be able to read requests "
     "there.",
     "publish": "Rules about publishing then no longer see this command. Unlike a permit, that has no end.",
-    "reason": "Check whether the rule's reason names the old number.",
+    "reason": "That holds for every topic of the rule. Check whether its reason names the old number.",
     "check": "The gate does not know what this program does. Check that it is no more harmful than a test.",
 }
 

@@ -196,9 +196,13 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
 def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
     """Return what people who meet these rules may permit; None if there is nothing.
 
-    Nothing is offered either if another effect of the call can never be remembered, because it would ask again anyway.
+    Nothing is offered either if another reason can never be lifted, because the call would ask again anyway. Only a
+    rule about an amount may let the next one pass.
     """
-    if not {scope.tag for scope in coverage.scopes} >= {reason.tag for reason in coverage.open_reasons} - {BY_RULE}:
+    liftable = {scope.tag for scope in coverage.scopes} | (
+        {BY_RULE} if AMOUNT in coverage.reasons.rest.facts else set()
+    )
+    if any(reason.tag not in liftable for reason in coverage.open_reasons):
         return None
     reasons = {reason.tag: reason for reason in coverage.open_reasons if is_met_by(ctx.control.policy, reason, met)}
     scopes: list[PermitScope] = []

@@ -256,7 +256,12 @@ def test_no_suggestion_lifts_a_rule_of_another_agent(tmp_path: Path, decision: s
 def test_a_threshold_for_one_call_rises_too(tmp_path: Path) -> None:
     """As one for a sum does."""
     rules = ASSISTANT["assistant.yaml"].replace("amount_usd_24h_above: 1000", "amount_usd_above: 100")
-    history = History(tmp_path, ASSISTANT | {"assistant.yaml": rules})
+    actions = (
+        ASSISTANT["actions.yaml"] + "  - { topics: [job.assistant.other_payment], facts: { amount_usd: amount } }\n"
+    )
+    history = History(tmp_path, ASSISTANT | {"assistant.yaml": rules, "actions.yaml": actions})
+    for _ in range(4):  # amounts of another topic are no evidence
+        history.call("assistant.other_payment", {"amount": 900})
     history.pay(150, 140, 120)
     assert history.list_subjects() == ["threshold amount_usd_above of assistant/large-payments: 100 → 140"]
 

@@ -28,7 +28,7 @@ TEXTS: Final = {
     "path/clean_up": "deleting “{subject}”",
     "path/delete": "deleting or overwriting “{subject}”",
     "path/protected": "changing the protected file “{subject}”",
-    "path/secrets": "touching the secret “{subject}”",
+    "path/secrets": "reading the secret “{subject}”",
     "same_call": "this call of {topic} with the same arguments",
     "same_targets": "calls of {topic} for “{subject}”, also with other texts",
     "tool": "any call of {topic}, whatever its arguments",
