@@ -79,20 +79,6 @@ def hash_shape(payload: Any) -> int:
     return int.from_bytes(hashlib.blake2b("\x1f".join(parts).encode("utf-8", "replace"), digest_size=4).digest())
 
 
-def hash_structure(payload: Any) -> str:
-    """Hash a payload's full structure: its keys, the type of each value and the length of each list, but no values.
-
-    Unlike ``hash_shape`` it ignores nothing, because a permission for future jobs must not cover additional keys.
-    """
-    return hashlib.sha256(json.dumps(_strip_values(payload), sort_keys=True).encode()).hexdigest()
-
-
-def _strip_values(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: _strip_values(entry) for key, entry in value.items()}
-    return [_strip_values(entry) for entry in value] if isinstance(value, list) else _get_type_code(value)
-
-
 def _append_shape(value: Any, depth: int, parts: list[str]) -> None:
     if len(parts) >= _SHAPE_NODES_MAX:
         return
