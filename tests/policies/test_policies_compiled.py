@@ -11,8 +11,10 @@ from sluicegate.policies.rules.declared import ENTRIES_MAX, UNREADABLE, TextFact
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.policies.snapshot.subject import build_subject, find_place
+from sluicegate.policies.snapshot.subject import accept_session, build_subject, find_place
+from sluicegate.schemas.events import Intent
 from sluicegate.schemas.paths import ALL_ENTRIES
+from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.session import Session
 
 HMAC = {"owner": "ann", "version": "1", "key": {"kind": "hmac"}}
@@ -231,3 +233,29 @@ def test_a_text_fact_is_unreadable_above_its_limit_or_without_its_condition() ->
     one, two = "a@b.example", "a@b.example, c@d.example"
     assert read([one] * ENTRIES_MAX) == (one,) * ENTRIES_MAX
     assert [read([one] * (ENTRIES_MAX + 1)), read([two] * ENTRIES_MAX), read([one], "fax")] == [(None,)] * 3
+
+
+def test_risk_tags_only_matches_all_of_its_tags_together() -> None:
+    """It stops matching with one more."""
+    rule = {"id": "r", "match": {"risk_tags_only": ["read", "write"]}, "decision": "allow"}
+    policy = compile_policy(rules={"rules": [rule]})
+    decisions = [policy.judge(Subject("job.x", tags, "a")).decision for tags in (("read", "write"), ("prod", "read"))]
+    assert decisions == ["ALLOW", "REQUIRE_APPROVAL"]
+
+
+def test_a_signed_request_counts_for_nothing_where_no_front_end_is_named() -> None:
+    """The adapter's words stay as they are."""
+    policy = compile_policy({"topics": ["job.x"], "run_by": "agent", "request_from": ["adapter"]})
+    payload = wrap_unencrypted(b"{}", bytes(16))
+    intent = Intent(
+        job_id="j", agent_id="a", agent_version="1", topic="job.x", payload=payload, job_hash="", tenant="t"
+    )
+    assert accept_session(policy, intent, Session(request="pay Ann", signed_request="x"), 0) == Session(
+        request="pay Ann"
+    )
+
+
+def test_the_conditions_of_a_topic_are_found_once() -> None:
+    """Every decision needs them."""
+    policy = compile_policy(rules={"rules": [{"match": {"agent": {"one_of": ["a"]}}, "decision": "deny"}]})
+    assert policy.get_conditions("job.x") is policy.get_conditions("job.x")
