@@ -37,7 +37,7 @@ def observe(*topics: str) -> dict[str, Any]:
 def judge(policy: CompiledPolicy, topic: str, **fields: Any) -> tuple[str, list[str], str | None]:
     """Return the decision, its rules, and the decision that is only observed."""
     found = policy.judge(Subject(topic=topic, risk_tags=(), agent_id="a", **fields))
-    return found.decision, [rule.id for rule in found.rules], found.observed and found.observed.decision
+    return found.decision, [rule.id for rule in found.rules], found.observed.decision if found.observed else None
 
 
 @pytest.mark.parametrize(
