@@ -77,12 +77,17 @@ def get_rank(effect: Effect) -> int:
     return _RANKS[effect.kind]
 
 
+def select_serious(effects: Iterable[Effect]) -> list[Effect]:
+    """Return the effects beyond the routine of a workspace."""
+    return [effect for effect in effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
+
+
 def select_shown(effects: Iterable[Effect]) -> list[Effect]:
     """Return the effects that a reviewer should see, the most serious first, each kind before any repetition."""
     ranked = sorted(
         dict.fromkeys(msgspec.structs.replace(one, scope_kind=None, scope="") for one in effects), key=get_rank
     )
-    shown = [effect for effect in ranked if KINDS[effect.kind].tag not in ROUTINE_TAGS] or ranked
+    shown = select_serious(ranked) or ranked
     firsts = [*{effect.kind: effect for effect in reversed(shown)}.values()][:SHOWN_MAX]
     others = [effect for effect in shown if effect not in firsts][: SHOWN_MAX - len(firsts)]
     return [effect for effect in shown if effect in firsts or effect in others]

@@ -526,8 +526,7 @@ def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
 
 def _is_plain_usage(match: Invocation, words: Sequence[Value]) -> bool:
     """Return whether a command has only known words, options that name no file, and no argument of any form."""
-    listed = (option for option in match.entry.options.split() if not option.partition("=")[2])
-    options = {option.rstrip("=?"): "=" in option for option in listed}
+    options = {option.rstrip("=?"): "=" in option for option in match.entry.list_plain_options()}
     if any(UNKNOWN in word.text for word in words):
         return False
     texts = iter(word.text for word in words[len(match.name.split()) :])

@@ -107,6 +107,10 @@ class Usage(StrictModel):
     arguments: Specification | None = None
     """The role of each argument that is no option."""
 
+    def list_plain_options(self) -> list[str]:
+        """Return the options whose value has no role, such as a file's; as they are written."""
+        return [option for option in self.options.split() if not option.partition("=")[2]]
+
 
 class Variant(Usage):
     """Another usage of a program. What it leaves out is as in the program's entry."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final
@@ -226,6 +227,14 @@ class CompiledPolicy:
         """Review the JSON output of a job as if review were enforced. Raises nothing."""
         audience = parse_audience(self.get_action(topic).audience)
         return review(content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy)
+
+    def review_quotation(self, value: Any) -> Review:
+        """Review a JSON value from an agent that a report, a permit or a policy file is about to quote."""
+        return review(json.dumps(value).encode(), topic="", audience="agent", tenant=None, policy=self.output_policy)
+
+    def has_secret(self, value: Any) -> bool:
+        """Return whether a JSON value has a key, a password or a card number."""
+        return self.review_quotation(value).decision != "ALLOW"
 
     def is_review_observed(self, topic: str, agent_id: str) -> bool:
         """Return whether output review only records. `observed_topics` never disables a custom output policy."""

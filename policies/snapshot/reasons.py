@@ -8,7 +8,6 @@ an approval of an amount says nothing about the payee.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -16,7 +15,6 @@ import msgspec
 
 from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, TAGS
 from sluicegate.policies.calls.scopes import Scope, find_effect_scope, list_call_scopes
-from sluicegate.policies.output.review import review
 from sluicegate.policies.people.requests import AMOUNT, RequestedAction, RuleSettings, compute_tier, merge_permits
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import Judgement, Subject
@@ -164,22 +162,16 @@ def iter_scopes(
     """Yield what a permit must name to lift these reasons, each with the reason's tag.
 
     A tag needs all of its scopes, and has none if one of its effects cannot be named. Of those of `BY_RULE` any one is
-    enough; the narrowest comes first.
+    enough; the narrowest comes first. None quotes a secret, because every reviewer can read the list of permits.
     """
     for reason in reasons:
         if reason.tag == BY_RULE:
             has_any = all(policy.requests.get_rule_settings(rule).permits_any_arguments for rule in reason.rules)
             found = list_call_scopes(policy.get_action(subject.topic), subject.topic, payload, any_arguments=has_any)
-            yield from ((BY_RULE, scope) for scope in found if not _has_secret(policy, scope))
+            yield from ((BY_RULE, scope) for scope in found if not policy.has_secret(scope.subject))
             continue
         effects = (effect for effect in subject.effects if KINDS[effect.kind].tag == reason.tag)
         scopes = [*dict.fromkeys(find_effect_scope(effect, subject.topic) for effect in effects)]
-        named = [scope for scope in scopes[:SCOPES_MAX] if scope is not None and not _has_secret(policy, scope)]
+        named = [scope for scope in scopes[:SCOPES_MAX] if scope is not None and not policy.has_secret(scope.subject)]
         if len(named) == len(scopes):
             yield from ((reason.tag, scope) for scope in named)
-
-
-def _has_secret(policy: CompiledPolicy, scope: Scope) -> bool:
-    """Return whether a scope quotes a key or a password. Every reviewer can read the list of permits."""
-    content = json.dumps(scope.subject).encode()
-    return review(content, topic="", audience="agent", tenant=None, policy=policy.output_policy).decision != "ALLOW"

@@ -11,7 +11,6 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.policies.authoring.edits import Edit
@@ -19,6 +18,7 @@ from sluicegate.policies.calls.effects import KINDS, get_rank
 from sluicegate.policies.calls.programs import Invocation, Value
 from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.parsing.normal_forms import Url, parse_url
+from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.suggestions.history import AGREEING, OBJECTING, Outcome, PastJob, count_occasions
@@ -74,14 +74,11 @@ class Threshold(NamedTuple):
     value: float
     is_inclusive: bool
     """Whether a job with exactly this value runs."""
-    topics: Sequence[str]
+    match: StaticMatch
 
     def read(self, job: PastJob) -> float:
         """Return a job's value of the fact; -1 if it has none, or if the rule is not about its topic."""
-        value, is_matched = (
-            job.subject.facts.get(self.fact),
-            any(fnmatchcase(job.subject.topic, one) for one in self.topics),
-        )
+        value, is_matched = job.subject.facts.get(self.fact), self.match.matches_topic(job.subject.topic)
         return float(value) if is_matched and value is not None and not isinstance(value, bool) else -1
 
     def move(self, kind: SuggestionKind, value: float, evidence: Sequence[PastJob]) -> Candidate:
@@ -210,7 +207,7 @@ class CandidateFinder:
                 )
                 entry = {"commands": [], **entry} | {"commands": [name], "effect": "run_code", "stdin": "none"}
                 # Only the usage that a permit for this program would cover. `run_code` keeps it in the workspace.
-                plain = (option for option in entry.get("options", "").split() if not option.partition("=")[2])
+                plain = match.entry.list_plain_options()
                 entry["options"] = " ".join(option + "/(?s).*/" * option.endswith("=") for option in plain)
                 entry["arguments"] = text if (text := entry.get("arguments", "")).startswith("/") else r"/\d+/..."
                 for variant in entry.get("variants", ()):
@@ -229,15 +226,8 @@ class CandidateFinder:
                     fact = key.removesuffix(suffix or "")
                     if fact != key and fact not in _FIXED_FACTS and value > 0:
                         path, rule_name = ("rules", index, "match", key), f"{name}/{rule.get('id', index)}"
-                        yield Threshold(
-                            layer.file,
-                            path,
-                            rule_name,
-                            fact,
-                            value,
-                            suffix == "_above",
-                            rule["match"].get("topics", ["*"]),
-                        )
+                        match = StaticMatch.from_document(layer.document.rules[index].match)
+                        yield Threshold(layer.file, path, rule_name, fact, value, suffix == "_above", match)
 
     def _iter_higher_thresholds(self) -> Iterator[Candidate]:
         """Yield the highest value that two conversations reached in the first half, below all that was objected to."""

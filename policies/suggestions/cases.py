@@ -9,7 +9,6 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from sluicegate.policies.output.review import review
 from sluicegate.policies.parsing.json_paths import format_json_path
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.snapshot.compile import CompiledPolicy
@@ -23,12 +22,6 @@ WORKSPACE: Final = "/home/dev/shop"
 _OTHER_TEXT: Final = "x"
 
 
-def has_secret(policy: CompiledPolicy, value: Any) -> bool:
-    """Return whether a value has a key, a password or a card number."""
-    content = json.dumps(value).encode()
-    return review(content, topic="", audience="agent", tenant=None, policy=policy.output_policy).decision != "ALLOW"
-
-
 def build_cases(
     before: CompiledPolicy, after: CompiledPolicy, candidate: Candidate, changed: Iterable[PastJob]
 ) -> list[dict[str, Any]]:
@@ -36,7 +29,7 @@ def build_cases(
     for job in [*changed][:TRIED_MAX]:
         for payload in _iter_payloads(before, job, candidate):
             case = _build_case(job, payload, candidate)
-            if len(json.dumps(case)) > CASE_CHARS_MAX or has_secret(after, case):
+            if len(json.dumps(case)) > CASE_CHARS_MAX or after.has_secret(case):
                 continue
             expected = _decide(after, case)
             if expected == _decide(before, case):

@@ -20,7 +20,7 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
 from sluicegate.policies.suggestions.candidates import Candidate, CandidateFinder, SuggestionKind
-from sluicegate.policies.suggestions.cases import build_cases, has_secret
+from sluicegate.policies.suggestions.cases import build_cases
 from sluicegate.policies.suggestions.history import (
     AGREEING,
     OBJECTING,
@@ -109,7 +109,7 @@ class _Evaluation:
     def build_report(self) -> SuggestionReport:
         found = CandidateFinder(self._bundle, self._policy, self._outcomes)
         distinct = {msgspec.json.encode(candidate.edits): candidate for candidate in found}.values()
-        candidates = [candidate for candidate in distinct if not has_secret(self._policy, candidate.subject)]
+        candidates = [candidate for candidate in distinct if not self._policy.has_secret(candidate.subject)]
         stricter = self._choose_stricter([one for one in candidates if one.is_stricter][-CANDIDATES_MAX:])
         looser = self._choose_looser([one for one in candidates if not one.is_stricter], stricter)
         edits = [edit for trial in (*stricter, *looser) for edit in trial.candidate.edits]

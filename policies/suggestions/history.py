@@ -8,7 +8,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS
+from sluicegate.policies.calls.effects import select_serious
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.reasons import find_reasons
@@ -50,7 +50,7 @@ class PastJob:
     @property
     def serious_effects(self) -> list[Effect]:
         """Its effects beyond the routine of a workspace."""
-        return [effect for effect in self.subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
+        return select_serious(self.subject.effects)
 
     def for_agent(self, policy: CompiledPolicy, agent_id: str) -> PastJob:
         """Return the job as if another agent had made it, at its initial level."""
@@ -97,8 +97,7 @@ def find_outcome(policy: CompiledPolicy, job: PastJob, *, is_changed: bool = Tru
     if job.opinion not in OBJECTING or judgement.decision != "REQUIRE_APPROVAL":
         return Outcome(judgement.decision, frozenset())
     rules = find_reasons(policy, subject, job.claimed_tags, judgement.rules, as_enforced=True).rules
-    serious = (effect for effect in subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS)
-    effects = ((effect.kind, effect.argument, effect.scope) for effect in serious)
+    effects = ((effect.kind, effect.argument, effect.scope) for effect in select_serious(subject.effects))
     return Outcome(judgement.decision, frozenset([*((rule.layer, rule.id) for rule in rules), *effects]))
 
 

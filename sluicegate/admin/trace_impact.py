@@ -16,8 +16,7 @@ import msgspec
 from sluicegate.admin.trace_files import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
 from sluicegate.clients.jobs.loggable import make_output_loggable, make_payload_loggable
-from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, describe_effect, get_rank
-from sluicegate.policies.output.review import review
+from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
 from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
@@ -191,8 +190,7 @@ class TraceJudge:
     def _record_stopped_call(
         self, run: RecordedRun, call: RecordedCall, payload: object, subject: Subject, judgement: Judgement
     ) -> None:
-        serious = [effect for effect in subject.effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
-        effect = min(serious, key=get_rank, default=None)
+        effect = min(select_serious(subject.effects), key=get_rank, default=None)
         cause = subject.topic if effect is None else self._redact(describe_effect(effect))
         self._reasons[judgement.reason] += 1
         self._causes[cause] += 1
@@ -209,8 +207,7 @@ class TraceJudge:
 
     def _redact(self, value: Any) -> Any:
         """Return a value without its secrets, because people share this report; the value itself if it has none."""
-        content = json.dumps(value).encode()
-        result = review(content, topic="", audience="agent", tenant=None, policy=self._policy.output_policy)
+        result = self._policy.review_quotation(value)
         return value if result.decision == "ALLOW" else json.loads(result.document or b'"[REDACTED]"')
 
     def _review_output(self, topic: str, call: RecordedCall) -> str | None:

@@ -235,6 +235,12 @@ def test_a_text_fact_is_unreadable_above_its_limit_or_without_its_condition() ->
     assert [read([one] * (ENTRIES_MAX + 1)), read([two] * ENTRIES_MAX), read([one], "fax")] == [(None,)] * 3
 
 
+def test_a_quotation_has_a_secret_if_review_would_change_it() -> None:
+    """Permits and suggestions then leave it out."""
+    token = "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"
+    assert [compile_policy().has_secret(value) for value in ("git push", {"key": token})] == [False, True]
+
+
 def test_risk_tags_only_matches_all_of_its_tags_together() -> None:
     """It stops matching with one more."""
     rule = {"id": "r", "match": {"risk_tags_only": ["read", "write"]}, "decision": "allow"}

@@ -24,6 +24,7 @@ from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.policies.authoring.edits import Edit
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.policies.suggestions.evaluate import Suggestion, SuggestionReport
 
@@ -74,10 +75,11 @@ def suggest(
         if unknown := {*(only or ())} - {one.id for one in report.suggestions}:
             raise BadInput(f"there is no suggestion `{escape_line(min(unknown))}`; leave out --only to see the ids")
         chosen, texts = [one for one in report.suggestions if not only or one.id in only], _read_texts(paths)
-        entries = [
-            _build_entry(one, texts, handling_sec or ASSUMED_SEC) | {"breaks": _list_broken(paths, bundle, one)}
-            for one in chosen
-        ]
+        passing = _list_passing_cases(paths, bundle, ())
+        entries = [_build_entry(one, texts, handling_sec or ASSUMED_SEC) for one in chosen]
+        for one, entry in zip(chosen, entries, strict=True):
+            still_passing = _list_passing_cases(paths, bundle, one.edits) if passing else []
+            entry["breaks"] = [case for case in passing if case not in still_passing]
         if write is not None:
             editable = [one for one, entry in zip(chosen, entries, strict=True) if not entry["error"]]
             _write_folder(write, paths, apply_suggestions(texts, editable))
@@ -124,14 +126,13 @@ def _build_entry(suggestion: Suggestion, texts: Mapping[str, str], handling_sec:
     return {**msgspec.to_builtins(suggestion), **fields}
 
 
-def _list_broken(paths: Sequence[Path], bundle: Bundle, suggestion: Suggestion) -> list[str]:
-    """Return the user's cases that pass now, and would fail with a suggestion."""
+def _list_passing_cases(paths: Sequence[Path], bundle: Bundle, edits: Sequence[Edit]) -> list[str]:
+    """Return the user's cases that pass after these edits."""
     from sluicegate.policies.authoring.edits import edit_documents
     from sluicegate.policies.snapshot.load import parse_documents
 
-    changed = parse_documents(edit_documents(bundle.documents, suggestion.edits))
-    pairs = zip(run_case_files(paths, bundle)[0], run_case_files(paths, changed)[0], strict=True)
-    return [f"{old['file']}: {old['name']}" for old, new in pairs if old["ok"] and not new["ok"]]
+    edited = parse_documents(edit_documents(bundle.documents, edits)) if edits else bundle
+    return [f"{case['file']}: {case['name']}" for case in run_case_files(paths, edited)[0] if case["ok"]]
 
 
 def _write_folder(folder: Path, sources: Sequence[Path], texts: Mapping[str, str]) -> None:
