@@ -19,6 +19,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -67,6 +68,10 @@ class WrittenRecord(msgspec.Struct, frozen=True):
     timestamp_ms: int
 
 
+class _WeakProducer(Producer):
+    """A producer that can have weak references."""
+
+
 class Transactor:
     """A transactional producer with a stable id. For one thread at a time.
 
@@ -113,7 +118,10 @@ class Transactor:
         """Replace the producer. The new one at once starts to end the open transaction, which blocks readers."""
         self._loss_logger = ConnectionLossLogger()
         self._started = False
-        self._producer = Producer({**self._options, "error_cb": self._on_error}, logger=self._loss_logger)
+        # A producer has no `close`: it ends with its last reference. And if a call into confluent-kafka fails while an
+        # exception is handled, that exception stays for ever, with its frames. So frames get only a weak reference.
+        self._owned = _WeakProducer({**self._options, "error_cb": self._on_error}, logger=self._loss_logger)
+        self._producer: Producer = weakref.proxy(self._owned)
         for _ in range(5):  # each call tries a broker; by itself it tries one a second, and asks for its id late
             with suppress(KafkaException):
                 self._producer.list_topics(timeout=RESTART_SEC_MAX / 5)
@@ -141,7 +149,7 @@ class Transactor:
 
     def close(self) -> None:
         """Close the connection; nothing can be committed afterwards."""
-        del self._producer
+        del self._owned
 
     @property
     def _remaining_sec(self) -> float:

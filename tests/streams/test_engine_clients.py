@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -332,6 +333,26 @@ def test_a_late_commit_does_not_commit_half_of_the_next(kafka_tenant: KafkaTenan
     assert transactor._try_init_transactions(WAIT_SEC)
     transactor.commit([OutputRecord(STARTS, b"a", b"2")])
     assert [record.value for record in kafka_tenant.read(STARTS, 2)] == [b"1", b"2"]
+
+
+def test_a_replaced_producer_is_freed(kafka_tenant: KafkaTenant, proxy: Proxy) -> None:
+    """Otherwise each failure of a broker leaves threads and connections behind, and they keep retrying."""
+
+    def count_producers() -> int:
+        return sum(issubclass(type(candidate), Producer) for candidate in gc.get_objects())
+
+    def fail_while_frozen(producer: Producer) -> None:
+        proxy.freeze()
+        raise KafkaException(KafkaError(KafkaError._FAIL, "no answer"))
+
+    through = {**kafka_tenant.connection("worker.default"), "bootstrap.servers": proxy.address}
+    transactor = Transactor(through, to_kafka_name(kafka_tenant.tenant, "worker.default.0"), timeout_ms=1_000)
+    before = count_producers()
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(NothingWritten):  # noqa: PT012
+        patch.setattr(transactor, "_has_lost_connection", lambda: True)
+        transactor.transact(fail_while_frozen)
+    proxy.thaw()
+    assert count_producers() <= before
 
 
 def test_a_wrong_password_is_reported_at_once(kafka_tenant: KafkaTenant) -> None:

@@ -6,13 +6,15 @@ import itertools
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from cluster import Cluster
-from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from waiting import until
 
@@ -31,6 +33,7 @@ from sluicegate.streams.settings import Settings
 AGENTS: Final = ("researcher", "deployer", "cleaner", "apprentice", "supporter")
 JOB_SEC_MAX: Final = 60.0
 PLAIN: Final = "plain"
+JOB_TOPICS: Final = ("job.decisions", "job.starts", "job.outputs", "job.results")
 
 
 @dataclass
@@ -49,7 +52,7 @@ class Load:
 
     def __init__(self, cluster: Cluster, settings: Settings, jobs_per_sec: int) -> None:
         self._jobs_per_sec = jobs_per_sec
-        self._settings = settings
+        self._settings, self._connection = settings, cluster.connection
         names = {choose_partition(name.encode(), settings.partitions): name for name in AGENTS}
         assert len(names) == settings.partitions, names
         self._agents = [Agent(settings, name) for name in names.values()]
@@ -81,8 +84,28 @@ class Load:
         """Wait until the jobs so far, and those of the next two seconds, have ended."""
         count = len(self.jobs) + 2 * self._jobs_per_sec
         until(lambda: sum(job.result_sec > 0 for job in self.jobs[:count]) == count, wait_sec=2 * JOB_SEC_MAX)
-        assert not any(job.fault for job in self.jobs), [job for job in self.jobs if job.fault][:3]
+        faulty = [job for job in self.jobs if job.fault]
+        assert not faulty, "\n".join([*map(str, faulty[:3]), *self._describe_stall(faulty[0].job_id)])
         self.ended_until = self.jobs[count - 1].began
+
+    def _describe_stall(self, job_id: str) -> Iterator[str]:
+        """Say who did not go on: the job's records, committed or not, and where a transaction holds readers back."""
+        yield f"at {time.strftime('%T')}; without an end: {[job.job_id for job in self.jobs if not job.result_sec]}"
+        for isolation in ("read_committed", "read_uncommitted"):
+            options = {"group.id": "diagnosis", "isolation.level": isolation, "enable.partition.eof": True}
+            with closing(Consumer({**self._connection, **options}, logger=LOGGER)) as consumer:
+                since_ms = int(1000 * (time.time() - 3 * JOB_SEC_MAX))
+                wanted = [TopicPartition(topic, n, since_ms) for topic in JOB_TOPICS for n in range(len(self._agents))]
+                consumer.assign(unread := consumer.offsets_for_times(wanted, JOB_SEC_MAX))
+                remaining = {(part.topic, part.partition) for part in unread}
+                while remaining and (message := consumer.poll(JOB_SEC_MAX)) is not None:
+                    place = f"{isolation} {message.topic()}/{message.partition()}@{message.offset()}"
+                    if message.error() is not None and (message.topic(), message.partition()) in remaining:
+                        remaining.remove((message.topic(), message.partition()))
+                        yield f"{place}: {message.error()}"
+                    elif job_id.encode() in (message.value() or b""):
+                        at = time.strftime("%T", time.localtime(message.timestamp()[1] / 1000))
+                        yield f"{place}: {at} {dict(message.headers() or ()).get('ce_type')!r}"
 
     def silence(self, began: float, ended: float) -> tuple[float, float, float]:
         """The longest waits that began in this time: for a decision, for a result, and of the plain producer."""

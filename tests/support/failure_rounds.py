@@ -74,9 +74,16 @@ def cut_gate(world: World) -> None:
     _cut(world, SECOND)
 
 
-def _cut(world: World, number: int) -> None:
+def cut_and_kill(world: World) -> None:
+    """The second host's processes die while it is cut off. What they had sent arrives after their successors began."""
+    _cut(world, SECOND, killed=("gate.second", "outputs.second"))
+
+
+def _cut(world: World, number: int, killed: Sequence[str] = ()) -> None:
     """Packets vanish, and no connection is closed."""
     run(f"ip link set host{number} nomaster")
+    for name in killed:
+        world.kept[name].process.kill()
     world.load.await_flow()
     run(f"ip link set host{number} master switch")
 
@@ -101,7 +108,10 @@ def clock_jump(world: World) -> None:
 
 
 ORDERLY: Final = (rolling_restart, stop)
-SUDDEN: Final = (kill_leader, kill_coordinator, kill_group_coordinator, hang, cut_broker, cut_gate, full_disk)
+SUDDEN: Final = (
+    *(kill_leader, kill_coordinator, kill_group_coordinator, hang),
+    *(cut_broker, cut_gate, cut_and_kill, full_disk),
+)
 KINDS: Final[dict[str, Callable[[World], None]]] = {kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump)}
 
 
