@@ -3,28 +3,37 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+import agents
 import pytest
 from claude_code import Step, claude, interactive
 from cli_runner import Cli
+from conformance_langchain import PlannedModel
 from fixtures_api import ApiTenant
 from fixtures_kafka import RunningBroker
 from fixtures_up import running_up
+from langchain.agents import create_agent
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.memory import InMemorySaver
 from mcp import Client, StdioServerParameters, types
 from permit_world import draft_coding_files
+from project_sources import ROOT
 from pydantic_ai import Agent, DeferredToolRequests, ModelResponse, TextPart, Tool, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
+from scripted_openai import Caller
 from waiting import until
 
+from sluicegate.adapters import langchain, openai_agents, pydantic_ai
 from sluicegate.adapters.claude_code import main
-from sluicegate.adapters.pydantic_ai import Sluicegate
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.api.hooks import RETRY_ADVICE
 from sluicegate.clients.operator import Operator
@@ -32,6 +41,8 @@ from sluicegate.clients.reviewer import Reviewer
 
 pytestmark = pytest.mark.kafka
 
+ParkedRun = tuple[Any, Any, Callable[[Any], Any]]
+"""The gate, the parked run, and a function that continues it."""
 OWN_FILES = {
     "agents.yaml": "agents: [{ id: bot, owner: no-owner-yet, version: '1', key: { kind: hmac } }]",
     "reviewers.yaml": "people: [{ id: ken, name: Ken, roles: [approver, lead] }]",
@@ -167,25 +178,84 @@ def test_an_mcp_client_asks_by_elicitation(site: ApiTenant, tmp_path: Path, mode
     assert [message.startswith("Sluicegate: It pays.") for message in messages] == [True] * 4
 
 
-@pytest.mark.parametrize("answer", [True, False, None])
-def test_a_framework_asks_in_its_own_approval_step(site: ApiTenant, answer: bool | None) -> None:
-    """Without an answer it goes to the queue."""
-    gate, paid = Sluicegate("shop", url=site.url, token=site.token, user_confirms=True), list[str]()
-
+def park_pydantic_ai(options: dict[str, Any], pay: Callable[[str], None], to: str) -> ParkedRun:
     def call_once(messages: Any, _: Any) -> ModelResponse:
-        return ModelResponse([ToolCallPart("pay", {"to": f"by-{answer}"}) if len(messages) == 1 else TextPart("done")])
+        return ModelResponse([ToolCallPart("pay", {"to": to}) if len(messages) == 1 else TextPart("done")])
 
-    def pay(to: str) -> None:
-        paid.append(to)
-
-    outputs = [str, DeferredToolRequests]
+    gate, outputs = pydantic_ai.Sluicegate("shop", **options), [str, DeferredToolRequests]
     agent: Any = Agent(FunctionModel(call_once), tools=[Tool(pay)], capabilities=[gate], output_type=outputs)
     parked = agent.run_sync("go")
-    ((job_id, question),) = until(lambda: gate.questions(parked.output)).items()
+    history = parked.all_messages()
+    return gate, parked.output, lambda results: agent.run_sync(message_history=history, deferred_tool_results=results)
+
+
+def park_langchain(options: dict[str, Any], pay: Callable[[str], None], to: str) -> ParkedRun:
+    gate, config = langchain.Sluicegate("shop", **options), RunnableConfig(configurable={"thread_id": to})
+    model = PlannedModel(calls=[("pay", {"to": to})])
+    agent: Any = create_agent(model, [pay], middleware=[gate], checkpointer=InMemorySaver())
+    return gate, agent.invoke({"messages": "go"}, config)["__interrupt__"], partial(agent.invoke, config=config)
+
+
+def park_openai_agents(options: dict[str, Any], pay: Callable[[str], None], to: str) -> ParkedRun:
+    gate, model = openai_agents.Sluicegate("shop", **options), Caller("pay", json.dumps({"to": to}))
+    agent = gate.gated(agents.Agent("payer", model=model, tools=[agents.function_tool(pay)]))
+    parked = asyncio.run(agents.Runner.run(agent, "go")).to_state()
+    return gate, parked, lambda state: asyncio.run(agents.Runner.run(agent, state))
+
+
+@pytest.mark.parametrize("answer", [True, False, None])
+@pytest.mark.parametrize("park", [park_pydantic_ai, park_langchain, park_openai_agents])
+def test_a_framework_asks_in_its_own_approval_step(
+    site: ApiTenant, park: Callable[..., ParkedRun], answer: bool | None
+) -> None:
+    """Without an answer it goes to the queue."""
+    paid, payee = list[str](), f"{park.__name__}-{answer}"
+
+    def pay(to: str) -> None:
+        """Pay somebody."""
+        paid.append(to)
+
+    gate, parked, go_on = park({"url": site.url, "token": site.token, "user_confirms": True}, pay, payee)
+    ((job_id, question),) = until(lambda: gate.questions(parked)).items()
     assert question == "It pays."
     if answer is None:
-        gate.resume(parked.output, wait_sec=0)
-        site.approve("by-None")
-    results = gate.resume(parked.output, confirmed={} if answer is None else {job_id: answer})
-    assert agent.run_sync(message_history=parked.all_messages(), deferred_tool_results=results).output == "done"
-    assert paid == ([] if answer is False else [f"by-{answer}"])
+        gate.resume(parked, wait_sec=0)
+        site.approve(payee)
+    go_on(gate.resume(parked, confirmed={} if answer is None else {job_id: answer}))
+    assert paid == ([] if answer is False else [payee])
+
+
+def test_a_typescript_program_asks_its_user(site: ApiTenant) -> None:
+    """Only `true` is a yes: any other answer than `false` sends the job to the queue."""
+    program = f"""
+        import {{ Client }} from "{(ROOT / "sluicegate/adapters/typescript/index.js").as_uri()}";
+        const [client, fields] = [new Client(), {{ user_can_confirm: true }}];
+        for (const answer of [true, false, "yes"]) {{
+          const asked = await client.call("job.shop.pay", {{ to: `node-${{answer}}` }}, () => "paid", {{ fields }});
+          await client.confirm(asked.job_id, answer);
+          const status = await client.resume(asked.job_id, () => "paid", {{ waitSec: answer === "yes" ? 0 : 30 }});
+          console.log(asked.user_question, status.state);
+        }}"""
+    command = ["node", "--input-type=module", "--eval", program]
+    output = subprocess.run(command, env=os.environ | site.environment, stdout=subprocess.PIPE, text=True, check=True)
+    assert output.stdout.splitlines() == ["It pays. succeeded", "It pays. denied", "It pays. waiting"]
+    site.deny("node-yes")
+
+
+def test_a_reviewer_remembers_an_approval_on_the_command_line(site: ApiTenant, cli: Cli) -> None:
+    """A choice without a limit is refused, and approves nothing."""
+
+    def submit(command: str) -> Any:
+        job = {"topic": "job.claude.bash", "payload": {"command": command}, "session": {"workspace": "/srv/shop"}}
+        return site.http.post("/v1/jobs", json=job | {"wait_sec": 0}).json()["job_id"]
+
+    request_id = site.request(submit("pip install left-pad")).request_id
+    assert "pip install left-pad" in cli("approvals", "show", request_id).out
+    refused = cli("approvals", "approve", request_id, "--remember", "1")
+    assert (refused.code, "say how long it holds" in refused.err) == (2, True)
+    assert cli("approvals", "approve", request_id, "--remember", "1", "--permit", "2,1h").code == 0
+    until(lambda: request_id in cli("permits", "list").out)
+    submit("pip install left-pad")
+    assert "used 1 of 2 times" in cli("permits", "list").out
+    site.deny(submit("pip install right-pad"))
+    assert cli("permits", "revoke", request_id).code == 0

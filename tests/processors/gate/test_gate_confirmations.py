@@ -15,6 +15,7 @@ from sluicegate.schemas.events import (
     AuditDrawn,
     Closed,
     ConfirmationRecorded,
+    LevelChanged,
     PermitOffered,
     Refused,
 )
@@ -151,6 +152,27 @@ def test_a_confirmed_job_has_no_approver_in_its_audit(tmp_path: Path) -> None:
     world.answer("confirmed")
     world.complete()
     assert world.last("agent.audits", AuditDrawn).approved_by == []
+
+
+def test_confirmed_jobs_earn_no_autonomy(tmp_path: Path) -> None:
+    """As many approved ones do."""
+    levels = """
+autonomy_levels:
+  level_0: { name: watched, rules: [ { match: { topics: ["*"] }, decision: allow } ] }
+  level_1: { name: free, rules: [ { match: { topics: ["*"] }, decision: allow } ] }
+promotion_criteria: { min_successful_actions: 3, max_error_rate: 0.25, review_period_days: 1,
+                      requires_human_sign_off: true }
+"""
+    world = make_permit_world(tmp_path, {**draft_coding_files(), "levels.yaml": levels})
+    for _ in range(3):
+        assert ask(world)
+        world.answer("confirmed")
+        world.complete()
+    assert world.events("agent.autonomy", LevelChanged) == []
+    for _ in range(3):
+        world.decide(world.shell("git push").job_id, "approve")
+        world.complete()
+    assert [event.level for event in world.events("agent.autonomy", LevelChanged)] == [1]
 
 
 def test_a_host_that_prompts_gets_the_grant_first_and_the_yes_is_recorded_later(world: PermitWorld) -> None:
