@@ -173,5 +173,7 @@ def test_enforce_works_again_after_a_rollback(cli: Cli, names: tuple[str, ...]) 
     assert cli("policy", "draft", "--claude-code").code == cli("policy", "publish").code == 0
     assert cli("policy", "enforce").code == cli("policy", "publish", "--rollback").code == 0
     assert read_active()["claude.yaml"]["mode"] == "observe"
-    assert (cli("policy", "enforce", *names).code, read_active()["claude.yaml"]["mode"]) == (0, "enforce")
+    again = cli("policy", "enforce", *names)
+    assert (again.code, read_active()["claude.yaml"]["mode"]) == (0, "enforce")
+    assert "changed claude.yaml" not in again.err
     assert "mode: observe" in cli("policy", "enforce", *names).err

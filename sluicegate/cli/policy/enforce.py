@@ -71,7 +71,8 @@ def enforce(
     finally:
         if not published:  # the files must not say that they are enforced
             write_texts(folder, {name: old_texts[name] for name in changed})
-    out.note(escape_line("; ".join(f"changed {name}" for name in changed)))
+    if edited := [name for name, text in changed.items() if text != old_texts[name]]:  # none after a rollback
+        out.note(escape_line("; ".join(f"changed {name}" for name in edited)))
 
 
 def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
