@@ -10,8 +10,8 @@
 
 One thread (`run`) owns the Kafka consumer and the transactions. It takes a grant by committing `Started` and the offset
 in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes or rebalances. The
-result is written as `Output` and `Ended` in one transaction. If a worker disappears during a job, the outputs processor
-decides what happens next.
+`Output` needs no transaction, because only the first one counts. If a worker disappears during a job, the outputs
+processor decides what happens next.
 
 Each handler call runs in its own process, which enforces the constraints of the grant. The process shares no memory
 with your program or with other calls: open connections inside the handler, and return the result. It cannot see the run
@@ -51,6 +51,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.reader import ControlReader
+from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
 from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
@@ -67,6 +68,8 @@ RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
 TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
 """Errors that stop once Kafka is back. After an IndeterminateCommit running jobs continue; see `_run_once`."""
+PUBLISH_SEC_MAX: Final = 2.0
+"""How long a worker waits for Kafka to confirm an output, before it writes it again in a transaction."""
 STOP_SEC_MAX: Final = 30.0
 """How long a stopping worker waits for its running jobs."""
 
@@ -262,6 +265,7 @@ class Worker:
         self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
         # The producer first: it ends transactions of a previous run before any offset is read.
         transactor = Transactor(build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant)
+        self._outbox.publisher = Publisher(settings, self._user, PUBLISH_SEC_MAX)
         grants = GrantConsumer(self._settings, self._user, self._group_member_id, self.pool, self._codec)
         try:
             isolation = self._handlers.wait_until_ready()
@@ -281,6 +285,7 @@ class Worker:
         finally:
             grants.close()
             transactor.close()
+            self._outbox.publisher = None
             if isinstance(control, ControlReader) and control is not self._injected_control:
                 control.stop()
 
@@ -488,7 +493,7 @@ class Worker:
             self._queue_stop_responses(attempt, attempt.stops.enforce_deadlines(now))
         heartbeats = self._events.build_heartbeats(self._running.values(), now, self._lease_sec)
         if self._outbox or heartbeats:
-            self._outbox.commit(transactor, heartbeats)
+            self._outbox.write(transactor, heartbeats)
 
     def _queue_stop_responses(self, attempt: Attempt, responses: list[StopResponse]) -> None:
         self._outbox.extend(

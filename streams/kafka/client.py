@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
@@ -17,7 +17,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, Record
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker, is_login_refused
@@ -141,11 +141,15 @@ class RecordMetadata(NamedTuple):
     timestamp_ms: int
 
 
+_DeliveryReport = list[tuple[KafkaError | None, Message]]
+"""Empty until Kafka has answered."""
+
+
 class Publisher:
     """A producer for one login; idempotent, and confirmed by all replicas. Safe to share between threads."""
 
-    def __init__(self, settings: Settings, user: str) -> None:
-        self._tenant = settings.tenant
+    def __init__(self, settings: Settings, user: str, timeout_sec: float = DELIVERY_TIMEOUT_SEC) -> None:
+        self._tenant, self._timeout_sec = settings.tenant, timeout_sec
         self._errors = BrokerErrors(user)
         connection = build_kafka_config(settings, user)
         await_broker(connection)
@@ -156,7 +160,7 @@ class Publisher:
                 "enable.idempotence": True,
                 "linger.ms": 0,  # callers wait for each record
                 "message.max.bytes": MESSAGE_BYTES_MAX,
-                "message.timeout.ms": int(DELIVERY_TIMEOUT_SEC * 1000),
+                "message.timeout.ms": int(timeout_sec * 1000),
                 "error_cb": self._errors,
             },
             logger=LOGGER,
@@ -172,39 +176,47 @@ class Publisher:
 
         Raises NotPermitted, LoginRefused, RecordTooLarge or Unavailable; after Unavailable the record may still arrive.
         """
-        topic, errors = to_kafka_name(self._tenant, topic), self._errors
-        action = f"write `{topic}`"
-        reported = threading.Event()
-        reports: list[tuple[KafkaError | None, Message]] = []
+        return self.publish_all([OutputRecord(topic, key, value, headers)])[0]
 
-        def report(error: KafkaError | None, message: Message) -> None:
-            reports.append((error, message))
-            reported.set()
+    def publish_all(self, records: Sequence[OutputRecord]) -> list[RecordMetadata]:
+        """As `publish`, for several records at once. After an error, any of them may have been written."""
+        reports = [self._produce(record) for record in records]
+        deadline = time.monotonic() + self._timeout_sec
+        return [self._wait(record.topic, report, deadline) for record, report in zip(records, reports, strict=True)]
+
+    def _produce(self, record: OutputRecord) -> _DeliveryReport:
+        topic, report = to_kafka_name(self._tenant, record.topic), _DeliveryReport()
+
+        def on_delivery(error: KafkaError | None, message: Message) -> None:
+            report.append((error, message))
 
         try:
-            self._producer.produce(topic, value, key, on_delivery=report, headers=list(headers))
+            self._producer.produce(topic, record.value, record.key, on_delivery=on_delivery, headers=[*record.headers])
         except KafkaException as error:
-            raise translate_error(error.args[0], errors.user, action) from None
+            raise translate_error(error.args[0], self._errors.user, f"write `{topic}`") from None
         except BufferError:
             raise Unavailable(
-                f"`{errors.user}` cannot {action}: too many records are waiting for Kafka; try again"
+                f"`{self._errors.user}` cannot write `{topic}`: too many records are waiting for Kafka; try again"
             ) from None
-        began = time.monotonic()
-        while not reported.is_set():
+        return report
+
+    def _wait(self, topic: str, report: _DeliveryReport, deadline: float) -> RecordMetadata:
+        topic, errors, began = to_kafka_name(self._tenant, topic), self._errors, time.monotonic()
+        while not report:
             with self._poll_lock:  # else a thread keeps polling after another one took its report
-                self._producer.poll(0 if reported.is_set() else POLL_SEC)
-                if not reported.is_set() and time.monotonic() > max(began, self._leaders_refreshed_at) + ATTEMPT_SEC:
+                self._producer.poll(0 if report else POLL_SEC)
+                if not report and time.monotonic() > max(began, self._leaders_refreshed_at) + ATTEMPT_SEC:
                     refresh_leaders(self._producer, topic)  # else it waits for a hung broker until the deadline
                     self._leaders_refreshed_at = time.monotonic()
             errors.check()
-            if time.monotonic() > began + DELIVERY_TIMEOUT_SEC:
+            if not report and time.monotonic() > deadline:
                 raise Unavailable(
-                    f"`{errors.user}` cannot {action}: Kafka did not answer within {DELIVERY_TIMEOUT_SEC:g} "
+                    f"`{errors.user}` cannot write `{topic}`: Kafka did not answer within {self._timeout_sec:g} "
                     "s; check that `sluicegate up` is running"
                 )
-        delivery_error, message = reports[0]
+        delivery_error, message = report[0]
         if delivery_error is not None:
-            raise translate_error(delivery_error, errors.user, action)
+            raise translate_error(delivery_error, errors.user, f"write `{topic}`")
         return RecordMetadata(message.partition() or 0, message.offset() or 0, message.timestamp()[1])
 
     def check(self) -> None:
@@ -231,7 +243,7 @@ class Publisher:
 
     def close(self) -> None:
         """Wait for records that are not yet confirmed, at most as long as the delivery timeout."""
-        self._producer.flush(DELIVERY_TIMEOUT_SEC)
+        self._producer.flush(self._timeout_sec)
 
 
 Offsets = Mapping[tuple[str, int], int]

@@ -26,6 +26,7 @@ from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
+from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
 
@@ -87,6 +88,24 @@ def test_granted_job_runs_and_its_output_is_in_the_log(worker: Worker, gate: Raw
     assert json.loads(unwrap_unencrypted(output.output)[0]) == {"got": {"n": 1}}
     assert output.succeeded
     assert Counter(list_grant_event_names(events, "g1")) == {"Started": 1, "Output": 1}
+
+
+def test_an_output_is_written_while_kafka_begins_no_transaction(
+    worker: Worker, gate: RawClient, outputs: RawClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a broker has died, that can last longer than a lease. The job would count as lost, and might run again."""
+    transact = Transactor.transact
+
+    def refuse(*_: Any) -> None:
+        raise NothingWritten("the coordinator still ends the last transaction")
+
+    def transact_once(*given: Any) -> None:
+        transact(*given)
+        monkeypatch.setattr(Transactor, "transact", refuse)
+
+    monkeypatch.setattr(Transactor, "transact", transact_once)
+    gate.grant("g1")
+    outputs.read_until(BOTH, has("g1", "Started", "Output"))
 
 
 def test_a_second_start_waits_until_the_worker_is_ready(worker: Worker, settings: Settings) -> None:

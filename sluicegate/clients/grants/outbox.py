@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from sluicegate.clients.grants.attempts import Finished
+from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import OutputRecord
+from sluicegate.streams.contract.topics import OUTPUTS
+from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import Transactor, WrittenRecord
 
 
@@ -44,9 +48,26 @@ class ResultQueue:
 class Outbox(list[OutputRecord]):
     """Records that wait for the next commit. They stay if it fails."""
 
+    publisher: Publisher | None = None
+    """Writes what needs no transaction; None until the worker has connected."""
+
     def commit(self, transactor: Transactor, extra: Sequence[OutputRecord], *offsets: Any) -> list[WrittenRecord]:
         """Commit the queued records, then ``extra``; return the positions of the latter. Raises as the transactor."""
         count = len(self)
         written = transactor.commit([*self, *extra], *offsets)
         self.clear()
         return written[count:]
+
+    def write(self, transactor: Transactor, heartbeats: Sequence[OutputRecord]) -> None:
+        """Write the queued records and heartbeats, in a transaction only if they need one. Raises as the transactor.
+
+        After a broker has died, Kafka may begin no transaction for longer than a lease, and a job would count as lost.
+        Output review ignores a repeated output or heartbeat, but a repeated breach would be a second incident.
+        """
+        if self.publisher is not None and all(record.topic == OUTPUTS for record in self):
+            # If this fails too, the transaction says whether to try again or to connect again.
+            with suppress(Unavailable):
+                self.publisher.publish_all([*self, *heartbeats])
+                self.clear()
+                return
+        self.commit(transactor, heartbeats)
