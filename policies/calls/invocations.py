@@ -34,11 +34,11 @@ _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
 _PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
 _SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
-_DECISIVE_OPTION: Final = re.compile(
+_DECISIVE_WORD: Final = re.compile(
     r"-[A-Za-z]?[fryRH][A-Za-z]?\Z|--.*(?:force|hard|overwrite|yes|all|recursive|admin|host|server|url|remote|exec)"
-    r"|--(?:dry|no-?op|simulate|what-?if)"
+    r"|--(?:dry|no-?op|simulate|what-?if)|.*[@:]|\w+="
 )
-"""Options that commonly make a command do more, do it elsewhere, or only pretend."""
+"""Options that commonly make a command do more, do it elsewhere, or only pretend; addresses; and assignments."""
 _SUBCOMMAND_WORDS_MAX: Final = 2
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
 _COMMAND_LIKE: Final = re.compile(
@@ -79,6 +79,8 @@ class InvocationReader:
         self.effects: dict[Effect, None] = {}
         self.has_input = False
         """Whether a pipe or a file feeds the present command, even if its content is not known."""
+        self._has_variables = False
+        """Whether the call has given programs a variable that is not known to be harmless. No permit names one."""
         self._created: set[str] = set()
         self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
@@ -148,6 +150,7 @@ class InvocationReader:
         knowledge, text = self._knowledge, value.text
         if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(SAFE_WORD, '0')}"):
             return
+        self._has_variables |= folders is not None
         if knowledge.matches_variable("reserved", name):
             self.add("unknown_variable", value, name)
         elif folders is None:
@@ -189,7 +192,7 @@ class InvocationReader:
         The words must pass as arguments of the project's own code, and no part of one may name a file that matters.
         """
         texts = [word.text for word in words]
-        if self.has_input or not self._is_in_workspace(context) or not all(map(_PLAIN_ARGUMENT.fullmatch, texts)):
+        if not self._is_described_by_words(context) or not all(map(_PLAIN_ARGUMENT.fullmatch, texts)):
             return NO_SCOPE
         trial = InvocationReader(self._knowledge, self._place, self._read_script)
         for word in words[1:]:
@@ -202,10 +205,13 @@ class InvocationReader:
         known_count = len(name.split()) - 1
         count = max(known_count, _SUBCOMMAND_WORDS_MAX)
         # Without a subcommand its options decide what it does, and a wrapper may be given any program.
-        is_wrapper = any(text in self._knowledge.programs for text in texts[1 + len(leading[:count]) :])
-        if len(leading) < max(1, known_count) or is_wrapper or any(map(_DECISIVE_OPTION.match, texts)):
+        rest = texts[1 + len(leading[:count]) :]
+        is_open = any(text in self._knowledge.programs or _DECISIVE_WORD.match(text) for text in rest)
+        if len(leading) < max(1, known_count) or is_open:
             return "command", " ".join(texts)
-        return "program", " ".join([texts[0], *leading[:count]])
+        # Nobody knows what another option would do, so the permit names those that were approved.
+        options = sorted({text.partition("=")[0] for text in rest if text.startswith(("-", "+"))})
+        return "program", " ".join([texts[0], *leading[:count], *options])
 
     def _find_program(self, words: Sequence[Value], context: Context) -> Value | None:
         """Return the name to look up in the table. A file of the project is read here, and may need no lookup."""
@@ -244,8 +250,7 @@ class InvocationReader:
         if match.effect in ("write", "run_code"):
             self._touch_cwd("write" if match.effect == "write" else "run", whole, match.name, context.folders)
         elif match.effect != "none":
-            is_whole = self._is_in_workspace(context) and not self.has_input
-            scope = _find_command_scope(match, words) if is_whole else NO_SCOPE
+            scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             self.add(match.effect, whole, match.name, scope)
         if match.searches_cwd:
             self.touch("search", whole._replace(text="."), context.folders)
@@ -260,6 +265,10 @@ class InvocationReader:
         self._read_stdin(match, whole, context)
         workspace = self._place.workspace if self._is_in_workspace(context) else None
         return output or predict_output(words, context.stdin, workspace)
+
+    def _is_described_by_words(self, context: Context) -> bool:
+        """Return whether a command runs in the workspace and gets nothing but its words."""
+        return self._is_in_workspace(context) and not self.has_input and not self._has_variables
 
     def _is_in_workspace(self, context: Context) -> bool:
         return all(folder is not None and self._place.contains(folder) for folder in context.folders)
@@ -299,6 +308,11 @@ class InvocationReader:
             self._read_transfer(use, match, context.folders)
         elif role in ("shell", "sql", "sed", "awk"):
             self._read_code(use, match, context)
+        elif role == "repository":
+            if not re.fullmatch(r"[\w.-]+/[\w.-]+", value.text.replace(SAFE_WORD, "0")):
+                self.add("unknown_usage", value, f"{match.name} {value.text}")
+            elif match.effect in ("write", "run_code"):  # these hold only for the workspace's own repository
+                self.add("publish", value, f"{match.name} {value.text}")
         elif role != "folder":
             self._word_readers[role](value, context)
 

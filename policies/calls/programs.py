@@ -23,7 +23,7 @@ SAFE_WORD: Final = "\ue001"
 
 ROLES: Final = frozenset(
     "text read search write write_tree create delete delete_tree move destination run folder url send_url data "
-    "host revision source task project shell sql sed awk jq".split()
+    "host repository revision source task project shell sql sed awk jq".split()
 )
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
 """Roles of all remaining words. Options after the first of them are not the program's own."""

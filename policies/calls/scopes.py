@@ -25,11 +25,15 @@ FOLDERS_MAX: Final = 8
 ScopeText = tuple[ScopeKind | None, str]
 """The `scope_kind` and `scope` of an effect."""
 NO_SCOPE: Final[ScopeText] = (None, "")
+PROSE_ARGUMENTS: Final = frozenset(
+    "body comment content description memo message note reason subject text title".split()
+)
+"""The arguments that may differ under a permit for the same targets."""
 _EFFECTS_ON_ONE_PATH: Final = ("run_code", "clean_up", "protected", "delete", "delete_outside", "secrets")
 _HOMES: Final = re.compile(r"/(?:home|users)(?:/[^/]+)?\Z", re.IGNORECASE)
 _SYSTEM_FOLDERS: Final = re.compile(
     r"/(?:etc|usr|s?bin|lib\w*|boot|dev|proc|sys|run|opt/homebrew|var(?!/www/|/home/)|private|System|Library)/"
-    r"|(?:~|/root|.*/(?:home|Users)/[^/]+)/(?:\.|Library/)"
+    r"|(?:~|/root|.*/(?:home|Users)/[^/]+)/(?:\.|Library/|bin/)"
 )
 """Other programs run or trust what lies there. That includes the hidden folders of a home."""
 
@@ -103,7 +107,7 @@ def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments:
     subject = ", ".join(dict.fromkeys(str(value) for _, value in targets))
     is_plain = all(isinstance(value, str | int) for _, value in targets) and subject.isprintable()
     if is_plain and 0 < len(subject) <= SUBJECT_CHARS_MAX and not action.effects:
-        # What rules can ask about stays as it was, and so do numbers, ids and words such as `DELETE` or `owner`.
+        # What rules can ask about stays as it was, even if it is prose.
         facts = [fact.steps for name, fact in action.facts.items() if name != AMOUNT]
         facts += [fact.steps for fact in action.text_facts.values()]
         key = _to_key(
@@ -117,13 +121,13 @@ def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments:
     return [*scopes, Scope("tool", "", (_to_key(topic, "tool"),))] if any_arguments else scopes
 
 
-def _remove_prose(value: Any) -> Any:
-    """Return a value without its texts of several words."""
+def _remove_prose(value: Any, name: str = "") -> Any:
+    """Return a value without the texts of arguments such as `body`. Blanks prove nothing: an IBAN has some, too."""
     if isinstance(value, dict):
-        return {key: _remove_prose(inner) for key, inner in value.items()}
+        return {key: _remove_prose(inner, key) for key, inner in value.items()}
     if isinstance(value, list):
-        return [*map(_remove_prose, value)]
-    return " " if isinstance(value, str) and len(value.split(maxsplit=1)) > 1 else value
+        return [_remove_prose(inner, name) for inner in value]
+    return "" if isinstance(value, str) and name.lower() in PROSE_ARGUMENTS else value
 
 
 def _read_values(payload: Any, paths: Iterable[PathSteps]) -> list[tuple[PathSteps, Any]]:

@@ -35,10 +35,12 @@ _LINK: Final = re.compile(
     r"(?<![^\W_])(?<![@./-])(?:(?:\d{1,3}\.){3}\d{1,3}(?=[:/]\w)|(?<![^\W_]_)(?:[^\W_][\w-]{0,62}[.\u3002]){1,8}"
     rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@|\(\S)|[a-z]{{2,24}}(?=[/?]\w))))"
     r"(?:(?![,;|]\w{1,16}://)[^\s\"'<>()`])*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
+    r"(?:[')]{1,9}[?/&=]{1,9}[\w.%][^\s\"<>`]*)?"
 )
 """What chat programs turn into a link. It is only a pattern, so an obfuscated link can be missed.
 
 Its end continues past a quote or bracket before `@`, because a browser takes all in front of that for a user's name.
+It also continues past one that a path or a query follows.
 """
 _ESCAPED_SIGN: Final = re.compile(r"\\([!-/:-@])")
 _ADDRESS: Final = re.compile(r"(?<![^\s\"'<>()\[\],;:])[^\s\"'<>()\[\],;:@]{1,300}@[^\s\"'<>()\[\],;:]+")

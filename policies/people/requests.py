@@ -269,6 +269,8 @@ def check_permit(chosen: Permit, maximum: Permit) -> str | None:
         return f"choose what no longer asks by its number, from 1 to {len(maximum.scopes)}"
     if chosen.conversation_only and not maximum.conversation_only:
         return "this job names no conversation; give the permit for a time"
+    if min(chosen.uses_max, chosen.lasts_sec) <= 0:
+        return "a permit needs at least one use and one second"
     exceeded = [
         f"`{name}` at most {limit:.10g}"
         for name, value, limit in (

@@ -239,14 +239,20 @@ programs:
   - commands: ["git push"]
     effect: publish
     options: -u -q -v -n --set-upstream --tags --follow-tags --quiet --dry-run
-    arguments: "/\\w[\\w-]*|\\w[\\w./~^-]*(:\\w[\\w./-]*)?/..."
+    # Only a remote by its name: `host:path` and a path are other repositories.
+    arguments: "/\\w[\\w-]*/ /\\w[\\w./~^-]*(:\\w[\\w./-]*)?/..."
     variants:
       - if_any: "-[a-z]*[fd][a-z]*|--(force.*|delete|mirror|prune)|[+:].*"
         effect: delete
         options: -f -d --force --force-with-lease? --force-if-includes --delete --mirror --prune --all --no-verify
         arguments: text...
       - { if_any: '[^/:]*\.[^/:]*:.*|.*://.*', effect: send, arguments: text... }
-    examples: { "git push -u origin fix": [publish], "git push -uf origin main": [delete], "git push origin :a": [delete] }
+      - { arguments: "" }
+    examples:
+      "git push -u origin fix": [publish]
+      "git push -uf origin main": [delete]
+      "git push origin :a": [delete]
+      "git push 134744072:loot HEAD": [unknown]
   - commands: ["git credential|credential-store|credential-cache"]
     effect: secrets
     other_options: harmless
@@ -254,7 +260,7 @@ programs:
 
   # --- gh
   - commands: [gh, "gh pr|issue|run|workflow|release|repo|label"]
-    options: -R=/[\w.-]+/[\w.-]+/ --repo=/[\w.-]+/[\w.-]+/
+    options: -R=repository --repo=repository
     arguments: subcommand
     passes_options: true
   - commands: ["gh pr|issue|run|workflow|release|repo|label|gist|cache|project view|list|ls|diff|checks|status|watch",

@@ -91,15 +91,18 @@ class _Layer(msgspec.Struct, frozen=True):
     observed: bool
     index: RuleIndex
 
+    def iter_matching_rules(self, topic: str, tags: frozenset[str]) -> Iterator[ResidualRule]:
+        """Yield the rules that match, in order."""
+        candidates = (self.rules[rule_index] for rule_index in self.index.find_candidates(topic, tags))
+        return (compiled.rule for compiled in candidates if compiled.match.matches(topic, tags))
+
     def filter_rules(self, topic: str, tags: frozenset[str]) -> tuple[ResidualRule, ...]:
         """Return the rules that match, up to the first one that compares no facts."""
         matching: list[ResidualRule] = []
-        for rule_index in self.index.find_candidates(topic, tags):
-            compiled = self.rules[rule_index]
-            if compiled.match.matches(topic, tags):
-                matching.append(compiled.rule)
-                if not compiled.rule.tests:
-                    break
+        for rule in self.iter_matching_rules(topic, tags):
+            matching.append(rule)
+            if not rule.tests:
+                break
         return tuple(matching)
 
 
@@ -194,6 +197,12 @@ class CompiledPolicy:
                 )
             put_in_cache(self._residue_cache, cache_key, residues, RULE_CACHE_SIZE)
         return self._evaluate(residues, subject)
+
+    def list_matching_rules(self, subject: Subject, layer_name: str) -> list[ResidualRule]:
+        """Return all rules of a layer that match a subject's topic and tags, in order. Their facts are not compared."""
+        layers = (layer for layer in self._iter_layers(subject.level) if layer.name == layer_name)
+        tags = frozenset(subject.risk_tags)
+        return [rule for layer in layers for rule in layer.iter_matching_rules(subject.topic, tags)]
 
     def may_decide_in_chat(self, kind: str, tier: str) -> bool:
         """Return whether a request may be shown and decided in a chat. Only one about a job that waits ever may."""

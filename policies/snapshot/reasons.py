@@ -17,7 +17,7 @@ from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, TAGS
 from sluicegate.policies.calls.scopes import Scope, find_effect_scope, list_call_scopes
 from sluicegate.policies.people.requests import AMOUNT, RequestedAction, RuleSettings, compute_tier, merge_permits
 from sluicegate.policies.rules.constraints import Constraints
-from sluicegate.policies.rules.evaluate import Judgement, Subject
+from sluicegate.policies.rules.evaluate import Judgement, Subject, find_missing_facts
 from sluicegate.policies.snapshot.subject import merge_tags
 from sluicegate.schemas.records import Permit, RuleRef
 
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 BY_RULE: Final = ""
 """Stands for the tag of the reason that no derived tag explains."""
+_STOPPING: Final = ("REQUIRE_APPROVAL", "DENY")
 SCOPES_MAX: Final = 10
 """A tag with more different targets, programs or folders in one call cannot be lifted."""
 
@@ -66,7 +67,30 @@ def _subtract(rules: Iterable[RuleRef], others: Iterable[RuleRef]) -> tuple[Rule
 
 
 def _get_stopping_rules(judgement: Judgement) -> tuple[RuleRef, ...]:
-    return judgement.rules if judgement.decision in ("REQUIRE_APPROVAL", "DENY") else ()
+    return judgement.rules if judgement.decision in _STOPPING else ()
+
+
+def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef) -> Iterator[RuleRef]:
+    """Yield the later rules of a layer that would stop the call for a fact which ``first`` does not look at.
+
+    A later rule without such a fact is the fallback that ``first`` makes an exception to, or the next step of a scale.
+    """
+    rules = policy.list_matching_rules(subject, first.layer)
+    at = next((index for index, rule in enumerate(rules) if rule.ref.key == first.key), len(rules))
+    known = {(test.fact, test.operator) for rule in rules[at : at + 1] for test in rule.tests}
+    for rule in rules[at + 1 :]:
+        missing = find_missing_facts(rule.tests, subject.facts)
+        if missing is None:
+            continue
+        if rule.ref.decision not in _STOPPING:
+            if not missing:
+                return
+        elif not known.issuperset((test.fact, test.operator) for test in rule.tests):
+            yield rule.ref
+
+
+def _add_hidden_rules(policy: CompiledPolicy, subject: Subject, rules: Sequence[RuleRef]) -> tuple[RuleRef, ...]:
+    return tuple(join_rules([*rules, *(more for rule in rules for more in _iter_hidden_rules(policy, subject, rule))]))
 
 
 def find_reasons(
@@ -100,9 +124,10 @@ def find_reasons(
             tags.append(tag)
         else:
             rest, judgement = wider, verdict
-    base, entries = _get_stopping_rules(judgement), []
+    base, entries = _add_hidden_rules(policy, rest, _get_stopping_rules(judgement)), []
     for tag in tags:
-        rules = _get_stopping_rules(judge({*rest.risk_tags, tag})[1])
+        wider, verdict = judge({*rest.risk_tags, tag})
+        rules = _add_hidden_rules(policy, wider, _get_stopping_rules(verdict))
         entries.append(Reason(tag, _subtract(rules, base) or rules or tuple(asking)))
     unexplained = _subtract(asking, (rule for reason in entries for rule in reason.rules))
     if own_rules := join_rules([*base, *unexplained]):
@@ -145,6 +170,7 @@ def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef
 def can_user_confirm(policy: CompiledPolicy, subject: Subject, reasons: Reasons) -> bool:
     """Return whether every rule that asks, also a hidden one, accepts the confirmation of the agent's own user."""
     is_high = compute_tier(policy.get_action(subject.topic), _to_requested(subject)) == "high"
+    is_high |= subject.facts.get(AMOUNT, 0) is None  # it may be any amount
 
     def accepts(settings: RuleSettings) -> bool:
         is_enough = settings.user_confirms is True and not is_high and settings.tier != "high"

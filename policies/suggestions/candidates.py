@@ -183,7 +183,8 @@ class CandidateFinder:
         uses: defaultdict[str, list[tuple[PastJob, Effect]]] = defaultdict(list)
         for kind in ("program", "command"):
             for job, effect in self._iter_effects("unknown_program", kind):
-                uses[effect.scope if kind == "program" else effect.scope.split()[0]].append((job, effect))
+                name = re.split(" [-+]" if kind == "program" else " ", effect.scope)[0]
+                uses[name].append((job, effect))
         file, knowledge = self._find_file("programs") or PROGRAMS_FILE, self._policy.knowledge
         for name, found in uses.items():
             evidence = _take_first_evidence([job for job, _ in found])
@@ -211,7 +212,8 @@ class CandidateFinder:
                 entry["options"] = " ".join(option + "/(?s).*/" * option.endswith("=") for option in plain)
                 entry["arguments"] = text if (text := entry.get("arguments", "")).startswith("/") else r"/\d+/..."
                 for variant in entry.get("variants", ()):
-                    variant.setdefault("effect", "publish")
+                    if variant.keys() & {"if_any", "with"}:
+                        variant.setdefault("effect", "publish")
                 edit = Edit(self._find_file("programs") or PROGRAMS_FILE, "append", ("programs",), entry)
                 yield Candidate("command", name, (edit,), evidence)
 
@@ -324,7 +326,7 @@ def _build_program_entry(name: str, words: Sequence[str]) -> dict[str, Any]:
     if has_subcommand and arguments and all(re.fullmatch(r"\w[\w-]*", word) for word in arguments):
         return entry | {"arguments": r"/\w[\w-]*/..."}
     entry["arguments"] = "write..." if arguments else ""
-    if arguments:  # a bare word could be a subcommand, and a list could hide a path
-        unclear = r".*[,:@].*" if has_subcommand else rf"{_WORD}|.*[,:@].*"
+    if arguments:  # a bare word could be a subcommand, a list could hide a path, and a sentence be code
+        unclear = r".*[,:@\s].*" if has_subcommand else rf"{_WORD}|.*[,:@\s].*"
         entry["variants"] = [{"if_any": unclear, "effect": "unknown"}]
     return entry

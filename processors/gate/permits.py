@@ -312,6 +312,8 @@ def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str
         return "the command does not repeat the terms of the offer; read the offer again"
     if (fault := check_permit(event.permit, offered.permit)) is not None:
         return fault
+    if any(_was_denied(ctx, offered.offered_scopes[number - 1].digest) for number in event.permit.scopes):
+        return "somebody has denied this since, or found it wrong, so it cannot be remembered"
     _give(ctx, event.permit_id, {name: getattr(offered, name) for name in _JOB_TERMS}, event.permit, [event.by])
     ctx.delete(f"offer/{event.permit_id}")
     return None

@@ -27,6 +27,7 @@ FILES: Final = (
 )
 NO_PART_OF_JUDGING: Final = {
     *("CompiledPolicy.__init__", "CompiledPolicy.levels", "CompiledPolicy._iter_used_facts", "_make_built_in_rule"),
+    "CompiledPolicy.list_matching_rules",
     *(
         "find_key_problem",
         "_find_range_problem",

@@ -204,3 +204,13 @@ def test_a_reviewer_turns_a_confirmation_into_a_permit(world: PermitWorld) -> No
     assert world.verify().clean
     world.erase("j1")
     assert world.verify().faults == []
+
+
+def test_an_offer_cannot_be_taken_after_its_target_was_denied(world: PermitWorld) -> None:
+    """The reviewer hears why."""
+    ask(world, "curl https://x.example/a")
+    world.answer("confirmed")
+    offer = world.last("agent.permits", PermitOffered)
+    world.decide(world.shell("curl https://x.example/a").job_id, "deny")
+    world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
+    assert "has denied this" in world.last("job.decisions", Refused).message

