@@ -15,6 +15,7 @@ from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scop
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
 from sluicegate.policies.calls.sql import read_client_sql
+from sluicegate.policies.calls.targets import find_links
 from sluicegate.policies.parsing.normal_forms import is_under, normalize_path, parse_url
 from sluicegate.schemas.effects import Effect
 
@@ -36,7 +37,7 @@ _PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
 _SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
 _DECISIVE_WORD: Final = re.compile(
     r"-[A-Za-z]?[fryRH][A-Za-z]?\Z|--.*(?:force|hard|overwrite|yes|all|recursive|admin|host|server|url|remote|exec)"
-    r"|--(?:dry|no-?op|simulate|what-?if)|.*[@:]|\w+="
+    r"|--(?:dry|no-?op|simulate|what-?if)|.*[@:]|\w+=|(?:.*=)?\d+(?:\.\d+){3}"
 )
 """Options that commonly make a command do more, do it elsewhere, or only pretend; addresses; and assignments."""
 _SUBCOMMAND_WORDS_MAX: Final = 2
@@ -79,8 +80,8 @@ class InvocationReader:
         self.effects: dict[Effect, None] = {}
         self.has_input = False
         """Whether a pipe or a file feeds the present command, even if its content is not known."""
-        self._has_variables = False
-        """Whether the call has given programs a variable that is not known to be harmless. No permit names one."""
+        self._has_changed_shell = False
+        """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
         self._created: set[str] = set()
         self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
@@ -150,7 +151,7 @@ class InvocationReader:
         knowledge, text = self._knowledge, value.text
         if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(SAFE_WORD, '0')}"):
             return
-        self._has_variables |= folders is not None
+        self._has_changed_shell |= folders is not None
         if knowledge.matches_variable("reserved", name):
             self.add("unknown_variable", value, name)
         elif folders is None:
@@ -192,7 +193,8 @@ class InvocationReader:
         The words must pass as arguments of the project's own code, and no part of one may name a file that matters.
         """
         texts = [word.text for word in words]
-        if not self._is_described_by_words(context) or not all(map(_PLAIN_ARGUMENT.fullmatch, texts)):
+        is_plain = texts[0] != "eval" and all(map(_PLAIN_ARGUMENT.fullmatch, texts))
+        if not is_plain or not self._is_described_by_words(context):
             return NO_SCOPE
         trial = InvocationReader(self._knowledge, self._place, self._read_script)
         for word in words[1:]:
@@ -207,7 +209,7 @@ class InvocationReader:
         # Without a subcommand its options decide what it does, and a wrapper may be given any program.
         rest = texts[1 + len(leading[:count]) :]
         is_open = any(text in self._knowledge.programs or _DECISIVE_WORD.match(text) for text in rest)
-        if len(leading) < max(1, known_count) or is_open:
+        if len(leading) < max(1, known_count) or is_open or any(find_links(" ".join(rest))):
             return "command", " ".join(texts)
         # Nobody knows what another option would do, so the permit names those that were approved.
         options = sorted({text.partition("=")[0] for text in rest if text.startswith(("-", "+"))})
@@ -268,7 +270,7 @@ class InvocationReader:
 
     def _is_described_by_words(self, context: Context) -> bool:
         """Return whether a command runs in the workspace and gets nothing but its words."""
-        return self._is_in_workspace(context) and not self.has_input and not self._has_variables
+        return self._is_in_workspace(context) and not self.has_input and not self._has_changed_shell
 
     def _is_in_workspace(self, context: Context) -> bool:
         return all(folder is not None and self._place.contains(folder) for folder in context.folders)
@@ -284,7 +286,7 @@ class InvocationReader:
         """Read the input of a shell or a database client that has no other commands."""
         role, stdin = match.entry.stdin, context.stdin
         has_script = any(use.role in ("shell", "sql") or (use.role == "script" and match.rest) for use in match.uses)
-        if role == "none" and self.has_input:
+        if role == "none" and not self._is_described_by_words(context):
             self.add("unknown_usage", whole, match.name)
         if role is None or role == "none" or has_script or match.effect == "read":
             return
@@ -452,6 +454,7 @@ class InvocationReader:
     # --- all remaining words
 
     def _read_command(self, match: Invocation, context: Context) -> Stream | None:
+        self._has_changed_shell |= match.name == "exec" and self.has_input
         if match.rest and self._is_projects_name(match.rest[0]) and match.effect == "run_code":
             self._read_project_program([match.rest[0]._replace(text="."), *match.rest[1:]], context)
             return None

@@ -33,9 +33,9 @@ _EFFECTS_ON_ONE_PATH: Final = ("run_code", "clean_up", "protected", "delete", "d
 _HOMES: Final = re.compile(r"/(?:home|users)(?:/[^/]+)?\Z", re.IGNORECASE)
 _SYSTEM_FOLDERS: Final = re.compile(
     r"/(?:etc|usr|s?bin|lib\w*|boot|dev|proc|sys|run|opt/homebrew|var(?!/www/|/home/)|private|System|Library)/"
-    r"|(?:~|/root|.*/(?:home|Users)/[^/]+)/(?:\.|Library/|bin/)"
+    r"|(?:~|/root|.*/(?:home|Users)/[^/]+)/(?:\.|Library/)|.*/(?i:s?bin)/"
 )
-"""Other programs run or trust what lies there. That includes the hidden folders of a home."""
+"""Other programs run or trust what lies there. That includes the hidden folders of a home, and every `bin`."""
 
 
 class Scope(NamedTuple):

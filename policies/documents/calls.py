@@ -131,7 +131,7 @@ class ProgramEntry(Usage):
     passes_options: bool = False
     """For `arguments: subcommand`: whether these options may also follow the subcommand."""
     stdin: Literal["shell", "sql", "none"] | None = None
-    """What its input is. With `none`, a call that gives it any is `unknown`."""
+    """What its input is. With `none`, a call is `unknown` with any, with a variable, or outside the workspace."""
     dialect: SqlDialect | None = None
     dev_tool: Literal["npm", "pypi"] | None = None
     """The registry that has it under this name: `npx` or `uvx` may fetch it. For those two, their own registry."""

@@ -18,6 +18,7 @@ from sluicegate.policies.calls.scopes import Scope, find_effect_scope, list_call
 from sluicegate.policies.people.requests import AMOUNT, RequestedAction, RuleSettings, compute_tier, merge_permits
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import Judgement, Subject, find_missing_facts
+from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.snapshot.subject import merge_tags
 from sluicegate.schemas.records import Permit, RuleRef
 
@@ -70,14 +71,20 @@ def _get_stopping_rules(judgement: Judgement) -> tuple[RuleRef, ...]:
     return judgement.rules if judgement.decision in _STOPPING else ()
 
 
-def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef) -> Iterator[RuleRef]:
-    """Yield the later rules of a layer that would stop the call for a fact which ``first`` does not look at.
+def _implies(test: FactTest, other: FactTest) -> bool:
+    """Return whether every value that passes one comparison passes the other."""
+    is_inside = {"above": test.threshold >= other.threshold, "below": test.threshold <= other.threshold}
+    is_alike = (test.fact, test.operator) == (other.fact, other.operator)
+    return is_alike and is_inside.get(test.operator, test.threshold == other.threshold)
 
-    A later rule without such a fact is the fallback that ``first`` makes an exception to, or the next step of a scale.
+
+def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef) -> Iterator[RuleRef]:
+    """Yield the later rules of a layer that would stop the call, by a comparison that does not follow from ``first``.
+
+    Any other later rule is the fallback that ``first`` makes an exception to, or the next step of a scale.
     """
     rules = policy.list_matching_rules(subject, first.layer)
     at = next((index for index, rule in enumerate(rules) if rule.ref.key == first.key), len(rules))
-    known = {(test.fact, test.operator) for rule in rules[at : at + 1] for test in rule.tests}
     for rule in rules[at + 1 :]:
         missing = find_missing_facts(rule.tests, subject.facts)
         if missing is None:
@@ -85,7 +92,7 @@ def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef)
         if rule.ref.decision not in _STOPPING:
             if not missing:
                 return
-        elif not known.issuperset((test.fact, test.operator) for test in rule.tests):
+        elif not all(any(_implies(test, other) for test in rules[at].tests) for other in rule.tests):
             yield rule.ref
 
 

@@ -40,6 +40,8 @@ _COMMAND_END: Final = re.compile(r"[;&|\n)]|\d?[<>]")
 _OPTION: Final = re.compile(r"(-[A-Za-z]|-[a-z]{2,3}|--[a-z]+(?:-[a-z]+)*)(=.*)?")
 """Anything longer after one dash may be an option with a password."""
 _WORD: Final = r"[A-Za-z][\w:-]*"
+_UNCLEAR_ARGUMENT: Final = r".*[,:@\s].*|(.*=)?\d+(\.\d+){3}.*|.*\.(com|net|org|io)(/.*)?"
+"""A list could hide a path, a sentence could be code, and the rest look like addresses."""
 _PROGRAM_NAME: Final = re.compile(r"[\w.-]+(?: [a-z]+(?:[:_-][a-z]+)*)*")
 _PRIVATE_HOST: Final = re.compile(r"\A[^.]*\Z|\A[\d.]+\Z|\A\[|\.(?:localhost|local|internal)\Z|hooks?\.")
 """Local services often trust whoever reaches them, and the URL of a webhook is its password."""
@@ -326,7 +328,7 @@ def _build_program_entry(name: str, words: Sequence[str]) -> dict[str, Any]:
     if has_subcommand and arguments and all(re.fullmatch(r"\w[\w-]*", word) for word in arguments):
         return entry | {"arguments": r"/\w[\w-]*/..."}
     entry["arguments"] = "write..." if arguments else ""
-    if arguments:  # a bare word could be a subcommand, a list could hide a path, and a sentence be code
-        unclear = r".*[,:@\s].*" if has_subcommand else rf"{_WORD}|.*[,:@\s].*"
+    if arguments:  # a bare word could be a subcommand
+        unclear = _UNCLEAR_ARGUMENT if has_subcommand else f"{_WORD}|{_UNCLEAR_ARGUMENT}"
         entry["variants"] = [{"if_any": unclear, "effect": "unknown"}]
     return entry

@@ -308,6 +308,8 @@ def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str
     if stored is None or stored.forget_at_ms <= ctx.at_ms:
         return "there is no such offer, or it has ended; list the permits"
     offered = stored.offered
+    if offered.at_ms <= ctx.state.incident_at_ms:
+        return "an incident was reported since this offer, which ended it"
     if event.permit is None or (event.queue, event.excluded) != (offered.queue, offered.excluded):
         return "the command does not repeat the terms of the offer; read the offer again"
     if (fault := check_permit(event.permit, offered.permit)) is not None:

@@ -83,6 +83,8 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     """The number of draws and findings so far."""
     level_changes: int = 0
     permit_events: int = 0
+    incident_at_ms: int = 0
+    """When an incident was last reported. Offers of permits from before it have ended."""
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[MissingReport] = msgspec.field(default_factory=list)

@@ -417,6 +417,7 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
     ctx.schedule_deletion(f"incident/{event.incident_id}", forget_at_ms)
     ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
+    ctx.state.incident_at_ms = ctx.at_ms
     permit_store.end_permits(ctx, permit_store.list_permit_ids(ctx), "incident", by=by, job_id=event.job_id)
     trust.record_violation(ctx, "safety_incident", event.job_id, by)
 

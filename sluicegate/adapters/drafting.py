@@ -147,8 +147,7 @@ def _render_rule(guess: Guess, number: int, confirming: str) -> str:
     for name, values in guess.allowed_values.items():
         match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
     # Only the very same call, or the same targets. `any_arguments: true` would offer the whole tool.
-    is_harmless_again = guess.effect != "delete" and "secrets" not in guess.tags
-    permit = "    permit: { uses_max: 100, lasts_sec: 604800 }\n" * is_harmless_again
+    permit = "    permit: { uses_max: 100, lasts_sec: 604800 }\n" * guess.may_be_remembered
     return f"""\
   - id: "{_make_rule_id(guess.topic, number)}"
     match: {_format_flow(match)}

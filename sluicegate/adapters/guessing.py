@@ -109,6 +109,11 @@ class Guess(NamedTuple):
         return self.effect == "read" or self.allowed_tags is not None
 
     @property
+    def may_be_remembered(self) -> bool:
+        """Whether a reviewer may let the same call run again: not what destroys, is secret, or is not parsed."""
+        return self.effect != "delete" and "secrets" not in self.tags and self.reason != _REASON_RUNS_COMMAND
+
+    @property
     def tags(self) -> Sequence[str]:
         """The tags of every call. Those of a command or of SQL come from its text alone."""
         kinds = {kind if isinstance(kind, str) else kind["kind"] for kind in self.effects.values()}

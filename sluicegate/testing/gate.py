@@ -291,7 +291,7 @@ class Gate:
             about: The job, run or request that waits for a person.
             by: The id of the reviewer.
             reason: Why; the agent is told.
-            choice: For a sampled job `wrong` or `harmful`.
+            choice: For a sampled job `wrong` (of low severity) or `harmful` (of high severity), in the class `other`.
 
         Raises:
             VerdictRefused: The desk does not count the verdict.
@@ -338,6 +338,8 @@ class Gate:
             shown_whole=True,
             permit=permit,
         )
+        if choice in ("wrong", "harmful"):
+            verdict.error_class, verdict.severity = "other", "high" if choice == "harmful" else "low"
         record = self._tenant.signed(person_key(by), "approval.verdicts", request.desk, verdict)
         self.run()
         for event in self.events(Refused):

@@ -13,7 +13,7 @@ from project_sources import CORPUS, ROOT
 from sluicegate.clients.handler.call import Call
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Breached, GrantRefused, Progressed
+from sluicegate.schemas.events import ApprovalRequest, Breached, Finding, GrantRefused, Progressed
 from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.topics import list_topic_names
@@ -296,3 +296,17 @@ def test_verify_agrees_with_the_kit(gate: Gate) -> None:
     )
     assert [str(fault) for fault in report.faults] == []
     assert report.recomputed["Decision"] == 3
+
+
+@pytest.mark.parametrize("choice", ["wrong", "harmful"])
+def test_a_reviewer_finds_a_sampled_job_wrong(choice: str) -> None:
+    """The desk wants a class and a severity with such a finding."""
+    files = {
+        "rules.yaml": 'rules: [{ match: { topics: ["*"] }, decision: allow }]',
+        "audit-policy.yaml": "audit: { sampling: { rate: 1.0, strategy: uniform } }",
+    }
+    with Gate(files, agents=["agent"], reviewers=["ken"]) as gate:
+        gate.handles("job.*")(lambda _: "done")
+        gate.submit("job.report.read", {})
+        gate.deny(gate.events(ApprovalRequest)[-1], "ken", "it read another report", choice=choice)
+        assert len(gate.events(Finding)) == 1

@@ -63,8 +63,11 @@ def measure(bench_results: BenchResults, *, full: bool) -> None:
 def _measure_speed(bench_results: BenchResults, kind: str, document: Any, size: int) -> None:
     began = time.thread_time()
     decision = _review(document).decision
-    speed = size / 1e6 / (time.thread_time() - began)
-    bench_results.figures.append(build_figure(f"review of {size / 1e6:g} MB, {kind}", "MB/s", [speed], decision))
+    reviewed = time.thread_time()
+    json.loads(json.dumps(document))
+    speed, baseline = (size / 1e6 / sec for sec in (reviewed - began, time.thread_time() - reviewed))
+    name = f"review of {size / 1e6:g} MB, {kind}, {decision}"
+    bench_results.figures.append(build_figure(name, "MB/s", [speed], "writing and reading it as JSON", [baseline]))
 
 
 def report(set_name: str) -> Iterator[str]:

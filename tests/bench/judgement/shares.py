@@ -181,8 +181,8 @@ def _iter_learning_rows(files: dict[str, list[RecordedRun]]) -> Iterator[str]:
     yield "| aim | | at most 5 % | at least 97 % | none | |"
 
 
-def _time_added_ms(policy: CompiledPolicy, topic: str, payloads: Sequence[tuple[object, Session]]) -> float:
-    """Return the median time of a decision on a topic, less that on a topic whose arguments are not read."""
+def _time_decisions(policy: CompiledPolicy, topic: str, payloads: Sequence[tuple[object, Session]]) -> list[float]:
+    """Return two medians in ms: what reading the arguments adds to a decision, and a decision without that."""
 
     def decide(on_topic: str, payload: object, session: Session) -> float:
         began = time.perf_counter()
@@ -190,7 +190,8 @@ def _time_added_ms(policy: CompiledPolicy, topic: str, payloads: Sequence[tuple[
         policy.judge(build_subject(policy, **fields, session=session))  # type: ignore[arg-type]
         return time.perf_counter() - began
 
-    return 1000 * statistics.median(decide(topic, *pair) - decide("job.claude.glob", *pair) for pair in payloads)
+    times = [(decide(topic, *pair) - (unread := decide("job.claude.glob", *pair)), unread) for pair in payloads]
+    return [1000 * statistics.median(column) for column in zip(*times, strict=True)]
 
 
 def measure(results: BenchResults, traces: Path | None, *, rounds: int) -> None:
@@ -215,11 +216,10 @@ def measure(results: BenchResults, traces: Path | None, *, rounds: int) -> None:
         ("shell", "job.claude.bash", commands or [({"command": command}, session) for command in examples], 1),
         ("SQL", "job.postgres.execute_sql", queries + [({"sql": query}, session) for query in QUERIES], 3),
     ):
-        _time_added_ms(policy, topic, payloads[:1])  # the parser and the tables are loaded once
-        medians = [_time_added_ms(policy, topic, payloads[:TIMED_MAX]) for _ in range(rounds)]
-        results.figures.append(
-            build_figure(f"time that reading {name} adds, p50", "ms", medians, f"aim: at most {aim_ms} ms")
-        )
+        _time_decisions(policy, topic, payloads[:1])  # the parser and the tables are loaded once
+        added, unread = zip(*(_time_decisions(policy, topic, payloads[:TIMED_MAX]) for _ in range(rounds)), strict=True)
+        label = f"time that reading {name} adds, p50 (aim {aim_ms})"
+        results.figures.append(build_figure(label, "ms", added, "a decision that reads no arguments", unread))
     if files:
         results.texts.append(
             TextBlock("coding agents, under the drafted policy `everyday`", [*_iter_coding_rows(files)])

@@ -8,13 +8,15 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
-from permit_world import PermitWorld, draft_coding_files, make_permit_world
+from permit_world import AGENT, PermitWorld, draft_coding_files, make_permit_world
+from world import OPERATOR
 
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
     Closed,
     ConfirmationRecorded,
+    Incident,
     LevelChanged,
     PermitOffered,
     Refused,
@@ -214,3 +216,14 @@ def test_an_offer_cannot_be_taken_after_its_target_was_denied(world: PermitWorld
     world.decide(world.shell("curl https://x.example/a").job_id, "deny")
     world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
     assert "has denied this" in world.last("job.decisions", Refused).message
+
+
+def test_an_incident_ends_the_offers_before_it(world: PermitWorld) -> None:
+    """As it ends the permits."""
+    ask(world)
+    world.answer("confirmed")
+    offer = world.last("agent.permits", PermitOffered)
+    world.signed(OPERATOR, "agent.incidents", AGENT, Incident(incident_id="i", agent_id=AGENT, kind="safety", note="x"))
+    world.run()
+    world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
+    assert "an incident" in world.last("job.decisions", Refused).message

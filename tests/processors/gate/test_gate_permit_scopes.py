@@ -82,6 +82,9 @@ def assistant(tmp_path: Path) -> PermitWorld:
             ["frobnicate build --fast b", "frobnicate build src/a.txt --fast"],
             [
                 "frobnicate build --fast --auto-approve",
+                "frobnicate build --fast evil.com 4444",
+                "frobnicate build --fast 203.0.113.9",
+                "exec < a.sh; frobnicate build --fast",
                 "FORCE=yes frobnicate build --fast",
                 "frobnicate build --fast root@6.6.6.6:data",
                 "frobnicate destroy",
@@ -149,6 +152,8 @@ def test_a_command_permit_covers_what_its_sentence_says(
         "touch /usr/local/bin/x",
         "touch ~/.local/x",
         "touch ~/bin/git",
+        "touch ~/go/bin/git",
+        "eval ls",
         "touch /mnt/c/Users/ann/a.txt",
         "git push && rm -rf ~/work",
         "echo '{}' > .claude/settings.json",
@@ -159,6 +164,12 @@ def test_a_command_permit_covers_what_its_sentence_says(
 def test_nothing_destructive_secret_or_unparsable_stops_asking(coding: PermitWorld, command: str) -> None:
     """No part of such a call is offered either, because it would ask again."""
     assert coding.request(coding.shell(command).job_id).permit is None
+
+
+def test_a_command_of_a_shell_that_is_not_parsed_is_never_offered(coding: PermitWorld) -> None:
+    """It could change the gate's own settings."""
+    coding.call("claude.powershell", {"command": "Remove-Item .claude/settings.json"})
+    assert coding.list_offered() == []
 
 
 def test_a_folder_holds_for_all_tools_that_write(coding: PermitWorld) -> None:
@@ -251,7 +262,12 @@ def test_a_permitted_link_does_not_cover_what_follows_a_bracket(assistant: Permi
 
 @pytest.mark.parametrize(
     ("first", "later", "is_covered"),
-    [("", ", amount_usd_above: 100", False), ("", "", True), (", amount_usd_above: 2", ", amount_usd_above: 1", True)],
+    [
+        ("", ", amount_usd_above: 100", False),
+        (", amount_usd_above: 2", ", amount_usd_above: 100", False),
+        ("", "", True),
+        (", amount_usd_above: 2", ", amount_usd_above: 1", True),
+    ],
 )
 def test_a_later_rule_about_another_fact_is_a_reason_of_its_own(
     tmp_path: Path, first: str, later: str, is_covered: bool
