@@ -68,7 +68,7 @@ class WrittenRecord(msgspec.Struct, frozen=True):
     timestamp_ms: int
 
 
-class _WeakProducer(Producer):
+class _WeakProducer(Producer):  # type: ignore[misc]  # confluent-kafka has no types
     """A producer that can have weak references."""
 
 
