@@ -60,7 +60,7 @@ def token(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         patch.setenv("COMPOSE_PROJECT_NAME", f"sluicegate-test-{secrets.token_hex(3)}")
         patch.chdir(clone / "infra/deploy/compose")
         try:
-            shell(f"cd ../..\n{START}")
+            shell(f"cd ../../..\n{START}")
             yield re.findall(r"SLUICEGATE_TOKEN=(\S+)", admin("agents token researcher"))[0]
         finally:
             compose("down", "--volumes", "--timeout=0")

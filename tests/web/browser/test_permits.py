@@ -53,6 +53,10 @@ def test_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
         expect(page.locator(f'a[href*="{stranger}"]').first).to_be_attached()
         paths = [f"/requests/{stranger}", "/permits", f"/permits/{request_id}", "/board", "/jobs?conversation=rent"]
         assert find_accessibility_faults([(page, path) for path in paths], tmp_path) == []
+        page.goto(f"{address(page)}/board")
+        this_week = page.locator("#weeks tbody tr").first
+        expect(this_week).to_contain_text("Permits: 1 given, 0 ended")
+        expect(this_week.locator("td").nth(5)).to_have_text("1")  # spared by permits
         page.goto(f"{address(page)}/requests/{stranger}")
         expect(page.get_by_role("region", name="Conversation")).to_contain_text("Pay the rent")
         expect(page.get_by_role("region", name="Conversation").locator(".rows > li")).to_have_count(2)
