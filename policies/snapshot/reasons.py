@@ -96,6 +96,16 @@ def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef)
             yield rule.ref
 
 
+def _find_next_rules(policy: CompiledPolicy, subject: Subject, skipped: Sequence[RuleRef]) -> tuple[RuleRef, ...]:
+    """Return the rules that would stop a call in the layers of some rules, if those did not match."""
+    keys, found = {rule.key for rule in skipped}, []
+    for layer in dict.fromkeys(rule.layer for rule in skipped):
+        others = (rule for rule in policy.list_matching_rules(subject, layer) if rule.ref.key not in keys)
+        first = next((rule.ref for rule in others if find_missing_facts(rule.tests, subject.facts) == ()), None)
+        found += [first] if first is not None and first.decision in _STOPPING else []
+    return tuple(found)
+
+
 def _add_hidden_rules(policy: CompiledPolicy, subject: Subject, rules: Sequence[RuleRef]) -> tuple[RuleRef, ...]:
     return tuple(join_rules([*rules, *(more for rule in rules for more in _iter_hidden_rules(policy, subject, rule))]))
 
@@ -135,7 +145,9 @@ def find_reasons(
     for tag in tags:
         wider, verdict = judge({*rest.risk_tags, tag})
         rules = _add_hidden_rules(policy, wider, _get_stopping_rules(verdict))
-        entries.append(Reason(tag, _subtract(rules, base) or rules or tuple(asking)))
+        # A rule about the amount may stand before the one about this tag, which asks when the amount is small.
+        behind = _subtract(_find_next_rules(policy, wider, base), _find_next_rules(policy, rest, base))
+        entries.append(Reason(tag, (*_subtract(rules, (*base, *behind)), *behind) or rules or tuple(asking)))
     unexplained = _subtract(asking, (rule for reason in entries for rule in reason.rules))
     if own_rules := join_rules([*base, *unexplained]):
         entries.append(Reason(BY_RULE, tuple(own_rules)))

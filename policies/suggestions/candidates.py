@@ -39,9 +39,10 @@ _FIXED_FACTS: Final = ("confidence", "anomaly_score", "retry_count")
 _COMMAND_END: Final = re.compile(r"[;&|\n)]|\d?[<>]")
 _OPTION: Final = re.compile(r"(-[A-Za-z]|-[a-z]{2,3}|--[a-z]+(?:-[a-z]+)*)(=.*)?")
 """Anything longer after one dash may be an option with a password."""
-_WORD: Final = r"[A-Za-z][\w:-]*"
 _UNCLEAR_ARGUMENT: Final = r".*[,:@\s].*|(.*=)?\d+(\.\d+){3}.*|.*\.(com|net|org|io)(/.*)?"
 """A list could hide a path, a sentence could be code, and the rest look like addresses."""
+_NOT_ONE_FILE: Final = r"[^-.][^.]*|.*/[^.]*|(.*/)?\.+|.*[*?].*"
+"""A bare word could be a subcommand, and the rest name folders or many files."""
 _PROGRAM_NAME: Final = re.compile(r"[\w.-]+(?: [a-z]+(?:[:_-][a-z]+)*)*")
 _PRIVATE_HOST: Final = re.compile(r"\A[^.]*\Z|\A[\d.]+\Z|\A\[|\.(?:localhost|local|internal)\Z|hooks?\.")
 """Local services often trust whoever reaches them, and the URL of a webhook is its password."""
@@ -327,8 +328,10 @@ def _build_program_entry(name: str, words: Sequence[str]) -> dict[str, Any]:
     has_subcommand = " " in name
     if has_subcommand and arguments and all(re.fullmatch(r"\w[\w-]*", word) for word in arguments):
         return entry | {"arguments": r"/\w[\w-]*/..."}
-    entry["arguments"] = "write..." if arguments else ""
-    if arguments:  # a bare word could be a subcommand
-        unclear = _UNCLEAR_ARGUMENT if has_subcommand else f"{_WORD}|{_UNCLEAR_ARGUMENT}"
-        entry["variants"] = [{"if_any": unclear, "effect": "unknown"}]
-    return entry
+    files = {word for word in arguments if re.fullmatch(r"[\w./-]*\w\.[a-z]{1,5}", word)}
+    if (has_subcommand and arguments) or len(files) > 1:
+        unclear = _UNCLEAR_ARGUMENT if has_subcommand else f"{_NOT_ONE_FILE}|{_UNCLEAR_ARGUMENT}"
+        return entry | {"arguments": "write...", "variants": [{"if_any": unclear, "effect": "unknown"}]}
+    # One file, however often, earns only that file. A bare word is left out, because it could be a password.
+    variants = [{"arguments": f"/{re.escape(file)}/"} for file in files]
+    return entry | {"arguments": ""} | ({"variants": variants} if variants else {})

@@ -141,7 +141,7 @@ def test_a_program_that_was_given_files_gets_no_subcommand_and_no_file_that_matt
     coding.run(*(f"fmtx --check src/{name}.py" for name in "abc"))
     world = coding.publish()
     assert world.shell("fmtx --check lib/d.py").decision == "ALLOW"
-    arguments = ("wipe", ".env", ".git/config", "/etc/x", "a.py,/etc/x")
+    arguments = ("wipe", ".env", ".git/config", "/etc/x", "a.py,/etc/x", ".", "*", "./src")
     assert {world.shell(f"fmtx {one}").decision for one in arguments} == {"REQUIRE_APPROVAL"}
 
 
@@ -221,6 +221,14 @@ def test_an_erased_denial_is_counted(coding: History) -> None:
     coding.world.erase("j1")
     report = suggest_from_log(coding.world.records(), CODEC, parse_bundle(CODING), keys=coding.world.keys)
     assert report.unreadable_objections == 1
+
+
+def test_a_program_without_a_subcommand_earns_only_the_one_file_that_was_seen(coding: History) -> None:
+    """It may be an interpreter, or delete what it is given."""
+    coding.run(*["unlink2 a.txt"] * 3)
+    world = coding.publish()
+    allowed = [world.shell(f"unlink2 {word}").decision == "ALLOW" for word in ("a.txt", "b.txt", ".", "*", "evil.ru")]
+    assert allowed == [True, False, False, False, False]
 
 
 def test_a_known_command_keeps_its_stricter_variants(coding: History) -> None:

@@ -286,6 +286,27 @@ def test_a_later_rule_about_another_fact_is_a_reason_of_its_own(
     assert [bool(world.call("x.wire", {"amount": usd}).permit_ids) for usd in (6, 500)] == [True, is_covered]
 
 
+@pytest.mark.parametrize(("setting", "is_covered"), [("", True), (", permit: false", False)])
+def test_a_target_is_remembered_under_its_own_rule_behind_one_about_amounts(
+    tmp_path: Path, setting: str, is_covered: bool
+) -> None:
+    """So the permit serves small payments, and that rule can forbid it."""
+    actions = "actions: [{ topics: [job.x.pay], facts: { amount_usd: amount }, targets: { to: text }, run_by: agent }]"
+    rules = f"""rules:
+      - {{ id: big, match: {{ topics: [job.x.pay], amount_usd_above: 100 }}, decision: require_approval,
+           permit: {{ uses_max: 9, lasts_sec: 60, budget_usd: 900 }} }}
+      - {{ id: new, match: {{ topics: [job.x.pay], risk_tags: [unknown_target] }},
+           decision: require_approval{setting} }}
+      - {{ id: rest, match: {{ topics: [job.x.pay] }}, decision: allow }}"""
+    world = make_permit_world(tmp_path, policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rules}))
+    world.call("x.pay", {"to": "ann", "amount": 150})
+    assert any("reaching" in offer for offer in world.list_offered()) is is_covered
+    if is_covered:
+        world.remember(scopes=[1])
+        used = [bool(world.call("x.pay", {"to": "ann", "amount": usd}).permit_ids) for usd in (5, 150)]
+        assert used == [True, False]
+
+
 def test_a_permit_for_a_conversation_holds_for_it_and_its_subagents(coding: PermitWorld) -> None:
     """An id that only begins alike is another conversation."""
     coding.shell("git push", correlation_id="chat")
