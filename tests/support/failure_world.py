@@ -11,7 +11,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
 
@@ -149,16 +149,20 @@ class World:
     def await_members(self) -> None:
         """Wait until both gates and both `outputs` have partitions."""
         admin = self.cluster.admin()
+        answer: object = None
 
-        def working() -> int:
-            with suppress(KafkaException):
+        def count_working() -> int:
+            nonlocal admin, answer
+            try:
                 groups = admin.describe_consumer_groups(["gate", "outputs"], request_timeout=5).values()
-                return sum(
-                    bool(member.assignment.topic_partitions) for group in groups for member in group.result().members
-                )
-            return 0
+                members = [member for group in groups for member in group.result().members]
+            except KafkaException as error:
+                admin, answer = self.cluster.admin(), error  # the old client may keep a coordinator that has moved
+                return 0
+            answer = working = [member.client_id for member in members if member.assignment.topic_partitions]
+            return len(working)
 
-        until(lambda: working() == 4, lambda: f"see the logs in {self.settings.run_dir}", START_SEC_MAX)
+        until(lambda: count_working() == 4, lambda: f"{answer}; see the logs in {self.settings.run_dir}", START_SEC_MAX)
 
     def heal(self) -> None:
         """Start what is missing and give each broker its partitions back, as Kafka would within five minutes."""
