@@ -142,11 +142,12 @@ def find_reasons(
         else:
             rest, judgement = wider, verdict
     base, entries = _add_hidden_rules(policy, rest, _get_stopping_rules(judgement)), []
+    fallbacks = _find_next_rules(policy, rest, base)
     for tag in tags:
         wider, verdict = judge({*rest.risk_tags, tag})
         rules = _add_hidden_rules(policy, wider, _get_stopping_rules(verdict))
         # A rule about the amount may stand before the one about this tag, which asks when the amount is small.
-        behind = _subtract(_find_next_rules(policy, wider, base), _find_next_rules(policy, rest, base))
+        behind = _subtract(_find_next_rules(policy, wider, base), fallbacks)
         entries.append(Reason(tag, (*_subtract(rules, (*base, *behind)), *behind) or rules or tuple(asking)))
     unexplained = _subtract(asking, (rule for reason in entries for rule in reason.rules))
     if own_rules := join_rules([*base, *unexplained]):
