@@ -26,8 +26,8 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.pending import Pending
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.streams.process.listening import read_web_address
 from sluicegate.web.login_link import create_login_link
-from sluicegate.web.server import read_address
 
 OPEN_REQUESTS: Final = 12
 WAIT_SEC_MAX: Final = 60.0
@@ -181,7 +181,7 @@ def _play(stack: ExitStack, stop: threading.Event, options: argparse.Namespace) 
 
 
 def _print_links(settings: Settings, waiting: int) -> None:
-    print(f"\n{waiting} requests wait for a person at {read_address(settings.run_dir)}\n")
+    print(f"\n{waiting} requests wait for a person at {read_web_address(settings.run_dir)}\n")
     print(f"  log in as Mei, who may decide all of them:           {create_login_link(settings, REVIEWER)}")
     print(f"  log in as Rosa, who may not: she owns some agents:   {create_login_link(settings, OWNER)}\n")
     print("Rosa can change the policy. If she adds `sign_off: {people: 1}` to bundle.yaml, Mei can sign it off.")

@@ -1,7 +1,7 @@
 """Sets up Kafka, embedded or your own: logins, topics, access rules, and a check of the topic settings.
 
 Everything can be repeated; what is already correct is not touched. Rights that a login should not have are removed.
-Topics are never changed; a difference is reported instead.
+Topics are not changed; a difference is reported instead. Only `content_retention_days` is applied.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from confluent_kafka.admin import (
     AclOperation,
     AclPermissionType,
     AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
     ConfigResource,
     NewTopic,
     OffsetSpec,
@@ -34,7 +36,7 @@ from sluicegate.infra.plan.desired import MIN_ISR_SETTING, SCRAM_ITERATIONS, com
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, OUTPUTS, to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -138,6 +140,27 @@ def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None
         _wait_until(lambda: desired.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
         if len(client.list_topics(timeout=REQUEST_TIMEOUT_SEC).brokers) > 1:
             _wait_until(lambda: _are_leaders_ready(client, missing), "topics")
+
+
+def ensure_content_retention(settings: Settings, client: AdminClient) -> None:
+    """Give raw outputs the retention of `content_retention_days`, and wait until it takes effect.
+
+    Without that setting nothing is changed: a start that only forgot it must not shorten a longer retention.
+    """
+    if not settings.content_retention_days:
+        return
+    name = to_kafka_name(settings.tenant, OUTPUTS)
+    wanted = plan_topics(settings)[name].config[RETENTION]
+
+    def is_applied() -> bool:
+        (future,) = client.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)]).values()
+        return bool(_await_result(future, "read topic settings")[RETENTION].value == wanted)
+
+    if not is_applied():
+        change = ConfigEntry(RETENTION, wanted, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource(ConfigResource.Type.TOPIC, name, incremental_configs=[change])
+        _await_all(client.incremental_alter_configs([resource]), "change the retention of raw outputs")
+        _wait_until(is_applied, "retention")
 
 
 def _are_leaders_ready(client: AdminClient, topics: Iterable[NewTopic]) -> bool:

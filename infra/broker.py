@@ -64,10 +64,14 @@ _BREAKS_JAR_URL: Final = re.compile("!/|[\\ud800-\\udfff\\U00010000-\\U0010ffff]
 """Java resolves links and makes a URL of each jar, which it cannot read back if the path has one of these."""
 _JAVA_OPTIONS: Final = (
     "-Xmx512m",
-    "-Xmn32m",  # Java would size this by the machine's memory, and use all of it
+    "-Xms96m",
+    "-Xmn24m",  # Java would size these two by the machine's memory, and use all of it
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
+    "-XX:CompileThresholdScaling=0.2",  # else the first few hundred jobs run in the interpreter
     "-XX:-UsePerfData",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:GuaranteedSafepointInterval=0",  # else all threads are stopped once a second, also without work
     "-Djava.awt.headless=true",
     "-Djava.net.preferIPv4Stack=true",
     "-Dfile.encoding=UTF-8",
@@ -261,8 +265,14 @@ class EmbeddedBroker:
             cluster_id=cluster_id, properties_path="server.properties", passwords=self._users
         )
         write_private(arguments, text.encode())
+        archive_options = self._archive.build_reading_options() if self._archive else ()
         try:
-            command = [*self._build_java_command(java, jars), "kafka.tools.StorageTool", f"@{arguments.name}"]
+            command = [
+                *self._build_java_command(java, jars),
+                *archive_options,
+                "kafka.tools.StorageTool",
+                f"@{arguments.name}",
+            ]
             exit_code, errors = run_with_idle_timeout(command, START_SEC_MAX, cwd=self.folder, env=build_java_env())
         finally:
             arguments.unlink()

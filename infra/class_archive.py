@@ -53,6 +53,12 @@ class ClassArchive:
         """Return the broker's extra JVM options: use the Kafka archive, or write it on exit."""
         if self._temp_path is not None:
             return (f"-XX:ArchiveClassesAtExit={self._temp_path}",)
+        return self.build_reading_options()
+
+    def build_reading_options(self) -> tuple[str, ...]:
+        """Return the JVM options that use the Kafka archive; none if it is not written yet."""
+        if self._temp_path is not None:
+            return ()
         archives = [str(path) for path in (self._base_archive, self._kafka_archive) if path is not None]
         return (f"-XX:SharedArchiveFile={':'.join(archives)}",)
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import TYPE_CHECKING
+
+from confluent_kafka import KafkaException, Producer
 
 from sluicegate.infra import acls
 from sluicegate.infra.admin import (
     check_drift,
     connect_admin,
     ensure_acls,
+    ensure_content_retention,
     ensure_topics,
     ensure_users,
     list_pools,
@@ -17,7 +22,15 @@ from sluicegate.infra.admin import (
 from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.keys.logins import ADMIN, BROKER, generate_password, load_logins, save_logins
+from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.keys.logins import (
+    ADMIN,
+    BROKER,
+    build_kafka_config,
+    generate_password,
+    load_logins,
+    save_logins,
+)
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -40,11 +53,26 @@ def ensure_embedded(settings: Settings, agents: Iterable[str] = ()) -> EmbeddedB
     broker = EmbeddedBroker(settings.run_dir, {**stored_passwords, **new_passwords}, partitions=settings.partitions)
     broker.start()
     try:
+        producers = _start_coordinators(build_kafka_config(settings, ADMIN))
         ensure_tenant(settings, agents)
+        del producers
     except BaseException:
         broker.stop()
         raise
     return broker
+
+
+def _start_coordinators(connection: Mapping[str, str]) -> list[Producer]:
+    """Make Kafka set up producer ids and transactions. Otherwise the first producer is told to retry, and waits.
+
+    This goes on in the background for as long as the result is kept.
+    """
+    kinds: list[dict[str, str]] = [{"enable.idempotence": "true"}, {"transactional.id": "admin.warm-up"}]
+    producers = [Producer({**connection, **kind}, logger=LOGGER) for kind in kinds]
+    with suppress(KafkaException):  # it runs out of time, as intended
+        producers[0].list_topics(timeout=1.0)
+        producers[1].init_transactions(0.01)
+    return producers
 
 
 def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
@@ -56,9 +84,12 @@ def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
     client = connect_admin(settings)
     pools = dict.fromkeys((*settings.pools, *list_pools(settings, client)))
     with_pools = settings.model_copy(update={"pools": tuple(pools)})
-    ensure_topics(with_pools, client)
-    check_drift(with_pools, client)
     logins = acls.list_logins(agents, with_pools.pools)
-    ensure_quotas(with_pools, logins)  # before the logins, so that none is ever without a quota
+    with ThreadPoolExecutor(1, "quotas") as thread:
+        quotas = thread.submit(ensure_quotas, with_pools, logins)
+        ensure_topics(with_pools, client)
+        ensure_content_retention(with_pools, client)
+        check_drift(with_pools, client)
+        quotas.result()  # before the logins, so that none is ever without a quota
     ensure_users(with_pools, logins, client)
-    ensure_acls(with_pools, agents, client)
+    ensure_acls(with_pools, agents, client)  # last: when it has waited for the rights, the logins work too

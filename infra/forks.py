@@ -10,6 +10,7 @@ import io
 import multiprocessing
 import os
 import platform
+import signal
 import sys
 import tempfile
 import threading
@@ -29,6 +30,8 @@ _CONTEXT: Final = multiprocessing.get_context("forkserver") if _CAN_FORK else mu
 _CONTEXT.set_forkserver_preload(["sluicegate.cli.operate.preloaded"])
 _TEMP_BYTES_MAX: Final = 70
 """The server's socket is in the temporary folder, and the path of a Unix socket has at most 107 bytes."""
+ARENAS: Final = ("MALLOC_ARENA_MAX", "2")
+"""glibc would give each of the many threads of Kafka and its clients its own memory, up to eight for each core."""
 POLL_SEC: Final = 1.0
 _LOCK: Final = threading.Lock()
 """Starting a process also reads the exit codes of all others, and each can be read only once."""
@@ -38,6 +41,7 @@ def start_fork_server() -> None:
     """Start the fork server and its imports in the background. Otherwise the first fork has to wait for them."""
     if not _CAN_FORK:
         return
+    os.environ.setdefault(*ARENAS)
     default_temp_dir = tempfile.gettempdir()
     if len(os.fsencode(default_temp_dir)) > _TEMP_BYTES_MAX:
         tempfile.tempdir = "/tmp"  # noqa: S108  # a private folder is made in it, once
@@ -89,7 +93,10 @@ def _run_child(module: str, arguments: tuple[str, ...], environment: dict[str, s
     os.setpgid(0, 0)
     with suppress(OSError):  # only Linux has it
         Path("/proc/self/comm").write_text(log.stem)  # what `top` and `ps -e` show
+    # The thread inherits the mask. If it took a signal, a main thread that waits would not wake up.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM, signal.SIGINT))
     threading.Thread(target=_exit_with_parent, name="end-with-parent", daemon=True).start()
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     descriptor = os.open(log, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     for stream in (1, 2):
         os.dup2(descriptor, stream)

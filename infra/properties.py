@@ -38,6 +38,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     "num.network.threads": 2,
     "num.io.threads": 2,
     "log.cleaner.dedupe.buffer.size": 16_777_216,
+    "metadata.max.idle.interval.ms": 0,  # else the controller writes an empty record twice a second
     # Short-lived groups and transactions.
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1_000,

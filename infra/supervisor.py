@@ -1,20 +1,21 @@
-"""Runs each processor as a separate process: starts it, restarts it after a failure, and stops it cleanly.
+"""Runs services as processes: starts them, restarts them after a failure, and stops them cleanly.
 
 A child process does what ``sluicegate run NAME`` does, with the settings in its environment. It reports that it is
 ready in ``<run_dir>/run/<name>.<instance>.json`` and logs to ``<run_dir>/logs/<name>.<instance>.log``. It ends when the
-supervisor's process ends, however that happens.
+supervisor's process ends, however that happens. Services that share a process have a report each, and one log.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import os
 import threading
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, Self
+from typing import Any, Final, Literal, Self
 
 import msgspec
 
@@ -23,9 +24,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
-
-if TYPE_CHECKING:
-    from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_required)
 """The processors of a tenant, in the order of the flow."""
@@ -49,14 +48,18 @@ EXIT_BAD_CONFIG: Final = 2
 LOG_BYTES_MAX: Final = 8 * 1024 * 1024
 LOG_LINES_SHOWN: Final = 8
 _TICK_SEC: Final = 0.05
-TRIM_TICKS: Final = 100
-"""After how many ticks the size of each log is checked."""
+_READY_TICK_SEC: Final = 0.5
+"""How often the processes are checked while one of them is starting, and while all are ready."""
+LATER_SEC: Final = 1.5
+"""Workers and agents that have waited for the start connect now, and should have the processors to themselves."""
+CHECK_SEC: Final = 2.0
+"""How often the readiness and the size of the log of each process are checked."""
 
 State = Literal["starting", "ready", "waiting", "failed", "stopped"]
 
 
 class ProcessState(msgspec.Struct, frozen=True):
-    """The state of one process. ``exit_code`` is that of its last run, negative for a signal."""
+    """The state of one service and its process. ``exit_code`` is that of its last run, negative for a signal."""
 
     name: str
     instance: str
@@ -80,10 +83,10 @@ def build_health_url(port: int, host: str = LOOPBACK) -> str:
 
 
 class _Child:
-    """One process and its history. Needs the lock of the supervisor."""
+    """One process and its history. It is named after the first of its services. Needs the lock of the supervisor."""
 
-    def __init__(self, name: str, instance: str, run_dir: Path, metrics_port: int) -> None:
-        self.name = name
+    def __init__(self, names: Sequence[str], instance: str, run_dir: Path, metrics_port: int) -> None:
+        self.name, self.names = names[0], names
         self.instance = instance
         self.metrics_port = metrics_port
         self.should_run = True
@@ -96,30 +99,33 @@ class _Child:
         self.failed = False
         self.ready_at = 0.0
         """When it was last seen ready; 0 before the first time."""
-        self.log = run_dir / "logs" / f"{name}.{instance}.log"
-        self.ready_file = get_ready_path(run_dir, name, instance)
+        self.log = run_dir / "logs" / f"{self.name}.{instance}.log"
+        self.ready_files = {name: get_ready_path(run_dir, name, instance) for name in names}
 
     @property
     def label(self) -> str:
         return f"{self.name}.{self.instance}"
 
-    def read_report(self) -> dict[str, Any]:
-        """Read the process's readiness report; empty if there is none yet, or if it is from an earlier process."""
+    def is_ready(self) -> bool:
+        return all(self.read_report(name).get("ready") for name in self.names)
+
+    def read_report(self, name: str) -> dict[str, Any]:
+        """Read a service's readiness report; empty if there is none yet, or if it is from an earlier process."""
         process = self.process
         with suppress(OSError, ValueError):
-            report = json.loads(self.ready_file.read_bytes())
+            report = json.loads(self.ready_files[name].read_bytes())
             if process is not None and isinstance(report, dict) and report.get("pid") == process.pid:
                 return report
         return {}
 
-    def get_state(self) -> ProcessState:
+    def get_state(self, name: str) -> ProcessState:
         running = self.process is not None
-        report = self.read_report() if running else {}
+        report = self.read_report(name) if running else {}
         phase: State = "ready" if report.get("ready") else "starting"
         if not running:
             phase = "failed" if self.failed else "waiting" if self.should_run else "stopped"
         return ProcessState(
-            name=self.name,
+            name=name,
             instance=self.instance,
             state=phase,
             pid=self.process.pid if self.process is not None else None,
@@ -132,7 +138,11 @@ class _Child:
 
 
 class Supervisor:
-    """Runs the named processors, ``instances`` of each (default one). Tests can replace the ``module``."""
+    """Runs the named services, ``instances`` of each (default one). Tests can replace the ``module``.
+
+    ``shared`` says which services run in the first process of another one, unless they have several instances. The
+    processes of the services in ``later`` start `LATER_SEC` after all others are ready.
+    """
 
     def __init__(
         self,
@@ -140,6 +150,8 @@ class Supervisor:
         names: Iterable[str] = PROCESSORS,
         *,
         instances: Mapping[str, int] | None = None,
+        shared: Mapping[str, Sequence[str]] | None = None,
+        later: Collection[str] = (),
         environment: Mapping[str, str] | None = None,
         module: str = "sluicegate.cli.main",
     ) -> None:
@@ -150,13 +162,21 @@ class Supervisor:
         self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
         self._children: dict[str, _Child] = {}
+        self._later = later
+        counts = {name: (instances or {}).get(name, 1) for name in names}
+        guests = {host: [name for name in (shared or {}).get(host, ()) if counts.get(name) == 1] for host in counts}
         port_offsets = {service.name: service.port_offset for service in SERVICES.values()}
-        for name in names:
+        for name, count in counts.items():
+            if any(name in others for others in guests.values()):
+                continue
             port_offset = port_offsets.setdefault(name, len(port_offsets) + 1)
-            for number in range((instances or {}).get(name, 1)):
+            for number in range(count):
                 port = settings.metrics_port and settings.metrics_port + port_offset + PORTS_PER_INSTANCE * number
-                child = _Child(name, str(number), self._run_dir, port)
+                child = _Child([name, *(() if number else guests[name])], str(number), self._run_dir, port)
                 self._children[child.label] = child
+        self._services = {
+            f"{name}.{child.instance}": child for child in self._children.values() for name in child.names
+        }
 
     def start(self) -> None:
         """Start the processes without waiting. Raises BadInput if they were already started."""
@@ -167,15 +187,20 @@ class Supervisor:
         self._thread = threading.Thread(target=self._supervise, name="supervisor", daemon=True)
         self._thread.start()
 
-    def wait_ready(self, timeout_sec: float = READY_SEC_MAX) -> None:
-        """Wait until every process is ready, however slow the machine is.
+    def wait_ready(self, timeout_sec: float = READY_SEC_MAX, *, later: bool = True) -> None:
+        """Wait until every service is ready, however slow the machine is; those that start later only with ``later``.
 
         ``timeout_sec`` limits the time in which no further process gets ready and the others are idle. Raises
         Unavailable with the last log lines of one that is not ready.
         """
-        timeout, pending_min = IdleTimeout(timeout_sec), len(self._children)
+        timeout, pending_min = IdleTimeout(timeout_sec), len(self._services)
         while True:
-            states = [state for state in self.status() if state.state not in ("ready", "stopped")]
+            states = [
+                state
+                for state in self.status()
+                if state.state not in ("ready", "stopped")
+                and (later or self._get_child(state.name, state.instance).name not in self._later)
+            ]
             if not states:
                 return
             if len(states) < pending_min:
@@ -186,13 +211,13 @@ class Supervisor:
             self._stopping.wait(_TICK_SEC)
 
     def status(self) -> list[ProcessState]:
-        """The state of every process, in the order of the names."""
+        """The state of every service, process by process."""
         with self._lock:
-            return [child.get_state() for child in self._children.values()]
+            return [child.get_state(name) for child in self._children.values() for name in child.names]
 
     def describe_start(self) -> str:
         """Describe the startup progress. Does not take the lock, which the first fork holds for a long time."""
-        waiting = [label for label, child in self._children.items() if not child.read_report().get("ready")]
+        waiting = [label for label, child in self._children.items() if not child.is_ready()]
         return f"waiting for {len(waiting)} of {len(self._children)} processes ({', '.join(waiting)})"
 
     def pids(self) -> dict[str, int]:
@@ -239,25 +264,31 @@ class Supervisor:
         self.stop()
 
     def _get_child(self, name: str, instance: str) -> _Child:
-        child = self._children.get(f"{name}.{instance}")
+        child = self._services.get(f"{name}.{instance}")
         if child is None:
-            raise BadInput(f"`{name}.{instance}` is not one of {', '.join(self._children)}")
+            raise BadInput(f"`{name}.{instance}` is not one of {', '.join(self._services)}")
         return child
 
     def _supervise(self) -> None:
-        ticks = 0
-        while not self._stopping.wait(_TICK_SEC):
-            ticks += 1
+        children, tick_sec, check_at, later_at = self._children.values(), 0.0, 0.0, math.inf
+        while not self._stopping.wait(tick_sec):
+            is_check_due = time.monotonic() >= check_at
+            check_at = time.monotonic() + CHECK_SEC if is_check_due else check_at
             with self._lock:
-                for child in self._children.values():
+                if later_at == math.inf and all(child.ready_at for child in children if child.name not in self._later):
+                    later_at = time.monotonic() + LATER_SEC
+                for child in children:
                     self._reap(child)
                     idle = child.process is None and child.should_run and not child.failed
-                    if idle and time.monotonic() >= child.start_at:
+                    is_allowed = child.name not in self._later or time.monotonic() >= later_at
+                    if idle and is_allowed and time.monotonic() >= child.start_at:
                         self._spawn(child)
-                    if ticks % 20 == 0:
+                    if is_check_due or not child.ready_at:
                         self._kill_if_stalled(child)
-                    if ticks % TRIM_TICKS == 0:
+                    if is_check_due:
                         _rotate_log(child.log)
+                is_quiet = all(child.process and child.ready_at for child in children if child.should_run)
+            tick_sec = _READY_TICK_SEC if is_quiet else _TICK_SEC
 
     def _reap(self, child: _Child) -> None:
         if child.process is None or child.process.exit_code is None:
@@ -275,7 +306,7 @@ class Supervisor:
         if child.process is None or not child.should_run:
             return
         now = time.monotonic()
-        if child.read_report().get("ready"):
+        if child.is_ready():
             child.ready_at = now
         elif child.ready_at and now - child.ready_at > UNREADY_SEC_MAX:
             with child.log.open("a") as file:
@@ -285,9 +316,10 @@ class Supervisor:
             child.process.kill()
 
     def _spawn(self, child: _Child) -> None:
-        child.ready_file.unlink(missing_ok=True)
+        for path in child.ready_files.values():
+            path.unlink(missing_ok=True)
         environment = {**self._environment, "SLUICEGATE_METRICS_PORT": str(child.metrics_port)}
-        arguments = ("run", child.name, "--instance", child.instance)
+        arguments = ("run", *child.names, "--instance", child.instance)
         try:
             child.process = ForkedProcess(self._module, arguments, environment, child.log)
         except (OSError, EOFError) as error:
@@ -298,18 +330,6 @@ class Supervisor:
         child.started_at = time.monotonic()
         child.ready_at = 0.0
         child.restarts += 1
-
-
-def settings_to_env(settings: Settings) -> dict[str, str]:
-    """The settings as environment variables."""
-    variables: dict[str, str] = {}
-    for name, value in settings.model_dump(mode="json").items():
-        if value is not None:
-            text = (
-                ",".join(value) if isinstance(value, list) else value if isinstance(value, str) else json.dumps(value)
-            )
-            variables[f"SLUICEGATE_{name.upper()}"] = text
-    return variables
 
 
 def _stop_processes(processes: Sequence[ForkedProcess], timeout_sec: float) -> None:

@@ -1,7 +1,8 @@
-"""Runs one processor as a process.
+"""Runs a service as a process, or several as threads of one process.
 
-It writes ``run/<name>.<instance>.json`` (pid, health port, ready) into the run folder and serves health and metrics.
-The exit code is 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if its configuration is invalid.
+Each service writes ``run/<name>.<instance>.json`` (pid, health port, ready) into the run folder and serves health and
+metrics. The exit code is 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if its configuration is
+invalid. Services that share a process keep their own logins and state, and end together.
 """
 
 from __future__ import annotations
@@ -9,10 +10,12 @@ from __future__ import annotations
 import json
 import logging
 import os
+import queue
 import signal
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -55,7 +58,7 @@ from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
 from sluicegate.streams.process.probe import Probe
-from sluicegate.streams.process.watchdog import Watchdog
+from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 
 if TYPE_CHECKING:
     from sluicegate.processors.base.context import Processor
@@ -66,12 +69,12 @@ log = logging.getLogger(__name__)
 
 EXIT_RESTART: Final = 1
 EXIT_BAD_CONFIGURATION: Final = 2
-ANNOUNCE_SEC: Final = 0.1
-
+ANNOUNCE_SEC: Final = 0.05
+ANNOUNCE_READY_SEC: Final = 1.0
+"""How often readiness is checked while a service is not ready, and while it is."""
 
 WATCHDOG: Final = Watchdog()
 """Ends this process if it hangs."""
-_REPORTS: Final[list[Callable[[], Health]]] = []
 CONTROL_AGE_MS_MAX: Final = 5_000
 """A step without an update from `control.commands` for this long is not ready: Kafka does not answer."""
 
@@ -93,7 +96,7 @@ class ReadyFile:
 
     def _run(self) -> None:
         known = False
-        while not self._stop.wait(ANNOUNCE_SEC):
+        while not self._stop.wait(ANNOUNCE_READY_SEC if known else ANNOUNCE_SEC):
             ready = self._health().is_running
             if ready != known:
                 known = ready
@@ -106,99 +109,251 @@ class ReadyFile:
         self._path.unlink(missing_ok=True)
 
 
-def run_processor(name: str, settings: Settings, instance: str) -> int:
-    """Run one of `SERVICES` until it is asked to stop; the exit code. Raises BadInput for an unknown name."""
-    if name not in SERVICES:
-        raise BadInput(f"unknown service `{name}`; use one of {', '.join(SERVICES)}")
-    start = resolve_name(f"sluicegate.{SERVICES[name].start}")
+class RunningService:
+    """One service in this process. It serves health and metrics, and keeps the ready file, until `close`.
+
+    It is not ready before `set_health_check` is called, or after the process is told to stop. Raises Unavailable if
+    the health port is taken.
+
+    Attributes:
+        name: One of `SERVICES`.
+        settings: Its settings.
+        instance: The name of this instance.
+        stack: What is closed when the service ends.
+    """
+
+    def __init__(self, name: str, settings: Settings, instance: str) -> None:
+        from sluicegate.streams.process.health import HealthServer
+
+        self.name, self.settings, self.instance = name, settings, instance
+        self.stack = ExitStack()
+        self._check: Callable[[], Health] | None = None
+        self._stop = threading.Event()
+        self._stop_callback: Callable[[], None] | None = None
+        labels = {"application": name, "instance": instance, "tenant": settings.tenant}
+        server = HealthServer(self._get_health, labels, settings.metrics_port, settings.metrics_host)
+        self.stack.enter_context(server)
+        ready_path = settings.run_dir / "run" / f"{name}.{instance}.json"
+        self.stack.enter_context(closing(ReadyFile(ready_path, self._get_health, server.port)))
+
+    def close(self) -> None:
+        """Close everything on ``stack``."""
+        self._check = None
+        self.stack.close()
+
+    def set_health_check(self, check: Callable[[], Health]) -> None:
+        """Use ``check`` as the readiness check. Other threads call it, and it must not block."""
+        self._check = check
+
+    def announce(self, status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
+        """Use a status, a struct or a mapping with `ready`, as the readiness check."""
+        from sluicegate.streams.process.health import Health
+
+        def check() -> Health:
+            if not has_kafka():
+                return Health(False, {"state": "Kafka does not answer, or no policy is active"})
+            details: dict[str, Any] = msgspec.to_builtins(status())
+            return Health(details.pop("ready"), details)
+
+        self.set_health_check(check)
+
+    def listen_for_stop(self, callback: Callable[[], None] | None = None) -> threading.Event:
+        """Return an event that is set when the service should stop; ``callback`` is then called, in any thread.
+
+        Until this is called, a signal ends a process with one service at once, for example while it waits for Kafka.
+        """
+        self._stop_callback = callback
+        if threading.current_thread() is threading.main_thread():
+            _on_stop_signal(self.stop)
+        if self._stop.is_set():
+            self.stop()
+        return self._stop
+
+    def stop(self) -> None:
+        """Ask the service to stop."""
+        self._stop.set()
+        if self._stop_callback is not None:
+            self._stop_callback()
+
+    def run(self) -> None:
+        """Run until asked to stop, and close. Raises what ended the service."""
+        with closing(self):
+            # Another role's enrolment file would fail later, with a less helpful message.
+            read_password(self.settings, self.name)
+            resolve_name(f"sluicegate.{SERVICES[self.name].start}")(self)
+
+    def _get_health(self) -> Health:
+        from sluicegate.streams.process.health import Health
+
+        if WATCHDOG.stopping or self._stop.is_set():
+            return Health(False, {"state": "stopping"})
+        check = self._check
+        return Health(False, {"state": "starting"}) if check is None else check()
+
+
+def _on_stop_signal(callback: Callable[[], None]) -> None:
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: callback())
+
+
+def run_processor(name: str, settings: Settings, instance: str, others: Sequence[str] = ()) -> int:
+    """Run one of `SERVICES`, and ``others`` in the same process, until asked to stop; return the exit code.
+
+    The health ports of the others differ from `metrics_port` as their port offsets differ from that of ``name``.
+    Raises BadInput for an unknown name.
+    """
+    names = list(dict.fromkeys((name, *others)))
+    for each in names:
+        if each not in SERVICES:
+            raise BadInput(f"unknown service `{each}`; use one of {', '.join(SERVICES)}")
+
+    def create(each: str) -> RunningService:
+        port = settings.metrics_port and settings.metrics_port + SERVICES[each].port_offset - SERVICES[name].port_offset
+        return RunningService(each, settings.model_copy(update={"metrics_port": port}), instance)
 
     def work() -> None:
-        with ExitStack() as stack:
-            start(name, settings, instance, stack)
+        if others:
+            run_in_threads([create(each) for each in names])
+        else:
+            create(name).run()
 
-    return run_to_exit_code(name, settings, instance, work)
-
-
-def _announce(stack: ExitStack, status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
-    stack.callback(set_health_check(_make_health_check(status, has_kafka)))
+    return run_to_exit_code("+".join(names), instance, work)
 
 
-def _announce_faust(name: str, settings: Settings, stack: ExitStack, running: Any) -> None:
-    kafka = stack.enter_context(closing(Probe(make_ping(build_kafka_config(settings, name)))))  # Faust has no check
-    _announce(stack, running.status, lambda: kafka.is_healthy)
+def run_in_threads(services: Sequence[RunningService]) -> None:
+    """Run each service in a thread. When one ends, or at a signal, all are stopped. Raises the first error.
+
+    Call it in the main thread. After `STOP_SEC_MAX` it no longer waits for a service that does not stop.
+    """
+    ends: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()  # `put` is safe in a signal handler
+
+    def run(service: RunningService) -> None:
+        try:
+            service.run()
+        except BaseException as error:  # noqa: BLE001  # the main thread raises it
+            log.warning("`%s` has ended, so the other services of this process stop too", service.name)
+            ends.put(error)
+        else:
+            ends.put(None)
+
+    _on_stop_signal(lambda: ends.put(None))
+    threads = [threading.Thread(target=run, args=(each,), name=each.name, daemon=True) for each in services]
+    for thread in threads:
+        thread.start()
+    while True:
+        with suppress(queue.Empty):
+            error = ends.get(timeout=1.0)  # a signal that another thread received is handled only between two waits
+            break
+    for service in services:
+        service.stop()
+    deadline = time.monotonic() + STOP_SEC_MAX
+    for thread in threads:
+        thread.join(max(deadline - time.monotonic(), 0.0))
+    if error is not None:
+        raise error
 
 
-def start_step(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def _announce_faust(service: RunningService, running: Any) -> None:
+    ping = make_ping(build_kafka_config(service.settings, service.name))
+    kafka = service.stack.enter_context(closing(Probe(ping)))  # Faust has no check
+    service.announce(running.status, lambda: kafka.is_healthy)
+
+
+def start_step(service: RunningService) -> None:
     """Run the gate, outputs, the desk or workflows."""
-    _run_step(name, settings, _start_control(name, settings, instance, stack), instance, partial(_announce, stack))
+    from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
+
+    name, settings, control = service.name, service.settings, _start_control(service)
+    processor: Processor[Any] = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
+    config = EngineConfig(
+        application=APPLICATIONS[name],
+        instance=service.instance,
+        connection=build_kafka_config(settings, name),
+        state_dir=make_plain_path(settings.run_dir) / "state" / name / service.instance,
+        tenant=settings.tenant,
+        interval_ms=settings.commit_interval_ms,
+        standby=settings.standby_state,
+        session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
+    )
+    step = processor.bind(control.codec, settings.tenant, settings.partitions)
+    engine: QuixEngine[Control] = QuixEngine(config, step, control)
+
+    def status() -> EngineStatus:
+        status = engine.status
+        reaches_all = control.is_fresh() and control.key_probe.is_healthy
+        return status if reaches_all else msgspec.structs.replace(status, ready=False)
+
+    control.current()  # read the whole control log before taking any partitions
+    WATCHDOG.watch(lambda: engine.iteration_sec)
+    service.announce(status)
+    service.listen_for_stop(engine.stop)
+    engine.run()
 
 
-def start_timers(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_timers(service: RunningService) -> None:
     """Run the timer service."""
     from sluicegate.processors.timers import process as timers
 
-    timers.main(settings, instance, partial(_announce_faust, name, settings, stack))
+    timers.main(service.settings, service.instance, service.listen_for_stop, partial(_announce_faust, service))
 
 
-def start_notify(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_notify(service: RunningService) -> None:
     """Send notifications."""
     from sluicegate.processors.notify import process as notify
 
-    notify.main(settings, instance, partial(_announce_faust, name, settings, stack))
+    notify.main(service.settings, service.instance, service.listen_for_stop, partial(_announce_faust, service))
 
 
-def start_projector(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_projector(service: RunningService) -> None:
     """Copy the log to ClickHouse, and serve it to auditors."""
-    from sluicegate.processors.clickhouse import service
-    from sluicegate.processors.clickhouse.ddl import build_ddl
+    from sluicegate.processors.clickhouse.on_demand import serve_on_demand
     from sluicegate.processors.telemetry.reader import run_telemetry
-    from sluicegate.streams.log.clickhouse import get_database_name
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
-    tables = build_ddl(
-        get_database_name(settings.tenant),
-        replicated=bool(settings.clickhouse_cluster),
-        retention_days=settings.clickhouse_retention_days,
-    )
-    check_log_format(settings, name)  # the steps get the format from their control state
-    stack.enter_context(archiving_on_schedule(settings, name))
-    stack.enter_context(run_telemetry(settings))
-    service.serve(settings, tables, make_stop_event(), lambda projector: _announce(stack, projector.status))
+    settings = service.settings
+    check_log_format(settings, service.name)  # the steps get the format from their control state
+    service.stack.enter_context(archiving_on_schedule(settings, service.name))
+    service.stack.enter_context(run_telemetry(settings))
+    if settings.starts_clickhouse_on_demand:
+        serve_on_demand(settings, service.listen_for_stop(), service.announce)
+    else:
+        from sluicegate.processors.clickhouse.service import serve
+
+        serve(settings, service.listen_for_stop(), lambda projector: service.announce(projector.status))
 
 
-def start_oversight(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_oversight(service: RunningService) -> None:
     """Measure service levels, raise alarms, and begin the epochs of sampling."""
     from sluicegate.processors.oversight import process as oversight
 
-    stop, master, signer = make_stop_event(), load_audit_master(settings), load_oversight_signer(settings)
-    control = _start_control(name, settings, instance, stack)
+    settings, stop = service.settings, service.listen_for_stop()
+    master, signer = load_audit_master(settings), load_oversight_signer(settings)
+    control = _start_control(service)
 
     def on_start(running: oversight.EpochScheduler) -> None:
-        _announce(stack, lambda: {"ready": running.ready}, control.is_fresh)
+        service.announce(lambda: {"ready": running.ready}, control.is_fresh)
 
     oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
 
 
-def start_keys(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_keys(service: RunningService) -> None:
     """Run the key service."""
     from sluicegate.processors.keys import process as key_process
 
-    stop, control = make_stop_event(), _start_control(name, settings, instance, stack)
-    announce = partial(_announce, stack, has_kafka=control.is_fresh)
-    key_process.serve(settings, control.codec, control.key, stop, announce)
+    stop, control = service.listen_for_stop(), _start_control(service)
+    announce = partial(service.announce, has_kafka=control.is_fresh)
+    key_process.serve(service.settings, control.codec, control.key, stop, announce)
 
 
-def run_to_exit_code(name: str, settings: Settings, instance: str, work: Callable[[], None]) -> int:
+def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:
     """Run ``work`` with logging, and return the exit code that tells a supervisor whether to restart."""
     from sluicegate.streams.process.logs import set_up_logs
 
     set_up_logs(name, instance)
     WATCHDOG.start()
     try:
-        read_password(settings, name)  # another role's enrolment file would fail later, with a less helpful message
-        with serve_health(name, settings, instance):
-            work()
+        work()
     except (BadInput, NewerVersion, LoginRefused) as error:
         log.error("%s", error)  # noqa: TRY400  # its text says what to do; a traceback would bury it
         return EXIT_BAD_CONFIGURATION
@@ -209,32 +364,6 @@ def run_to_exit_code(name: str, settings: Settings, instance: str, work: Callabl
         log.exception("`%s` failed", name)
         return EXIT_RESTART
     return 0
-
-
-@contextmanager
-def serve_health(name: str, settings: Settings, instance: str) -> Iterator[None]:
-    """Serve health and metrics, and keep the ready file.
-
-    The process is not ready before `set_health_check` is called, or after it is told to stop.
-    """
-    from sluicegate.streams.process.health import Health, HealthServer
-
-    def health() -> Health:
-        reports = [] if WATCHDOG.stopping else _REPORTS[-1:]
-        return reports[0]() if reports else Health(False, {"state": "stopping" if WATCHDOG.stopping else "starting"})
-
-    labels = {"application": name, "instance": instance, "tenant": settings.tenant}
-    with (
-        HealthServer(health, labels, settings.metrics_port, settings.metrics_host) as server,
-        closing(ReadyFile(settings.run_dir / "run" / f"{name}.{instance}.json", health, server.port)),
-    ):
-        yield
-
-
-def set_health_check(health: Callable[[], Health]) -> Callable[[], None]:
-    """Register ``health`` as the readiness check of this process. Returns a function that unregisters it."""
-    _REPORTS.append(health)
-    return lambda: _REPORTS.remove(health)
 
 
 SEALING: Final = list_holders("payload_keys")
@@ -361,60 +490,10 @@ class StepControl:
         return OutputRecord("job.decisions", key, self.codec.encode(event), (*headers, kind))
 
 
-def _start_control(name: str, settings: Settings, instance: str, stack: ExitStack) -> StepControl:
-    """Start a `StepControl` that is kept up to date until ``stack`` closes."""
-    control = StepControl(settings, name, instance, Codec(get_registry(settings.registry_url)))
-    stack.callback(control.stop)
+def _start_control(service: RunningService) -> StepControl:
+    """Start a `StepControl` that is kept up to date until the service ends."""
+    codec = Codec(get_registry(service.settings.registry_url))
+    control = StepControl(service.settings, service.name, service.instance, codec)
+    service.stack.callback(control.stop)
     control.start()
     return control
-
-
-def _run_step(
-    name: str, settings: Settings, control: StepControl, instance: str, announce: Callable[[Callable[[], Any]], None]
-) -> None:
-    from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
-
-    processor: Processor[Any] = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
-    config = EngineConfig(
-        application=APPLICATIONS[name],
-        instance=instance,
-        connection=build_kafka_config(settings, name),
-        state_dir=make_plain_path(settings.run_dir) / "state" / name / instance,
-        tenant=settings.tenant,
-        interval_ms=settings.commit_interval_ms,
-        standby=settings.standby_state,
-        session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
-    )
-    step = processor.bind(control.codec, settings.tenant, settings.partitions)
-    engine: QuixEngine[Control] = QuixEngine(config, step, control)
-
-    def status() -> EngineStatus:
-        status = engine.status
-        reaches_all = control.is_fresh() and control.key_probe.is_healthy
-        return status if reaches_all else msgspec.structs.replace(status, ready=False)
-
-    control.current()  # read the whole control log before taking any partitions
-    WATCHDOG.iteration_sec = lambda: engine.iteration_sec
-    announce(status)
-    engine.run()
-
-
-def _make_health_check(status: Callable[[], Any], has_kafka: Callable[[], bool]) -> Callable[[], Health]:
-    """The health endpoint of a processor, from its status."""
-    from sluicegate.streams.process.health import Health
-
-    def health() -> Health:
-        if not has_kafka():
-            return Health(False, {"state": "Kafka does not answer, or no policy is active"})
-        details: dict[str, Any] = msgspec.to_builtins(status())
-        return Health(details.pop("ready"), details)
-
-    return health
-
-
-def make_stop_event() -> threading.Event:
-    """Return an event that is set when this process is told to stop."""
-    stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop.set())
-    return stop

@@ -17,6 +17,8 @@ CLOSED_BY_REVIEW: Final = "outputs"
 """`Closed.by` of a job that has a `Result`. The cause of that `Closed` is the result."""
 AGENT_POOL: Final = "agent-itself"
 """The pool of jobs that their agent runs itself (`run_by: agent`). It has no workers: the API takes its grants."""
+RUNNER_ID: Final = rf"{AGENT_POOL}\.[0-9a-f]{{24}}"
+"""The pattern of the id of one call of an agent that runs a job itself."""
 RUN_BY_AGENT: Final = Fact(name="run_by_agent", value=1.0, source="actions.yaml")
 """The fact that marks each approval request about such a job."""
 NOT_ENFORCED: Final = (

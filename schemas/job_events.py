@@ -102,6 +102,9 @@ class Intent(Event, kw_only=True):
         Sealed | None, "JSON with the user's request, the workspace and the working folder, encrypted; a claim"
     ] = None
     user_can_confirm: Annotated[bool, "whether the agent's adapter can ask its user to confirm the job"] = False
+    runner_id: Annotated[
+        str | None, "if the agent runs the job itself: the call that takes the permission, if it is granted at once"
+    ] = None
 
 
 class Confirmation(Event, kw_only=True):
@@ -186,6 +189,10 @@ class Granted(SubmissionEvent, kw_only=True):
     began_by: BeganBy | None = None
     judged_tags: JudgedTags = []
     title: JobTitle | None = None
+    runner_id: Annotated[
+        str | None, "the intent's `runner_id`; the attempt starts with this event if it is appended in time"
+    ] = None
+    may_be_audited: Annotated[bool, "whether the job takes part in the draw for audits when it ends"] = False
 
 
 class Repeated(SubmissionEvent, kw_only=True):
@@ -407,6 +414,7 @@ class Output(WorkerEvent, kw_only=True):
     breached: Annotated[list[str], "constraints that the attempt broke or tried to break"] = []
     interrupted: Interrupted = False
     api_review: Annotated[ApiReview | None, "only if `output` is the summary of a larger one"] = None
+    agent_has_copy: Annotated[bool, "whether the agent ran the job and will not ask for an unchanged output"] = False
 
 
 class AttemptOpened(SubmissionEvent, kw_only=True):
@@ -491,7 +499,9 @@ class Result(SubmissionEvent, kw_only=True):
     original_fields_redacted: Annotated[int, "number of redaction details"]
     redaction_details: Annotated[list[RedactionDetail], "what was removed, and why"] = []
     policy_snapshot: PolicySnapshot
-    output: Annotated[Sealed | None, "the reviewed output, encrypted; null if none may leave"] = None
+    output: Annotated[
+        Sealed | None, "the reviewed output, encrypted; null if none may leave, or if it passed and nobody needs a copy"
+    ] = None
     output_hash: OutputHash
     result_hash: Annotated[str, "SHA-256 in hex of the reviewed output"]
     worker_id: WorkerId
@@ -506,6 +516,11 @@ class Result(SubmissionEvent, kw_only=True):
     mark_contexts: MarkContexts = []
     observed_decision: Annotated[SafetyDecision | None, "in observe mode: what review would have decided"] = None
     observed_details: Annotated[list[RedactionDetail], "in observe mode: what it would have removed or held"] = []
+
+    @property
+    def is_released(self) -> bool:
+        """Whether the agent may have the output, whole or redacted."""
+        return self.output_safety_decision != "QUARANTINE"
 
 
 class Incident(Event, kw_only=True):

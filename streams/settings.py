@@ -7,6 +7,7 @@ Kafka nor ClickHouse, so that offline commands start quickly.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -30,6 +31,7 @@ CONFIG_VARIABLE: Final = "SLUICEGATE_CONFIG"
 PREFIX: Final = "SLUICEGATE_"
 TENANT_CHARS_MAX: Final = 20
 """The name of a changelog topic repeats the tenant for each input, and Kafka allows 249 characters."""
+CONTENT_DAYS_MIN: Final = 7
 PARKED_FOR_EACH_JOB: Final = 4
 """Per open job, how many worker messages `outputs` can buffer if it reads them before their grant after a crash. The
 excess is refused and lost, so this covers a start, heartbeats and an output."""
@@ -95,6 +97,8 @@ class Settings(BaseSettings):
     """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
     clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
     """How long ClickHouse keeps rows, in days; 0 forever, as Kafka does regardless."""
+    content_retention_days: int = Field(default=0, ge=0, le=10_000)
+    """How long payloads and outputs are kept, in days from 7; 0: until they are erased, and raw outputs for 30 days."""
     archive_dir: Path | None = None
     """Folder that keeps the log for longer than Kafka does; default `archive` in `run_dir`."""
     archive_every_sec: int = Field(default=86_400, ge=0, le=259_200)
@@ -207,6 +211,13 @@ class Settings(BaseSettings):
             raise ValueError("this address is shown to others, so remove the login from it")
         return value
 
+    @field_validator("content_retention_days")
+    @classmethod
+    def _content_retention(cls, value: int) -> int:
+        if 0 < value < CONTENT_DAYS_MIN:
+            raise ValueError(f"use 0, or at least {CONTENT_DAYS_MIN}, so that raw outputs are archived before they go")
+        return value
+
     @field_validator("pools", mode="before")
     @classmethod
     def _pools(cls, value: Any) -> Any:
@@ -267,6 +278,11 @@ class Settings(BaseSettings):
         return not self.bootstrap
 
     @property
+    def starts_clickhouse_on_demand(self) -> bool:
+        """Whether ClickHouse runs only while it is needed: if it is embedded, and nobody monitors its lag."""
+        return not self.clickhouse_dsn and not self.metrics_port
+
+    @property
     def servers(self) -> str:
         """Kafka's servers. Raises Unavailable when the embedded broker was never started in this run folder."""
         if self.bootstrap:
@@ -292,6 +308,16 @@ class Settings(BaseSettings):
             name: getattr(self, name) for name in StepSettings.__struct_fields__ if name in type(self).model_fields
         }
         return StepSettings(**values, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
+
+
+def settings_to_env(settings: Settings) -> dict[str, str]:
+    """The settings as environment variables."""
+    variables: dict[str, str] = {}
+    for name, value in settings.model_dump(mode="json").items():
+        if value is not None:
+            text = ",".join(value) if isinstance(value, list) else value
+            variables[f"{PREFIX}{name.upper()}"] = text if isinstance(text, str) else json.dumps(text)
+    return variables
 
 
 class _FileSource(PydanticBaseSettingsSource):

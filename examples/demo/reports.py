@@ -16,10 +16,10 @@ from sluicegate.admin.policy_folder import write_texts
 from sluicegate.admin.reporter import Reporter
 from sluicegate.admin.verify_log import verify_whole
 from sluicegate.clients.auditor import Auditor, Table
-from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.streams.log.copy import write_copy
+from sluicegate.streams.settings import settings_to_env
 
 COMMAND_SEC_MAX: Final = 300
 CHANGES: Final = (

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.infra.acls import AGENT, Right, collect_member_rights, list_logins, list_rights
 from sluicegate.streams.contract.changelog import build_changelog_config, list_changelogs
-from sluicegate.streams.contract.topics import get_topic_spec, list_topic_names, to_kafka_name
+from sluicegate.streams.contract.topics import DAY_MS, OUTPUTS, get_topic_spec, list_topic_names, to_kafka_name
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -55,6 +56,8 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
     topics = {}
     for name in list_topic_names(settings.pools):
         spec = get_topic_spec(name)
+        if name == OUTPUTS and settings.content_retention_days:
+            spec = dataclasses.replace(spec, retention_ms=settings.content_retention_days * DAY_MS)
         partitions = 1 if spec.single_partition else settings.partitions
         topics[to_kafka_name(settings.tenant, name)] = Topic(
             partitions, settings.replication, spec.config() | durability_config

@@ -35,7 +35,7 @@ from sluicegate.streams.keys.identity import (
     verify_record,
 )
 
-LOGIC_VERSION: Final = 21
+LOGIC_VERSION: Final = 22
 """The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
 differently, its texts included. `verify` reports events of another version as `logic_version` faults."""
 PAYLOAD_ERASED: Final = "payload_erased"
@@ -349,6 +349,10 @@ def _accept_all(topic: str, event: Event) -> bool:
     return True
 
 
+def _defer_nothing(ctx: StepContext[ProcessorState], event: Event) -> bool:
+    return False
+
+
 def _do_nothing(ctx: StepContext[ProcessorState]) -> None:
     """Do nothing; the default ``finish`` hook."""
 
@@ -370,6 +374,8 @@ class Processor(msgspec.Struct, Generic[C], frozen=True):
     on_unprocessable: Callable[[StepContext[C], Event | None, str, str], None] = _refuse_unprocessable
     before_handler: Callable[[StepContext[C]], None] = _do_nothing
     """Called before the handler of an event."""
+    can_defer: Callable[[StepContext[C], Event], bool] = _defer_nothing
+    """Called after a step with its input: whether nobody waits for what it wrote; see `OutputRecord.can_defer`."""
 
     def handle(self, ctx: StepContext[C], event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
@@ -420,7 +426,7 @@ class ProcessorStep:
         if fault is not None:
             return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
         try:
-            return self._run(store, record, control, key, lambda ctx: self.processor.handle(ctx, event))
+            return self._run(store, record, control, key, lambda ctx: self.processor.handle(ctx, event), event)
         except (InvariantBroken, NewerVersion, Unavailable):
             raise  # the input is read again
         except (OutputTooLarge, RecordTooLarge) as error:
@@ -453,6 +459,7 @@ class ProcessorStep:
         control: Control,
         key: str,
         handle: Callable[[StepContext[ProcessorState]], None],
+        event: Event | None = None,
     ) -> list[OutputRecord]:
         writes = WriteBuffer(store)
         ctx = StepContext(self.processor, self.codec, record, key, writes, control)
@@ -468,6 +475,8 @@ class ProcessorStep:
         )
         outputs = [self._encode(ctx, trace_headers, *out) for out in ctx.outputs]
         writes.flush()
+        if event is not None and self.processor.can_defer(ctx, event):
+            return [msgspec.structs.replace(output, can_defer=True) for output in outputs]
         return outputs
 
     def _dead_letter(

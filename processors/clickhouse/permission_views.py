@@ -51,13 +51,21 @@ SELECT * FROM (
     WHERE (agent_id, job_id, attempt, grant_id, worker_id) NOT IN (
         SELECT agent_id, job_id, attempt, grant_id, worker_id
         FROM {db}.started WHERE grant_id IN (SELECT grant_id FROM claims)
+        UNION ALL
+        SELECT agent_id, job_id, attempt, grant_id, worker_id
+        FROM {db}.attempt_started WHERE grant_id IN (SELECT grant_id FROM claims)
     )
 )
 ORDER BY log_timestamp, log_topic, log_partition, log_offset"""
 
-# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
+# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it. An attempt
+# that starts with its grant has no `Started`.
 STARTS_THAT_RAN: Final = """(
-    SELECT * FROM {db}.started WHERE (log_partition, log_offset) NOT IN (
+    SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id FROM {db}.attempt_started
+    WHERE (grant_id, worker_id) IN (SELECT grant_id, runner_id FROM {db}.granted WHERE runner_id IS NOT NULL)
+    UNION ALL
+    SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id FROM {db}.started
+    WHERE (log_partition, log_offset) NOT IN (
         SELECT cause_partition, cause_offset FROM {db}.refused
         WHERE log_topic = 'job.results' AND cause_topic = 'job.starts' AND code = 'taken'
     )

@@ -130,6 +130,11 @@ class Projector:
                 self._ended = True
                 self._changed.notify_all()
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether `run` has returned or raised."""
+        return self._ended
+
     def status(self) -> ProjectorStatus:
         """Return the current progress."""
         with self._changed:

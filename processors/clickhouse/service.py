@@ -18,11 +18,12 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from email.message import Message
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 from urllib.parse import parse_qs
 
 import msgspec
 
+from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.http import (
     AUTHENTICATION_FAILED,
     PATHS,
@@ -82,7 +83,7 @@ _COVERAGE: Final = f"SELECT * FROM coverage LIMIT {QUERY_ROWS_MAX + 1}"
 
 
 class AuditQueries:
-    """The operations of the audit service, independent of HTTP."""
+    """The operations of the audit service."""
 
     def __init__(self, store: AuditStore, projector: Projector | None = None) -> None:
         """``store`` must be prepared. Without a projector, `get_health` and waiting are unavailable."""
@@ -97,6 +98,15 @@ class AuditQueries:
     def database(self) -> str:
         """The one database that is read."""
         return self._store.database
+
+    def answer(self, request: Request) -> Reply:
+        """Answer an authorised request, of ClickHouse's clients or of ours."""
+        if request.target.partition("?")[0] in PATHS:
+            return respond(self, request)
+        try:
+            return _build_json_reply(*_dispatch(self, request.method, request.target, request.body))
+        except SluicegateError as error:
+            return build_failure_reply(request, error)
 
     def query(self, sql: str) -> QueryResult:
         """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`.
@@ -181,10 +191,17 @@ def _translate_query_errors() -> Iterator[None]:
         raise BadInput(f"the query failed: {error}") from None
 
 
-class AuditService(Service):
-    """The HTTP server around an `AuditQueries`."""
+class AuditBackend(Protocol):
+    """What answers the requests of the audit service."""
 
-    def __init__(self, audit: AuditQueries, settings: Settings) -> None:
+    def answer(self, request: Request) -> Reply:
+        """Answer an authorised request."""
+
+
+class AuditService(Service):
+    """The HTTP server that checks tokens, in front of an `AuditBackend`."""
+
+    def __init__(self, audit: AuditBackend, settings: Settings) -> None:
         """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
         run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
@@ -199,16 +216,21 @@ class AuditService(Service):
 
 def serve(
     settings: Settings,
-    ddl: Sequence[str],
     stop: threading.Event,
     on_start: Callable[[Projector], object] = lambda _projector: None,
+    service_settings: Settings | None = None,
 ) -> None:
     """Project and answer until ``stop`` is set; what `sluicegate run projector` does.
 
-    ``ddl`` makes the tables; ``on_start`` is called once with the projector, before it reads. On a server that is
-    only once it has the lease. Raises what opening the store, the broker or the projection raises; starting again is
-    always safe.
+    ``on_start`` is called once with the projector, before it reads. On a server that is only once it has the lease.
+    ``service_settings`` say where to listen, if not ``settings``. Raises what opening the store, the broker or the
+    projection raises; starting again is always safe.
     """
+    ddl = build_ddl(
+        get_database_name(settings.tenant),
+        replicated=bool(settings.clickhouse_cluster),
+        retention_days=settings.clickhouse_retention_days,
+    )
     with contextlib.ExitStack() as stack:
         store = stack.enter_context(
             contextlib.closing(AuditStore(get_store_dsn(settings), get_database_name(settings.tenant)))
@@ -222,7 +244,7 @@ def serve(
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
         projector = Projector(connection, settings.tenant, store, codec, lease)
-        with AuditService(AuditQueries(store, projector), settings) as service:
+        with AuditService(AuditQueries(store, projector), service_settings or settings) as service:
             service.start()
             on_start(projector)
             projector.run(stop)
@@ -243,7 +265,7 @@ def _extract_token(headers: Message) -> bytes:
     return credentials.encode("utf-8", "replace")
 
 
-def _make_handler(audit: AuditQueries, tokens: Sequence[str]) -> type[ServiceHandler]:
+def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHandler]:
     class AuditHandler(ServiceHandler):
         timeout = CONNECTION_SEC_MAX
 
@@ -265,10 +287,8 @@ def _make_handler(audit: AuditQueries, tokens: Sequence[str]) -> type[ServiceHan
                     reply = build_error_reply(
                         HTTPStatus.UNAUTHORIZED, text, X_ClickHouse_Exception_Code=AUTHENTICATION_FAILED
                     )
-            elif for_clickhouse:
-                reply = respond(audit, Request(method, self.path, self.headers, self._body))
             else:
-                reply = _build_json_reply(*_dispatch(audit, method, self.path, self._body))
+                reply = audit.answer(Request(method, self.path, self.headers, self._body))
             self.answer(reply.status, reply.content, reply.headers)
 
         def _body(self) -> str:
@@ -291,6 +311,14 @@ def _build_json_reply(status: HTTPStatus, payload: QueryResult | dict[str, Any])
     return Reply(status, content, {"Content-Type": "application/json"})
 
 
+def build_failure_reply(request: Request, error: SluicegateError) -> Reply:
+    """Build the reply to a request that failed, in the form that its client expects."""
+    status = HTTPStatus.BAD_REQUEST if isinstance(error, BadInput) else HTTPStatus.SERVICE_UNAVAILABLE
+    if request.target.partition("?")[0] in PATHS:
+        return build_error_reply(status, str(error))
+    return _build_json_reply(status, {"error": str(error)})
+
+
 def _dispatch(
     audit: AuditQueries, method: str, target: str, body: Callable[[], str]
 ) -> tuple[HTTPStatus, QueryResult | dict[str, Any]]:
@@ -307,12 +335,7 @@ def _dispatch(
     if route is None:
         supported = ", ".join(f"{verb} {path}" for verb, path in routes)
         return HTTPStatus.NOT_FOUND, {"error": f"unknown request `{method} {path}`; use one of {supported}"}
-    try:
-        return HTTPStatus.OK, route()
-    except BadInput as error:
-        return HTTPStatus.BAD_REQUEST, {"error": str(error)}
-    except SluicegateError as error:
-        return HTTPStatus.SERVICE_UNAVAILABLE, {"error": str(error)}
+    return HTTPStatus.OK, route()
 
 
 def _parse_wait_sec(text: str) -> float:

@@ -97,7 +97,7 @@ def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, 
         return
     epoch, probability, is_selected = ctx.control.draw(ctx.key, intent.job_id, job.inclusion.probability)
     inclusion = msgspec.structs.replace(job.inclusion, probability=probability)
-    if result is not None and result.by is not None and result.output is not None:
+    if result is not None and result.by is not None and result.is_released:
         record_approver(job, result.by)
     terms = ctx.control.policy.audit
     category = ctx.control.policy.get_action(intent.topic).category

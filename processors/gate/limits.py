@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from typing import Any, Final
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
@@ -12,7 +13,7 @@ from sluicegate.processors.gate.state import NO_CONSTRAINTS, GateContext, GateSt
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Sealed
 from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import RUNNER_ID, WORKFLOW
 from sluicegate.schemas.key_ids import check_key_id
 from sluicegate.schemas.payload import NONE, job_hash, parse_strict
 from sluicegate.streams.contract.topics import DAY_MS
@@ -133,6 +134,8 @@ def _check_fields(intent: Intent, tenant: str) -> Fault | None:
         return "malformed", "only workflow steps may set constraints; leave them out"
     if intent.constraints != NO_CONSTRAINTS and not _is_json_object(intent.constraints):
         return "malformed", "the constraints must be a JSON object of at most 4,096 characters; leave them out"
+    if intent.runner_id is not None and not re.fullmatch(RUNNER_ID, intent.runner_id):
+        return "malformed", f"`runner_id` must match `{RUNNER_ID}`; leave it out"
     if intent.confidence is not None and not 0.0 <= intent.confidence <= 1.0:
         return "malformed", f"confidence `{intent.confidence}` must be between 0 and 1"
     return None

@@ -356,7 +356,17 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
     }
-    granted = ctx.journal(Granted, **terms, retry_safe=action.retry_safe, began_by=intent.began_by, title=job.title)
+    # After any wait the call that submitted the job may be gone, and another one must be able to take the permission.
+    runner_id = intent.runner_id if job.by_agent and ctx.record.value == job.intent else None
+    granted = ctx.journal(
+        Granted,
+        **terms,
+        retry_safe=action.retry_safe,
+        began_by=intent.began_by,
+        title=job.title,
+        runner_id=runner_id,
+        may_be_audited=job.inclusion is not None,
+    )
     grant_event = Grant(
         **terms,
         tenant=intent.tenant,

@@ -95,6 +95,15 @@ def accepts(topic: str, event: Event) -> bool:
     return True
 
 
+def can_defer(ctx: GateContext, event: Event) -> bool:
+    """Whether a step only closes a job that went well. Its agent has the result already; a workflow waits for more.
+
+    Whatever makes the gate stricter is committed at once, so that no restart can judge the next intent before it.
+    """
+    is_clean = isinstance(event, Result) and event.succeeded and event.output_safety_decision == "ALLOW"
+    return is_clean and getattr(event, "run_id", None) is None
+
+
 # --- what agents send
 
 
@@ -299,7 +308,7 @@ def _score_job(ctx: GateContext, event: Result, job: Job) -> None:
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
         return
-    if not event.succeeded or event.output is None or (job.is_confirmed and not job.labelled):
+    if not event.succeeded or not event.is_released or (job.is_confirmed and not job.labelled):
         return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
@@ -489,4 +498,5 @@ PROCESSOR: Final = Processor(
     accepts=accepts,
     after_handler=finish,
     on_unprocessable=unprocessable,
+    can_defer=can_defer,
 )

@@ -156,6 +156,17 @@ class KeyManager:
             for erased in units
         )
 
+    def erase_expired(self, retention_days: int) -> None:
+        """Erase the keys of every month that ended more than this many days ago. Missing keys are left alone."""
+        with self._locked_and_synced():
+            oldest_month = to_month(self._clock() - retention_days * DAY_MS)
+            expired = sorted(
+                unit for unit in self._usable if unit[1] < oldest_month and (*unit, None, None) not in self._erased
+            )
+        for agent_id, month in expired:
+            reason = f"`content_retention_days` is {retention_days}"
+            self.erase(Erasure(agent_id=agent_id, job_id="", months=[month], reason=reason), "service/keys")
+
     def backup(self) -> bytes:
         """Return a copy of the store. Next month's keys are made first, so that the backup covers them."""
         with self._locked_and_synced():

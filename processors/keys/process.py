@@ -7,7 +7,9 @@ has recorded that they viewed it. If that is not known yet, the service first re
 from __future__ import annotations
 
 import logging
+import math
 import threading
+import time
 from collections.abc import Callable, Collection
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
@@ -35,7 +37,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-POLL_INTERVAL_SEC: Final = 0.5
+POLL_INTERVAL_SEC: Final = 1.0
+ERASE_EVERY_SEC: Final = 3_600.0
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
 KMS_RETRY_SEC: Final = 2.0
@@ -78,12 +81,11 @@ class RequestIndex:
                 raise Unavailable("could not read all approval requests from Kafka in time; try again")
             return matching()
 
-    def run(self, stop: threading.Event) -> None:
-        """Wait until asked to stop. Raises LoginRefused or NotPermitted, which a retry cannot fix."""
-        while not stop.wait(POLL_INTERVAL_SEC):
-            failure = self._follower.failure
-            if failure is not None and not isinstance(failure, Unavailable):
-                raise failure
+    def check(self) -> None:
+        """Raise LoginRefused or NotPermitted, which a retry cannot fix."""
+        failure = self._follower.failure
+        if failure is not None and not isinstance(failure, Unavailable):
+            raise failure
 
     def close(self) -> None:
         """Close the connection."""
@@ -95,7 +97,7 @@ class KafkaKeyLog:
 
     def __init__(self, settings: Settings, codec: Codec) -> None:
         self._settings, self._codec = settings, codec
-        self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning")
+        self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning", lasting=True)
         self._publisher: Publisher | None = None
         self._unread: list[KeyEvent] = []
 
@@ -152,7 +154,19 @@ def serve(
             with KeyService(responder, settings.run_dir, settings.keys_port, network) as service:
                 service.start()
                 announce(lambda: {"ready": requests.caught_up, "missing_units": manager.status().missing_units})
-                requests.run(stop)
+                erase_at = 0.0 if settings.content_retention_days else math.inf
+                while not stop.wait(POLL_INTERVAL_SEC):
+                    requests.check()
+                    if time.monotonic() >= erase_at:
+                        erase_at = time.monotonic() + ERASE_EVERY_SEC
+                        _erase_expired(manager, settings.content_retention_days)
+
+
+def _erase_expired(manager: KeyManager, retention_days: int) -> None:
+    try:
+        manager.erase_expired(retention_days)
+    except Unavailable as error:
+        log.warning("old content is not erased yet; trying again in %g s: %s", ERASE_EVERY_SEC, error)
 
 
 def _open_store(settings: Settings, events: KafkaKeyLog) -> KeyStore:

@@ -52,7 +52,7 @@ from sluicegate.streams.keys.request import (
     build_request_message,
     parse_request,
 )
-from sluicegate.streams.process.metrics import METRICS
+from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
 CONNECTION_SEC_MAX: Final = 10
@@ -253,10 +253,12 @@ class KeyService(Service):
 @cache
 def _create_metrics() -> tuple[Counter, Histogram]:
     request_count = Counter(
-        "sluicegate_key_requests_total", "Answers of the key service.", ["status"], registry=METRICS
+        "sluicegate_key_requests_total", "Answers of the key service.", ["status"], registry=get_metrics("keys")
     )
     request_count.labels(HTTPStatus.SERVICE_UNAVAILABLE.value)  # from 0, so that an alert sees the first one
-    return request_count, Histogram("sluicegate_key_request_duration_seconds", "Time for one answer.", registry=METRICS)
+    return request_count, Histogram(
+        "sluicegate_key_request_duration_seconds", "Time for one answer.", registry=get_metrics("keys")
+    )
 
 
 def _make_handler(responder: KeyResponder) -> type[ServiceHandler]:

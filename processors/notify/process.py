@@ -45,7 +45,7 @@ from sluicegate.streams.engines.faust_app import (
     build_faust_credentials,
     make_app,
 )
-from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
+from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, ListenForStop, serve
 from sluicegate.streams.kafka.client import Tail, build_event_headers
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import load_service_signer
@@ -457,8 +457,13 @@ def _fold_topic(settings: Settings, topic: str, fold: Callable[[Record], None], 
         return {partition: end for (_, partition), end in end_offsets.items()}
 
 
-def main(settings: Settings, instance: str, on_start: Callable[[NotifyService], None] | None = None) -> None:
-    """Run one instance until SIGTERM or SIGINT.
+def main(
+    settings: Settings,
+    instance: str,
+    listen_for_stop: ListenForStop,
+    on_start: Callable[[NotifyService], None] | None = None,
+) -> None:
+    """Run one instance until it is asked to stop.
 
     Raises BadInput if `notify.yaml` or a secret is invalid, and LoginRefused or Unavailable if Kafka cannot be used.
     """
@@ -484,4 +489,4 @@ def main(settings: Settings, instance: str, on_start: Callable[[NotifyService], 
 
         return NotifyService(make_app(config), codec, settings.tenant, document, channels, builder, read, titles)
 
-    asyncio.run(serve(make, on_start))
+    asyncio.run(serve(make, listen_for_stop, on_start))

@@ -44,6 +44,7 @@ from sluicegate.schemas.events import (
     SafetyDecision,
     Sealed,
 )
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.key_ids import check_key_id, parse_key_id
 from sluicegate.schemas.payload import NONE
 
@@ -108,9 +109,14 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         if (observed := reviewed_output.review.observed) is not None:
             fields |= {"observed_decision": observed.decision, "observed_details": list(observed.details)}
         reason = reviewed_output.review.reason if reviewed_output.released is None else None
-        ctx.journal(
-            Result, **fields, output=reviewed_output.released, result_hash=reviewed_output.result_hash, reason=reason
-        )
+        released = reviewed_output.released if _needs_copy(event, attempt, reviewed_output.review) else None
+        ctx.journal(Result, **fields, output=released, result_hash=reviewed_output.result_hash, reason=reason)
+
+
+def _needs_copy(event: Output, attempt: Attempt, review: Review) -> bool:
+    """Whether anybody will read an output from its result: the agent, a workflow, or the reviewer of an audit."""
+    is_with_agent = event.agent_has_copy and attempt.pool == AGENT_POOL and event.succeeded
+    return not is_with_agent or review.decision != "ALLOW" or attempt.may_be_audited or attempt.run_id is not None
 
 
 def _build_review_fields(ctx: OutputsContext, event: Output, attempt: Attempt, review: Review) -> dict[str, Any]:

@@ -73,6 +73,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     judged_tags: list[str] = []
     breached: list[str] = []
     """Constraints that the worker reports as broken, or as attempted breaches."""
+    may_be_audited: bool = False
     overdue: bool = False
     """Whether it has ended only because the agent's report is missing."""
     forget_at_ms: int = 0

@@ -50,9 +50,11 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
     TimerFired,
+    TimerRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_principal
+from sluicegate.streams.views.jobs import get_runner_at_grant
 
 START_GRACE_MS: Final = 60_000
 """How long after the end or the revocation of its grant a correct worker's start may still reach the log.
@@ -111,6 +113,19 @@ def accepts(topic: str, event: Event) -> bool:
     return True
 
 
+def can_defer(ctx: OutputsContext, event: Event) -> bool:
+    """Whether a step has only noted that an attempt is open or runs. An agent API waits for the answer to its start."""
+    runner_id = get_runner_at_grant(event, ctx.record.timestamp_ms)
+    return all(
+        isinstance(output, (AttemptOpened, AttemptRenewed, TimerRequest))
+        or (
+            isinstance(output, AttemptStarted)
+            and (output.worker_id == runner_id or not output.worker_id.startswith(AGENT_POOL))
+        )
+        for _, _, output, _ in ctx.outputs
+    )
+
+
 # --- grants
 
 
@@ -135,11 +150,17 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         began_by=event.began_by,
         start_by_ms=event.start_by_ms,
         granted_under=event.control_offset,
+        may_be_audited=event.may_be_audited,
         judged_tags=event.judged_tags,
     )
     if event.pool == AGENT_POOL:  # no worker will report a lapsed grant or send heartbeats
         runtime_sec = min(msgspec.json.decode(event.constraints).get("max_runtime_sec", REPORT_SEC), REPORT_SEC_MAX)
         attempt.report_within_ms = int((runtime_sec + ctx.control.settings.attempt_lease_sec) * 1000)
+        if (runner_id := get_runner_at_grant(event, ctx.record.timestamp_ms)) is not None:
+            _start_attempt(ctx, event, attempt, runner_id)
+            ctx.put(entry_name(event.job_id), attempt)
+            _unpark(ctx, event.job_id, attempt)
+            return
         attempt.lease_until_ms = event.start_by_ms
         _track_lease(ctx, event.job_id, attempt)
     ctx.journal(AttemptOpened, **get_attempt_ids(event, attempt), job_hash=event.job_hash)
@@ -324,16 +345,19 @@ def _handle_started(ctx: OutputsContext, event: Started, attempt: Attempt, appen
     if event.job_hash != attempt.job_hash:
         refuse(ctx, event, "grant_altered", "the started job is not the granted one: the hashes differ")
         return
-    attempt.phase = "started"
-    attempt.worker_id = event.worker_id
-    attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
-    _track_lease(ctx, event.job_id, attempt)
-    ctx.journal(AttemptStarted, **get_attempt_ids(event, attempt), worker_id=event.worker_id)
+    _start_attempt(ctx, event, attempt, event.worker_id)
     for code, message in _check_grant_at_start(ctx, event, attempt, appended_ms):
         attempt.breached = [*attempt.breached, code]  # the job runs, but its output is held
         refuse(ctx, event, code, message)
     ctx.put(entry_name(event.job_id), attempt)
     _unpark(ctx, event.job_id, attempt)
+
+
+def _start_attempt(ctx: OutputsContext, event: Started | Granted, attempt: Attempt, worker_id: str) -> None:
+    attempt.phase, attempt.worker_id = "started", worker_id
+    attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
+    _track_lease(ctx, event.job_id, attempt)
+    ctx.journal(AttemptStarted, **get_attempt_ids(event, attempt), worker_id=worker_id)
 
 
 def _check_grant_at_start(
@@ -481,5 +505,5 @@ HANDLERS: Final[Handlers[OutputsState]] = {
     ("timer.fired.outputs", TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "outputs", "job.results", OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run
+    "outputs", "job.results", OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run, can_defer=can_defer
 )

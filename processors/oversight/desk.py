@@ -132,7 +132,7 @@ class DeskJournalReader:
         """Raises LoginRefused, NotPermitted or Unavailable."""
         self._codec = codec
         key = DEFAULT_DESK.encode()
-        self._tail = Tail(settings, user, (EVENTS,), start="end", key=key)
+        self._tail = Tail(settings, user, (EVENTS,), start="end", key=key, lasting=True)
         try:
             self._end = self._tail.positions()
             (partition,) = (partition for _, partition in self._end)

@@ -30,7 +30,7 @@ from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.keys.identity import strip_member
-from sluicegate.streams.process.metrics import METRICS
+from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
     from sluicegate.processors.base.control import Control
@@ -42,6 +42,8 @@ log = logging.getLogger(__name__)
 
 USER: Final = "oversight"
 TICK_SEC: Final = 1.0
+STARTING_TICK_SEC: Final = 0.1
+"""The tick until the first epoch has begun, for which `up` waits."""
 MARGIN_MS: Final = 5_000
 """A safety margin before an epoch's key is revealed, because clocks differ."""
 RETRY_MS: Final = 60_000
@@ -188,7 +190,7 @@ def serve(
     )
     with closing(publisher), closing(DeskJournalReader(settings, codec, USER, wall_clock.now_ms())) as journal:
         desk = DeskOversight(send_to_desk, write, strip_member(signer.key_id), journal.inputs_end - 1)
-        METRICS.register(queues := QueueMetrics(desk.levels, wall_clock.now_ms))
+        get_metrics(USER).register(queues := QueueMetrics(desk.levels, wall_clock.now_ms))
         on_start(scheduler)
         while not stop.is_set():
             now_ms = wall_clock.now_ms()
@@ -197,7 +199,7 @@ def serve(
             if journal.caught_up:
                 queues.complete = True
                 desk.tick(control.current(), now_ms)
-            for event in journal.read(TICK_SEC):
+            for event in journal.read(TICK_SEC if scheduler.ready else STARTING_TICK_SEC):
                 desk.apply(event)
 
 

@@ -161,7 +161,7 @@ def _choose_output(event: ev.Output) -> str:
 
 def _choose_result(event: ev.Result) -> str:
     end = "succeeded" if event.succeeded else "failed"
-    delivery = "is delivered to the agent" if event.output is not None else "is withheld"
+    delivery = "is delivered to the agent" if event.is_released else "is withheld"
     review = "{output_safety_decision} by rule {rule}{choice:, @}{by: by @}"
     review += "{observed_decision:, only observed, otherwise @}"
     return f"{JOB} {end}; output review: {review}; the result {delivery}"

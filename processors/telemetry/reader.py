@@ -27,7 +27,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DEAD_LETTERS, DECISIONS, RESULTS
 from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.process.metrics import METRICS
+from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -134,7 +134,7 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         def save() -> None:
             store.save({place: order.get_next_offset(place) for place in spans})
 
-        reader = Telemetry(order, jobs, METRICS, trace)
+        reader = Telemetry(order, jobs, get_metrics(USER), trace)
         thread = threading.Thread(
             target=_read_until_stopped, args=(tail, reader, save, stop, stack.pop_all()), name="telemetry", daemon=True
         )

@@ -47,7 +47,7 @@ from sluicegate.streams.engines.faust_app import (
     build_faust_credentials,
     make_app,
 )
-from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, serve
+from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, ListenForStop, serve
 from sluicegate.streams.kafka.client import build_event_headers
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.logins import build_kafka_config
@@ -287,8 +287,13 @@ def make_timer_service(config: FaustConfig, codec: Codec, wake_offset: Callable[
     return TimerService(app, table, codec, config.tenant, wake_offset)
 
 
-def main(settings: Settings, instance: str, on_start: Callable[[TimerService], object] | None = None) -> None:
-    """Run one instance until SIGTERM or SIGINT.
+def main(
+    settings: Settings,
+    instance: str,
+    listen_for_stop: ListenForStop,
+    on_start: Callable[[TimerService], object] | None = None,
+) -> None:
+    """Run one instance until it is asked to stop.
 
     Raises LoginRefused or Unavailable if Kafka cannot be used, and InvariantBroken if the stored timers are invalid.
     """
@@ -304,4 +309,6 @@ def main(settings: Settings, instance: str, on_start: Callable[[TimerService], o
     codec = Codec(get_registry(settings.registry_url))
     commands = CommandsSink()
     with Follower(settings, "timers", commands).start(connect_first=False):
-        asyncio.run(serve(lambda: make_timer_service(config, codec, lambda: commands.wake_offset), on_start))
+        asyncio.run(
+            serve(lambda: make_timer_service(config, codec, lambda: commands.wake_offset), listen_for_stop, on_start)
+        )

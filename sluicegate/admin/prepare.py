@@ -90,9 +90,7 @@ def prepare(
     from sluicegate.admin.active_policy import load_control_state, to_bundle
     from sluicegate.infra.plan.check import is_self_managed
 
-    settings.refuse_if_enrolled("run `up` or `init`")
-    settings.check_format()
-    _check_run_dir(settings)
+    check_run_dir(settings)
     _make_keys(settings, operator)
     try:
         folder_bundle = read_bundle(settings, folder, make_keys=True)
@@ -174,8 +172,14 @@ def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> Ac
     return ActivationResult(None, state.active.name, pending.snapshot.name)
 
 
-def _check_run_dir(settings: Settings) -> None:
-    """Raises BadInput, before anything is made, for a path that SQLite or Java cannot open under any name."""
+def check_run_dir(settings: Settings) -> None:
+    """Raise BadInput unless a tenant can be prepared here. Call it before anything is made.
+
+    The host must not be enrolled, the log must have this version's format, and SQLite and Java must be able to open
+    the path.
+    """
+    settings.refuse_if_enrolled("run `up` or `init`")
+    settings.check_format()
     path = os.fsencode(settings.run_dir.resolve())
     if len(path) > RUN_DIR_BYTES_MAX or path.decode(errors="replace").encode() != path:
         raise BadInput(

@@ -11,7 +11,7 @@ from typing import Final
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.large_review import LargeReviews
+from sluicegate.api.large_review import LargeReviews, ReviewProcess
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 
@@ -44,10 +44,10 @@ class TokenBucket:
 class Caller:
     """The jobs and the rate limits of one agent in this process."""
 
-    def __init__(self, backend: Backend, agent_id: str, review_lock: asyncio.Lock) -> None:
+    def __init__(self, backend: Backend, agent_id: str, review_process: ReviewProcess) -> None:
         self.jobs, self._settings = AgentJobs(backend, agent_id), backend.settings
         self._calls, self._bytes, self._open_calls = TokenBucket(), TokenBucket(), 0
-        self.large_bodies, self.large_reviews = asyncio.Semaphore(LARGE_BODIES_MAX), LargeReviews(review_lock)
+        self.large_bodies, self.large_reviews = asyncio.Semaphore(LARGE_BODIES_MAX), LargeReviews(review_process)
 
     @contextmanager
     def admit_call(self, *, reports: bool) -> Iterator[None]:
@@ -88,7 +88,7 @@ class Callers:
     """All agents that have called."""
 
     def __init__(self, backend: Backend) -> None:
-        self._backend, self._review_lock = backend, asyncio.Lock()
+        self._backend, self._review_process = backend, ReviewProcess()
         self._callers: dict[str, Caller] = {}
 
     async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
@@ -106,7 +106,7 @@ class Callers:
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
         if agent_id not in self._callers:
             try:
-                self._callers[agent_id] = Caller(self._backend, agent_id, self._review_lock)
+                self._callers[agent_id] = Caller(self._backend, agent_id, self._review_process)
             except BadInput:
                 advice = f"run `sluicegate agents add {agent_id}` on its machine"
                 raise Declined("unknown_agent", f"the agent API has no usable key of `{agent_id}`; {advice}") from None

@@ -161,6 +161,7 @@ async def _request_permission(
                 _choose_topic(ctx, event),
                 payload,
                 {"cwd": event.cwd},
+                claim=event.tool_use_id,
                 correlation_id=correlation_id,
                 session=_build_session(ctx, event),
                 user_can_confirm=can_prompt,
@@ -218,7 +219,8 @@ async def _report_failure(
 
 
 async def _report(ctx: RequestContext, job_id: str, report: Report) -> JobStatus:
-    job_ctx = replace(ctx, job_id=job_id)  # one hook may report several jobs
+    # One hook may report several jobs. Claude Code keeps an output that is not replaced.
+    job_ctx = replace(ctx, job_id=job_id, agent_has_copy=True)
     status = await report_output(job_ctx, report)
     ctx.logged_bytes = (ctx.logged_bytes or 0) + (job_ctx.logged_bytes or 0)
     return status

@@ -1,6 +1,7 @@
 """Review an output whose text is too large for a record of the log. The agent API does it, with the code of `outputs`.
 
 It can take many seconds and a gigabyte. So it runs in a process of its own, one at a time, and no other call waits.
+Starting that process takes longer than most reviews, so it is kept for `KEPT_SEC` after each.
 """
 
 from __future__ import annotations
@@ -9,27 +10,80 @@ import asyncio
 import hashlib
 import json
 import sys
+from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 
 import msgspec
 
 from sluicegate.policies.output.review import Review
-from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.schemas.errors import Unavailable
 
 REVIEW_SEC_MAX: Final = 300.0
+KEPT_SEC: Final = 60.0
+LENGTH_BYTES: Final = 8
 RESULT_TTL_SEC: Final = 15.0
 """How long a finished review is kept, for a caller that retries after a timeout."""
 REVIEWS_MAX: Final = 8
 """How many reviews of one agent may wait."""
 
 
-class LargeReviews:
-    """One agent's large reviews. Only one at a time waits for the shared ``process_lock``, so agents take turns."""
+class ReviewProcess:
+    """The process that reviews. Use it in one event loop."""
 
-    def __init__(self, process_lock: asyncio.Lock) -> None:
-        self._agent_lock, self._process_lock = asyncio.Lock(), process_lock
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._process: asyncio.subprocess.Process | None = None
+        self._end_timer: asyncio.TimerHandle | None = None
+
+    async def review(self, request: bytes) -> Review:
+        """Review an encoded request when those before it are done. Raises Unavailable, or TimeoutError."""
+        async with self._lock:
+            if self._end_timer is not None:
+                self._end_timer.cancel()
+            try:
+                async with asyncio.timeout(REVIEW_SEC_MAX):
+                    answer = await self._exchange(request)
+            except BaseException:
+                self._end()
+                raise
+            self._end_timer = asyncio.get_running_loop().call_later(KEPT_SEC, self._end)
+        return msgspec.msgpack.decode(answer, type=Review)
+
+    async def _exchange(self, request: bytes) -> bytes:
+        if self._process is None or self._process.returncode is not None:
+            pipe = asyncio.subprocess.PIPE
+            # -P: the agent API's working folder may be one that an agent writes to.
+            command = (sys.executable, "-P", "-m", __name__)
+            self._process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe)
+        stdin, stdout = self._process.stdin, self._process.stdout
+        assert stdin is not None
+        assert stdout is not None
+        try:
+            stdin.write(_frame(request))
+            await stdin.drain()
+            return await stdout.readexactly(int.from_bytes(await stdout.readexactly(LENGTH_BYTES)))
+        except (ConnectionError, asyncio.IncompleteReadError):
+            raise Unavailable(f"the review of a large output ended with code {await self._process.wait()}") from None
+
+    def _end(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            with suppress(ProcessLookupError):
+                process.kill()
+
+
+def _frame(message: bytes) -> bytes:
+    return len(message).to_bytes(LENGTH_BYTES) + message
+
+
+class LargeReviews:
+    """One agent's large reviews. Only one at a time waits for the shared ``process``, so agents take turns."""
+
+    def __init__(self, process: ReviewProcess) -> None:
+        self._agent_lock, self._process = asyncio.Lock(), process
         self._reviews: dict[bytes, asyncio.Task[Review]] = {}
 
     async def review(self, documents: str, topic: str, tenant: str, content: bytes) -> Review:
@@ -39,35 +93,27 @@ class LargeReviews:
         if key not in reviews:
             if sum(not task.done() for task in reviews.values()) >= REVIEWS_MAX:
                 raise Unavailable(f"{REVIEWS_MAX} large outputs of one agent wait for their review")
-            reviews[key] = loop.create_task(self._review_with_locks(request))
+            reviews[key] = loop.create_task(self._review_in_turn(request))
             reviews[key].add_done_callback(lambda _: loop.call_later(RESULT_TTL_SEC, reviews.pop, key))
         return await asyncio.shield(reviews[key])
 
-    async def _review_with_locks(self, request: bytes) -> Review:
-        async with self._agent_lock, self._process_lock:
-            return await _review_in_subprocess(request)
+    async def _review_in_turn(self, request: bytes) -> Review:
+        async with self._agent_lock:
+            return await self._process.review(request)
 
 
-async def _review_in_subprocess(request: bytes) -> Review:
-    pipe = asyncio.subprocess.PIPE
-    # -P: the agent API's working folder may be one that an agent writes to.
-    process = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", __name__, stdin=pipe, stdout=pipe)
-    try:
-        async with asyncio.timeout(REVIEW_SEC_MAX):
-            stdout, _ = await process.communicate(request)
-    finally:
-        if process.returncode is None:
-            process.kill()
-    if process.returncode:
-        raise Unavailable(f"the review of a large output ended with code {process.returncode}")
-    return msgspec.msgpack.decode(stdout, type=Review)
+@lru_cache(maxsize=1)
+def _compile_policy(documents: str) -> CompiledPolicy:
+    return compile_bundle(parse_documents(json.loads(documents)))
 
 
 def main() -> None:
-    """Read one request from standard input, and write its review."""
-    documents, topic, tenant, content = msgspec.msgpack.decode(sys.stdin.buffer.read())
-    review = compile_bundle(parse_documents(json.loads(documents))).review_output(content, topic, tenant)
-    sys.stdout.buffer.write(msgspec.msgpack.encode(review))
+    """Read requests from standard input until it ends, and write their reviews. Each message follows its length."""
+    while length := sys.stdin.buffer.read(LENGTH_BYTES):
+        documents, topic, tenant, content = msgspec.msgpack.decode(sys.stdin.buffer.read(int.from_bytes(length)))
+        review = _compile_policy(documents).review_output(content, topic, tenant)
+        sys.stdout.buffer.write(_frame(msgspec.msgpack.encode(review)))
+        sys.stdout.buffer.flush()
 
 
 if __name__ == "__main__":

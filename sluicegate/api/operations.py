@@ -46,6 +46,7 @@ class RequestContext:
     """One request of an agent. ``check_not_revoked`` raises Declined if its token was revoked while it waited.
 
     ``logged_bytes`` is how much of the request has gone to the log, if that may be less than all of it.
+    ``agent_has_copy`` says that the caller will never ask for an output that passed review.
     """
 
     jobs: AgentJobs
@@ -57,6 +58,7 @@ class RequestContext:
     started_at: float
     headers: Mapping[str, str]
     logged_bytes: int | None = None
+    agent_has_copy: bool = False
 
     async def build_status(self, job: Job, permission: Permission | None = None) -> JobStatus:
         """Build the response that describes a job."""
@@ -95,6 +97,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     """
     ctx.job_id, payload = params.job_id or new_job_id(), await ctx.prepare_payload(params.topic, params.payload)
     options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
+    options["claim"] = claim = params.claim or secrets.token_hex(16)
     options["session"] = None if params.session is None else Session(**params.session.model_dump())
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
     if params.tool_definition is not None:
@@ -110,7 +113,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
         notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
         context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
         await ctx.submit(ctx.job_id, params.topic, payload, context, ask=params.question, **options)
-    return await _take_permission(ctx, params, payload)
+    return await _take_permission(ctx, params, claim, payload)
 
 
 async def _find_duplicate(jobs: AgentJobs, params: Submission, payload: LoggableValue) -> Job | None:
@@ -131,12 +134,12 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
     repeated missing reports lower the agent's autonomy level.
     """
     ctx.logged_bytes = 0
-    return await _take_permission(ctx, params, None)
+    return await _take_permission(ctx, params, params.claim or secrets.token_hex(16), None)
 
 
-async def _take_permission(ctx: RequestContext, params: Start, payload: LoggableValue | None) -> JobStatus:
+async def _take_permission(ctx: RequestContext, params: Start, claim: str, payload: LoggableValue | None) -> JobStatus:
     await ctx.jobs.require_job(ctx.job_id)
-    claim, deadline = params.claim or secrets.token_hex(16), ctx.started_at + params.wait_sec
+    deadline = ctx.started_at + params.wait_sec
     job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.check_not_revoked)
     status = await ctx.build_status(job, permission)
     if permission is None or job.grant is None:
@@ -194,7 +197,14 @@ async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
         content = to_json_bytes(summarize(content, "application/json"))
     ctx.logged_bytes = len(content)
     outcome = {"succeeded": params.succeeded and not params.interrupted, "interrupted": params.interrupted}
-    await jobs.report(ctx.job_id, content, **outcome, size_bytes=size_bytes, review=_to_api_review(review))
+    await jobs.report(
+        ctx.job_id,
+        content,
+        **outcome,
+        size_bytes=size_bytes,
+        review=_to_api_review(review),
+        agent_has_copy=ctx.agent_has_copy,
+    )
     status = await get_job(ctx, params)
     job = jobs.get_job(ctx.job_id)
     if job.result is None or job.result.output_hash != hashlib.sha256(content).hexdigest():

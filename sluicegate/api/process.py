@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import resource
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING
 
 from sluicegate.admin.tokens import open_api_socket
 from sluicegate.api.app import make_app
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import NONE
@@ -22,14 +21,6 @@ from sluicegate.streams.process.http_protocol import UVICORN_OPTIONS
 from sluicegate.streams.process.listening import serve_in_thread
 from sluicegate.streams.process.probe import Probe
 
-if TYPE_CHECKING:
-    from sluicegate.streams.settings import Settings
-
-
-def start_api(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
-    """Serve the agent API until asked to stop."""
-    _run(settings, instance)
-
 
 def _raise_open_file_limit() -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -39,8 +30,9 @@ def _raise_open_file_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (10_240, files_max))
 
 
-def _run(settings: Settings, instance: str) -> None:
-    stop = make_stop_event()
+def start_api(service: RunningService) -> None:
+    """Serve the agent API until asked to stop."""
+    settings, instance, stop = service.settings, service.instance, service.listen_for_stop()
     _raise_open_file_limit()  # each call that waits is an open connection
     codec = Codec(get_registry(settings.registry_url))
     with ExitStack() as stack:
@@ -64,7 +56,7 @@ def _run(settings: Settings, instance: str) -> None:
                 {"waiting_calls": backend.waiting_calls},
             )
 
-        stack.callback(set_health_check(health))
+        service.set_health_check(health)
         while not stop.is_set():
             backend.poll()
             check_server()

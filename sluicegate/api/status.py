@@ -36,6 +36,7 @@ INCOMPLETE: Final = (
     "This call has run, but a picture, a file or a long text of its output is no longer available. Its type and size "
     "stand in its place. Make the call again only if that does no harm."
 )
+NOT_KEPT: Final = "This call has run, and its output has passed review. Only the caller that reported it has a copy."
 REDACTED: Final = " Sensitive parts of its output were removed."
 MARK_WRITTEN: Final = (
     "This call has not run: its arguments contain [REDACTED], which stands for a value that was hidden from you. "
@@ -70,6 +71,8 @@ def build_job_status(
         if job.by_agent and not has_parts and has_summary(status.output):
             status.message = INCOMPLETE + (REDACTED if status.review == "redacted" else "")
             status.review = "incomplete"
+        elif not has_parts and job.result is not None and job.result.is_released and job.result.output is None:
+            status.review, status.message = "incomplete", NOT_KEPT
         status.interrupted = job.result is not None and job.result.interrupted
     if job.decision and (ACTIONS_LAYER, REDACTION_MARK) in [(rule.layer, rule.id) for rule in job.decision.rules]:
         status.message = MARK_WRITTEN

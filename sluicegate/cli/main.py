@@ -23,6 +23,7 @@ from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
 from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
+from sluicegate.cli.operate.background import down
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
@@ -73,6 +74,7 @@ def _options(
 
 
 app.command(rich_help_panel=RUN)(up)
+app.command(rich_help_panel=RUN)(down)
 app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(tail)
 for name, (_, summary) in LIGHT_COMMANDS.items():  # only for the list of commands: they read their own arguments

@@ -14,11 +14,11 @@ import msgspec
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.events import Ended, Event, Output, Progressed, Started, StopAnswered
+from sluicegate.schemas.events import AttemptStarted, Ended, Event, Output, Progressed, Started, StopAnswered
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import OUTPUTS, STARTS
+from sluicegate.streams.contract.topics import OUTPUTS, RESULTS, STARTS
 from sluicegate.streams.control.scopes import is_covered
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
@@ -26,7 +26,8 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-TOPICS: Final = (STARTS, OUTPUTS)
+TOPICS: Final = (STARTS, OUTPUTS, RESULTS)
+"""Only `job.results` has the start of a job whose agent took the permission with its intent."""
 POLL_SEC: Final = 0.1
 SETTLE_SEC: Final = 1.0
 """How long after `control_age_ms_max` a job may still start: one transaction."""
@@ -68,11 +69,11 @@ class StopFold:
 
     def apply(self, event: Event) -> None:
         """Apply one event from a worker."""
-        if not isinstance(event, Started | Progressed | Ended | Output | StopAnswered):
+        if not isinstance(event, Started | AttemptStarted | Progressed | Ended | Output | StopAnswered):
             return  # a lapsed or refused grant never ran
         if isinstance(event, Ended | Output):
             self._ended.add((event.grant_id, event.worker_id))
-        if isinstance(event, Started | Progressed):
+        if isinstance(event, Started | AttemptStarted | Progressed):
             if event.grant_id not in self._workers:
                 self._workers[event.grant_id] = event.worker_id
                 if (event.grant_id, event.worker_id) not in self._ended:

@@ -63,6 +63,7 @@ if TYPE_CHECKING:
 SEEN_GRANTS_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
 POLL_SEC: Final = 0.05
+IDLE_POLL_SEC: Final = 0.25  # a grant ends the wait at once
 BUSY_POLL_SEC: Final = 0.005  # the poll interval while handlers run; short, because it delays new grants
 RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
@@ -341,7 +342,7 @@ class Worker:
         if self._running:  # with a backlog, the results of a whole round of handlers share one transaction
             busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
             self._finished.wait(len(self._running), busy_sec)
-        grants.poll(0.0 if self._running else POLL_SEC)
+        grants.poll(0.0 if self._running else POLL_SEC if grants.waiting or self._outbox else IDLE_POLL_SEC)
         self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()

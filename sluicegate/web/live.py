@@ -16,6 +16,8 @@ KEEPALIVE_SEC: Final = 15.0
 STREAM_SEC_MAX: Final = 600.0
 """After this long the browser reconnects, and its login is checked again."""
 DESK_WAIT_SEC: Final = 0.2
+UNWATCHED_SEC: Final = 1.0
+"""How long the feed waits for the desk while a browser listens, and while none does."""
 GAP_PER_STREAM_SEC: Final = 0.1
 """Each open stream adds this much to the time between events, because every event causes a reload."""
 
@@ -35,7 +37,9 @@ class ChangeFeed:
         app_state = self._app_state
         previous: tuple[int, int, tuple[str, ...]] = (0, 0, ())
         while not self._stop.is_set():
-            desk_version = app_state.desk.await_change(previous[0], DESK_WAIT_SEC)
+            desk_version = app_state.desk.await_change(
+                previous[0], DESK_WAIT_SEC if self._stream_count else UNWATCHED_SEC
+            )
             current = (
                 desk_version,
                 app_state.outbox.version,

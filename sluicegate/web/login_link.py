@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 def create_login_link(settings: Settings, person: str) -> str:
     """Create a one-time login link. Raises Unavailable when no web UI was started in this run folder."""
+    from sluicegate.streams.process.listening import read_web_address
     from sluicegate.web.access.logins import create_link_code
-    from sluicegate.web.server import read_address
 
-    base_url = read_address(settings.run_dir)
+    base_url = read_web_address(settings.run_dir)
     if base_url is None:
         raise Unavailable(f"no web UI was started in `{escape_line(str(settings.run_dir))}`; run `sluicegate up` first")
     base_url = settings.web_url.rstrip("/") or base_url

@@ -6,7 +6,6 @@ import gc
 import logging
 import secrets
 import socket
-import threading
 from contextlib import ExitStack, suppress
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
@@ -18,7 +17,7 @@ from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import WebHostEntry
 from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import Control
-from sluicegate.processors.run import CONTROL_AGE_MS_MAX, StepControl, make_stop_event, set_health_check
+from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
 from sluicegate.streams.contract.registry import get_registry
@@ -30,12 +29,12 @@ from sluicegate.streams.keys.folder import KEY_BYTES, load_names_key, load_servi
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
-from sluicegate.streams.process.listening import check_certificate, is_loopback, listen
+from sluicegate.streams.process.listening import open_web_socket, read_web_address
 from sluicegate.streams.process.notify_file import get_notify_path, is_notify_configured, load_notify
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
-from sluicegate.web.server import ENDPOINT_FILE, read_address, serve
+from sluicegate.web.server import serve
 from sluicegate.web.services.index_feed import LiveIndex, open_live_index
 from sluicegate.web.services.presence import PresenceMonitor
 from sluicegate.web.services.publishing import KafkaPolicyPublisher
@@ -57,13 +56,10 @@ ACK_TIMEOUT_SEC: Final = 10.0
 """How long a web UI waits for the gates to confirm a command."""
 
 
-def start_web(name: str, settings: Settings, instance: str, stack: ExitStack) -> None:
+def start_web(service: RunningService) -> None:
     """Serve the web UI until asked to stop."""
-    _run(settings, instance)
-
-
-def _run(settings: Settings, instance: str) -> None:
-    stop = make_stop_event()
+    settings, instance = service.settings, service.instance
+    service.listen_for_stop()
     codec = Codec(get_registry(settings.registry_url))
     commands = CommandHistory()
     control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands).reader
@@ -76,34 +72,20 @@ def _run(settings: Settings, instance: str) -> None:
             view.requests()  # warm the cache of request views, so that the first visitor does not wait
             gc.freeze()  # otherwise each full garbage collection stalls the web UI to scan them
             with open_live_index(settings, titles_reader) as live_index:
-                _serve(settings, listener, view, live_index, control, commands, stop)
+                _serve(service, listener, view, live_index, control, commands)
     finally:
         control.stop()
 
 
-def open_web_socket(settings: Settings) -> socket.socket:
-    """Open the listening socket. Raises BadInput for bad TLS files or no TLS outside loopback; Unavailable."""
-    host, cert, key = settings.web_host, settings.web_tls_cert, settings.web_tls_key
-    if cert and key:
-        check_certificate(cert, key)
-    elif cert or key or not (is_loopback(host) or settings.web_url.startswith("https:")):
-        raise BadInput(
-            f"the web UI on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
-            "or only `web_url` to the https address of your proxy"
-        )
-    settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return listen(settings.run_dir / ENDPOINT_FILE, "web_port", settings.web_port, host, "https" if cert else "http")
-
-
 def _serve(
-    settings: Settings,
+    service: RunningService,
     listener: socket.socket,
     view: DeskView,
     live_index: LiveIndex,
     control: ControlReader[ControlState],
     commands: CommandHistory,
-    stop: threading.Event,
 ) -> None:
+    settings, stop = service.settings, service.listen_for_stop()
     policy = _PolicyCache(settings, control)
 
     def validate_payload(topic: str, payload: Any) -> str | None:
@@ -134,7 +116,7 @@ def _serve(
         outbox=Outbox(settings.run_dir / NAME / "outbox"),
         get_down_services=PresenceMonitor(settings),
         tenant=settings.tenant,
-        web_url=settings.web_url.rstrip("/") or read_address(settings.run_dir) or "",
+        web_url=settings.web_url.rstrip("/") or read_web_address(settings.run_dir) or "",
     )
     with ExitStack() as stack:
         slack = load_notify(get_notify_path(settings)).slack if is_notify_configured(settings) else None
@@ -149,9 +131,7 @@ def _serve(
             app_state.accounts = stack.enter_context(open_oidc_sessions(settings, control, app_state))
 
         def on_start() -> None:
-            stack.callback(
-                set_health_check(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX))
-            )
+            service.set_health_check(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX))
 
         serve(app_state, listener, stop, on_start, cert=settings.web_tls_cert, key=settings.web_tls_key)
 

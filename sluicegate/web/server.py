@@ -7,23 +7,14 @@ import threading
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Final
 
 from sluicegate.streams.process.http_protocol import UVICORN_OPTIONS
-from sluicegate.streams.process.listening import read_last_address, serve_in_thread
+from sluicegate.streams.process.listening import serve_in_thread
 from sluicegate.web.app import make_app
 from sluicegate.web.live import ChangeFeed
 from sluicegate.web.phone.push import Pusher
 from sluicegate.web.review.delivery import OutboxSender
 from sluicegate.web.site.app_state import AppState
-
-ENDPOINT_FILE: Final = "web-endpoint"
-"""The file in the run folder with the web UI's address; the next start reads it, so that open tabs keep working."""
-
-
-def read_address(run_dir: Path) -> str | None:
-    """Return the address of a run folder's web UI, running or not; None if there never was one."""
-    return read_last_address(run_dir / ENDPOINT_FILE)
 
 
 def serve(

@@ -22,6 +22,8 @@ TRANSACTION_TIMEOUT_MS: Final = 10_000
 
 So the timeout is not raised for failovers: a transaction that a failover delays is retried.
 """
+DEFER_SEC_MAX: Final = 0.25
+"""How long an engine keeps records that nobody waits for. A transaction costs Kafka the same, however small it is."""
 OUTAGE_SEC_MAX: Final = 25.0
 """How long a process waits while Kafka is unavailable. Kafka needs about 10 s to replace a broker that died."""
 ABORTING_SEC_MAX: Final = 60.0
@@ -74,6 +76,8 @@ class OutputRecord(msgspec.Struct, frozen=True):
     key: bytes
     value: bytes
     headers: Headers = ()
+    can_defer: bool = False
+    """Whether nobody waits for it, so that it may go with the next transaction, at most `DEFER_SEC_MAX` later."""
 
 
 class Store(Protocol):

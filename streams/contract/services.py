@@ -14,8 +14,8 @@ class Service(NamedTuple):
 
     Attributes:
         name: Its name on the command line, and its Kafka login.
-        start: `module:function` below `sluicegate`. The function takes the name, the settings, the instance and an
-            `ExitStack`, and returns when the service stops. It is text, so that a process imports only its own code.
+        start: `module:function` below `sluicegate`. The function takes a `RunningService`, and returns when the
+            service stops. It is text, so that a process imports only its own code.
         port_offset: Under `sluicegate up`, its health port is `metrics_port` plus this. Never change one.
         secrets: The secrets that it may read, besides its login.
         is_required: Whether every tenant needs it.
@@ -45,6 +45,12 @@ SERVICES: Final = {
         Service("notify", "processors.run:start_notify", 11, is_required=False),
     )
 }
+
+
+SHARED_PROCESSES: Final = {"keys": ("oversight", "projector"), "desk": ("workflows", "timers", "web")}
+"""Under `sluicegate up`: the services that run as threads in the process of another one. All have little to do."""
+STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "notify")
+"""An allowed job can run without these. `sluicegate up` starts their processes when the others are ready."""
 
 
 def list_holders(secret: Secret) -> tuple[str, ...]:

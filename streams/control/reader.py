@@ -13,6 +13,7 @@ everything it refers to. Some processes also read `approval.logins`, which is co
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -20,26 +21,43 @@ from itertools import pairwise
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    OFFSET_END,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Message,
+    Producer,
+    TopicPartition,
+)
 
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.client import RETRY_SEC, refresh_leaders
-from sluicegate.streams.kafka.connection import LOGGER, await_broker, describe_refused_login, is_login_refused
-from sluicegate.streams.kafka.messages import poll_batch, produce_output, to_record
+from sluicegate.streams.kafka.connection import (
+    LOGGER,
+    QUIET_AFTER_SEC,
+    choose_quiet_fetch_wait_ms,
+    describe_refused_login,
+    is_login_refused,
+)
+from sluicegate.streams.kafka.messages import Positions, poll_batch, produce_output, to_record
 
 S = TypeVar("S")
 
 log = logging.getLogger(__name__)
 
-QUIET_SEC: Final = 2.0
+QUIET_SEC: Final = 3.0
 """How often the state is confirmed while nobody requests it: the health endpoint shows how old it is."""
 CONFIRM_SEC_MAX: Final = 1.0
 SAVE_EVERY_SEC: Final = 10.0
 """The shortest time between two checkpoints."""
 _POLL_SEC: Final = 0.02
-_IDLE_SEC_MAX: Final = 0.25
+_IDLE_SEC_MAX: Final = 0.5
+_FIRST_FETCH_WAIT_MS: Final = 150
+"""A topic that misses the first fetch waits for its end."""
 _BATCH_RECORDS: Final = 500
 
 
@@ -107,6 +125,7 @@ class ControlReader(Generic[S]):
         self._last_records: dict[str, Record] = {}
         self._unsaved = False
         self._next_offsets: dict[str, int] = dict.fromkeys(config.topics, 0)
+        self._positions, self._quiet_wait_ms = Positions(), 0
         self._pending_commands: list[Record] = []
         self._pending_acks: list[tuple[str, OutputRecord]] = []
         self._caught_up = False
@@ -121,7 +140,7 @@ class ControlReader(Generic[S]):
 
     def start(self) -> None:
         """Start reading. Raises LoginRefused or Unavailable if Kafka cannot be used."""
-        await_broker(self._config.connection)
+        self._quiet_wait_ms = choose_quiet_fetch_wait_ms(self._config.connection)
         self._thread.start()
 
     def stop(self) -> None:
@@ -186,7 +205,7 @@ class ControlReader(Generic[S]):
                     f"({self._explain_staleness()}); "
                     f"restart the process when Kafka answers"
                 )
-            if self._caught_up and not self._pending_commands and self._confirm():
+            if self._caught_up and not self._pending_commands and self._confirm(check_begin=False):
                 continue
             with self._changed:
                 self._changed.wait(min(_POLL_SEC, deadline - now))
@@ -215,25 +234,26 @@ class ControlReader(Generic[S]):
 
     def _read(self) -> None:
         self._restore()
-        consumer = self._create_consumer()
+        consumer = self._create_consumer(_FIRST_FETCH_WAIT_MS)
         producer = self._create_producer() if self._acknowledge else None
         try:
             end_offsets: dict[str, int | None] = dict.fromkeys(self._config.topics)
-            confirm_at = save_at = 0.0
+            confirm_at, save_at, quiet_at = 0.0, 0.0, math.inf
             while not self._stopping:
                 idle = self._caught_up and not self._pending_commands
                 wait_sec = min(max(confirm_at - _clock(), 0.0), _IDLE_SEC_MAX) if idle else _POLL_SEC
                 messages = poll_batch(consumer, _BATCH_RECORDS, wait_sec)
-                for message in messages:
-                    self._handle_message(message)
+                self._handle_messages(consumer, messages)
                 now = _clock()
+                if now >= quiet_at and not self._pending_commands:
+                    consumer, quiet_at = self._reopen_for_quiet(consumer), math.inf
                 if self._pending_commands:
                     self._fold_pending()
                 if not self._caught_up:
                     end_offsets = {
                         name: self._fetch_end_offset(name) if end is None else end for name, end in end_offsets.items()
                     }
-                    self._check_caught_up(end_offsets)
+                    quiet_at = now + QUIET_AFTER_SEC if self._check_caught_up(end_offsets) else math.inf
                 elif messages or now >= confirm_at:
                     confirmed = self._confirm()
                     confirm_at = now + (QUIET_SEC if confirmed else _POLL_SEC)
@@ -263,12 +283,12 @@ class ControlReader(Generic[S]):
         if self._checkpoints is not None:
             self._folded_state = self._checkpoints.save(self._folded_state, self._last_records)
 
-    def _confirm(self) -> bool:
+    def _confirm(self, *, check_begin: bool = True) -> bool:
         """Check with Kafka that the folded state is complete, and if so make it the current one. Thread-safe."""
         asked_at, reached = _clock(), self._next_offsets[COMMANDS]
         end_offsets: dict[str, int] = {}
         for topic in self._config.topics[1:]:  # a snapshot matters only once a command names it
-            if (end := self._fetch_end_offset(topic)) is None:
+            if (end := self._fetch_end_offset(topic, check_begin=check_begin)) is None:
                 return False
             end_offsets[topic] = end
         if (end := end_offsets[COMMANDS]) < reached:
@@ -281,6 +301,20 @@ class ControlReader(Generic[S]):
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
             self._changed.notify_all()
         return True
+
+    def _reopen_for_quiet(self, consumer: Consumer) -> Consumer:
+        """Replace the consumer by one with a longer wait for each fetch. That would only have slowed the first read."""
+        replacement = self._create_consumer(self._quiet_wait_ms)
+        consumer.close()
+        return replacement
+
+    def _handle_messages(self, consumer: Consumer, messages: list[Message]) -> None:
+        for message in messages:
+            self._handle_message(message)
+        positions = self._positions.read(consumer, messages)
+        if not self._pending_commands:  # else the reader would seem to have passed them
+            for (topic, _), offset in positions.items():
+                self._advance(to_logical_name(self._config.tenant, topic), offset)
 
     def _handle_message(self, message: Message) -> None:
         error = message.error()
@@ -328,12 +362,13 @@ class ControlReader(Generic[S]):
     def _advance(self, topic: str, offset: int) -> None:
         self._next_offsets[topic] = max(self._next_offsets[topic], offset)
 
-    def _check_caught_up(self, end_offsets: dict[str, int | None]) -> None:
+    def _check_caught_up(self, end_offsets: dict[str, int | None]) -> bool:
         """Check whether all topics were read to the end that they had when the reader started."""
         is_at_end = all(end is not None and self._next_offsets[name] >= end for name, end in end_offsets.items())
         self._caught_up = is_at_end and not self._pending_commands
         if self._caught_up:
             self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
+        return self._caught_up
 
     def _send_acks(self, producer: Producer | None) -> None:
         """Write acknowledgements; each one is retried until it is in the log."""
@@ -344,15 +379,21 @@ class ControlReader(Generic[S]):
             produce_output(producer, to_kafka_name(self._config.tenant, output.topic), output)
         producer.poll(0)
 
-    def _fetch_end_offset(self, name: str) -> int | None:
-        """Fetch a topic's committed end offset; None if Kafka does not respond or another thread is querying."""
-        tp = TopicPartition(to_kafka_name(self._config.tenant, name), 0)
+    def _fetch_end_offset(self, name: str, *, check_begin: bool = True) -> int | None:
+        """Fetch a topic's committed end offset; None if Kafka does not respond or another thread is querying.
+
+        ``check_begin`` costs a second request, so only the reader's own thread sets it.
+        """
+        tp = TopicPartition(to_kafka_name(self._config.tenant, name), 0, OFFSET_END)
         if not self._metadata_lock.acquire(blocking=False):  # after waiting for the lock, the answer would be stale
             return None
         try:
             if self._stopping:
                 return None
-            begin, end = self._metadata_consumer.get_watermark_offsets(tp, timeout=CONFIRM_SEC_MAX, cached=False)
+            if check_begin:
+                begin, end = self._metadata_consumer.get_watermark_offsets(tp, timeout=CONFIRM_SEC_MAX, cached=False)
+            else:  # Kafka takes this time to mean the end
+                begin, end = 0, self._metadata_consumer.offsets_for_times([tp], timeout=CONFIRM_SEC_MAX)[0].offset
         except KafkaException as exc:
             if is_login_refused(exc.args[0]):
                 raise LoginRefused(describe_refused_login(self._config.connection)) from exc
@@ -365,14 +406,15 @@ class ControlReader(Generic[S]):
             self._metadata_lock.release()
         if begin > 0:
             raise InvariantBroken(f"`{name}` begins at offset {begin}, not 0: someone deleted records")
-        return int(end)
+        return int(end) if end >= 0 else None
 
     @property
     def _client_id(self) -> str:
         return to_kafka_name(self._config.tenant, f"{self._config.user}.{self._config.instance}.control")
 
-    def _create_consumer(self) -> Consumer:
-        consumer = Consumer({**self._build_consumer_config(), "enable.partition.eof": True}, logger=LOGGER)
+    def _create_consumer(self, fetch_wait_ms: int) -> Consumer:
+        config = {**self._build_consumer_config(), "enable.partition.eof": True, "fetch.wait.max.ms": fetch_wait_ms}
+        consumer = Consumer(config, logger=LOGGER)
         start_offsets = {
             to_kafka_name(self._config.tenant, name): offset or OFFSET_BEGINNING
             for name, offset in self._next_offsets.items()

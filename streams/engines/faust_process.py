@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import signal
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, Protocol, TypeVar
 
 import faust
@@ -84,12 +84,21 @@ async def _stop_app(app: faust.App) -> None:
         log.warning("the application did not stop within %g s; its state is saved", STOP_SEC_MAX)
 
 
-async def serve(factory: Callable[[], S], on_start: Callable[[S], object] | None = None) -> None:
-    """Run a service until SIGTERM or SIGINT. ``on_start`` gets the service, to report its health."""
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+ListenForStop = Callable[[Callable[[], None]], object]
+"""Registers a function that is called, in any thread, when the service should stop."""
+
+
+async def serve(
+    factory: Callable[[], S], listen_for_stop: ListenForStop, on_start: Callable[[S], object] | None = None
+) -> None:
+    """Run a service until it is asked to stop. ``on_start`` gets the service, to report its health."""
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+
+    def ask_to_stop() -> None:
+        with suppress(RuntimeError):  # the loop has ended already
+            loop.call_soon_threadsafe(stop.set)
+
+    listen_for_stop(ask_to_stop)
     service = factory()
     if on_start is not None:
         on_start(service)

@@ -20,6 +20,9 @@ ahead of it. A process that finds them behind, or missing, reads the rest of the
 
 Problems and their solutions
 ----------------------------
+*Small transactions.* Each costs Kafka about ten requests. So outputs that nobody waits for (`OutputRecord.can_defer`),
+and offsets alone, go with the next transaction. The step sees their state at once, and the guarantee is the same.
+
 *Merging by time.* ``concat`` makes Quix merge its inputs by timestamp. Then a writer that hangs in an open transaction
 on one input stops all inputs. The journal records the order of inputs, so merging is switched off. The switch is a
 private part of Quix; a conformance test checks the effect.
@@ -183,9 +186,10 @@ class QuixEngine(Generic[C]):
         assert app is not None
         assert frame is not None
         state = frame.processing_context.checkpoint.get_store_transaction(frame.stream_id, record.partition)
-        for output in self._step(_QuixStore(state, record.key), record, control):
+        outputs = self._step(_QuixStore(state, record.key), record, control)
+        for output in outputs:
             check_output_size(output)
-            app.produce(self._kafka_names[output.topic], output)
+        app.produce([(self._kafka_names[output.topic], output) for output in outputs])
         self._processed_count += 1
 
     def _tick(self) -> None:

@@ -6,8 +6,8 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes
 - `quixstreams.app.Application._processing_context`: `_commit` wraps its commit, to retry failed work
-- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and
-  `_fetch_watermarks` replace two of its methods
+- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row`, `_poll`
+  and `_fetch_watermarks` replace three of its methods
 - `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is retried forever
 - `quixstreams.app.Application._dataframe_registry`: needed to reach the next item
 - `quixstreams.dataframe.registry.DataFrameRegistry._requires_time_alignment`: if it stays on, a writer that hangs in
@@ -25,10 +25,11 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -38,6 +39,7 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 from quixstreams import Application as QuixApplication
 from quixstreams.kafka import ConnectionConfig
 from quixstreams.kafka import Producer as QuixProducer
+from quixstreams.models import TopicAdmin, TopicConfig, TopicManager
 from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
@@ -45,6 +47,7 @@ from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import (
     ABORTING_SEC_MAX,
+    DEFER_SEC_MAX,
     SESSION_TIMEOUT_MS,
     TRANSACTION_TIMEOUT_MS,
     OutputRecord,
@@ -66,16 +69,19 @@ from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 
 log = logging.getLogger(__name__)
 
-IDLE_SEC: Final = 0.2
+IDLE_SEC: Final = 0.5
 """How long an engine without open work waits for a record before it checks for a stop request."""
-LINGER_SEC_PER_RECORD: Final = 0.005
-"""How long the next transaction stays open for each record of the last one, beyond `ONE_JOB_RECORDS`."""
-ONE_JOB_RECORDS: Final = 3
-"""The size of a batch when only one job is in flight. Lingering gains nothing then."""
-EMPTY_CHECKPOINT_SEC: Final = 5.0
-"""How long Quix keeps a checkpoint that holds nothing."""
+LINGER_SEC_PER_RECORD: Final = 0.015
+"""How long the next transaction stays open for each record of the last one that somebody waited for, but the first."""
+CHECKPOINT_SEC_MAX: Final = 5.0
+"""How long Quix keeps a checkpoint. So offsets of inputs that led to no output are committed within this time."""
+DEFERRED_RECORDS_MAX: Final = 1_000
+"""How many inputs stay in memory for a transaction that nobody waits for."""
 SHORT_CHANGELOG_RECORDS: Final = 10_000
 """Quix recovers a changelog of this size quickly; copying it first would only delay the start."""
+SHORT_POLL_SEC: Final = 0.05
+SHORT_POLLS_MAX: Final = 20
+"""Quix gives up a recovery after 60 polls without a position, so most of those must have their full second."""
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
@@ -85,8 +91,9 @@ class EngineConfig(msgspec.Struct, frozen=True):
     """How one instance of one application runs.
 
     ``connection`` holds librdkafka's connection settings (servers, login). ``state_dir`` must not be shared with
-    another instance (``<run_dir>/state/<application>/<instance>``). The engine commits as soon as no record waits, and
-    under load after ``interval_ms``. A transaction that takes longer than ``transaction_timeout_ms`` is retried.
+    another instance (``<run_dir>/state/<application>/<instance>``). The engine commits as soon as no input waits, and
+    under load after ``interval_ms``; see also `OutputRecord.can_defer`. A transaction that takes longer than
+    ``transaction_timeout_ms`` is retried.
     """
 
     application: Application
@@ -121,6 +128,10 @@ class _Producer(QuixProducer):
         super().__init__(app.config.broker_address, transactional=True)
         self._app = app
         self.outputs: list[tuple[str, OutputRecord]] = []
+        self.urgent_count = 0
+        """How many inputs of the open transaction have an output that somebody waits for."""
+        self.due_at = math.inf
+        """When the open transaction must be committed, by `time.monotonic`."""
         self._changes: list[dict[str, Any]] = []
         self._positions: list[TopicPartition] = []
         self.transactor = Transactor(
@@ -140,6 +151,7 @@ class _Producer(QuixProducer):
 
     def abort_transaction(self, timeout: float | None = None) -> None:
         self.outputs, self._changes, self._positions = [], [], []
+        self.urgent_count, self.due_at = 0, math.inf
 
     def produce(self, **change: Any) -> None:  # type: ignore[override]  # Quix names every argument
         """Buffer a changelog record."""
@@ -181,12 +193,12 @@ def _report_if_delivered(callback: Callable[[None, Message], None], error: Kafka
 
 
 def compute_linger_sec(records: int, interval_sec: float) -> float:
-    """Return how long to keep collecting records after a commit of this many.
+    """Return how long to keep collecting records after a commit with this many inputs that were waited for.
 
     A transaction costs Kafka milliseconds, however small it is. So a busy engine batches records, and a quiet one
     commits at once.
     """
-    return min(max(records - ONE_JOB_RECORDS, 0) * LINGER_SEC_PER_RECORD, interval_sec)
+    return min(max(records - 1, 0) * LINGER_SEC_PER_RECORD, interval_sec)
 
 
 def _split_connection(connection: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
@@ -194,6 +206,21 @@ def _split_connection(connection: Mapping[str, str]) -> tuple[dict[str, str], di
     quix_keys = {name.replace("_", ".") for name in ConnectionConfig.model_fields}
     login = {name: value for name, value in connection.items() if name in quix_keys}
     return login, {name: value for name, value in connection.items() if name not in quix_keys}
+
+
+class _TopicAdmin(TopicAdmin):
+    """Asks Kafka about all inputs at once. Quix asks for each, and lists all topics each time."""
+
+    def __init__(self, config: EngineConfig) -> None:
+        login, extra_config = _split_connection(config.connection)
+        super().__init__(ConnectionConfig.from_librdkafka_dict(login), extra_config=extra_config)
+        self._inputs = [to_kafka_name(config.tenant, name) for name in config.application.inputs]
+        self._found: dict[str, TopicConfig | None] = {}
+
+    def inspect_topics(self, topic_names: list[str], timeout: float = 30) -> dict[str, TopicConfig | None]:
+        if missing := [name for name in dict.fromkeys((*topic_names, *self._inputs)) if name not in self._found]:
+            self._found |= super().inspect_topics(missing, timeout)
+        return {name: self._found[name] for name in topic_names}
 
 
 class StepApplication(QuixApplication):
@@ -221,7 +248,7 @@ class StepApplication(QuixApplication):
             broker_address=ConnectionConfig.from_librdkafka_dict(login),
             consumer_group=config.group,
             auto_offset_reset="earliest",
-            commit_interval=EMPTY_CHECKPOINT_SEC,  # `commit_if_due` commits non-empty checkpoints
+            commit_interval=CHECKPOINT_SEC_MAX,  # `commit_if_due` commits sooner
             consumer_extra_config={
                 **extra_config,
                 "client.id": config.member,
@@ -231,7 +258,8 @@ class StepApplication(QuixApplication):
                 "max.poll.interval.ms": max(POLL_INTERVAL_MS_MAX, config.session_timeout_ms),
                 "isolation.level": "read_committed",
             },
-            producer_extra_config=extra_config,  # Quix reads the settings of topics with them
+            producer_extra_config=extra_config,
+            topic_manager=TopicManager(_TopicAdmin(config), config.group, auto_create_topics=False),
             state_dir=config.state_dir,
             loglevel=None,
             on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
@@ -252,8 +280,11 @@ class StepApplication(QuixApplication):
         )
         self._quix_watermarks = self._consumer.get_watermark_offsets
         self._consumer.get_watermark_offsets = self._fetch_watermarks  # type: ignore[method-assign]  # see there
+        self._quix_poll = self._consumer.poll
+        self._consumer.poll = self._poll  # type: ignore[method-assign]  # see there
+        self._short_polls_left = 0
         self._commit_sec = config.interval_ms / 1000
-        self._open_since = self._linger_until = 0.0
+        self._linger_until = 0.0
         self._drained = False
         self._open_rows: list[Any] = []
         self._row_queue: deque[Any] = deque()
@@ -287,8 +318,10 @@ class StepApplication(QuixApplication):
         )
 
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
-        """The next record; waits for one only while there is nothing to commit."""
-        wait_sec = max(self._linger_until - time.monotonic(), 0.0) if self._open_since else IDLE_SEC
+        """The next record; waits for one only while no commit is due."""
+        producer = self._step_producer
+        wait_until = self._linger_until if producer.urgent_count else producer.due_at
+        wait_sec = min(max(wait_until - time.monotonic(), 0.0), IDLE_SEC)
         # Only this call notices a rebalance, so it is also made while records are being retried.
         if not self._row_queue or not self._open_rows:
             row = self._poll_row(0.0 if self._row_queue else wait_sec, buffered)
@@ -299,6 +332,14 @@ class StepApplication(QuixApplication):
             return None
         self._open_rows.append(self._row_queue.popleft())
         return self._open_rows[-1]
+
+    def _poll(self, timeout: float | None = None) -> Any:
+        """Poll; briefly at the beginning of a recovery, whose end Quix notices only after a poll without a record."""
+        if not (self._short_polls_left and self._state_manager.recovery_required):
+            return self._quix_poll(timeout)
+        message = self._quix_poll(SHORT_POLL_SEC)
+        self._short_polls_left -= message is None
+        return message
 
     def _process_message(self, dataframe_composed: Any) -> None:
         self.held_partitions.retry_due()
@@ -347,23 +388,26 @@ class StepApplication(QuixApplication):
         self._step_producer.transactor.close()
 
     def commit_if_due(self, context: ProcessingContext) -> None:
-        """Commit the open work if no record waits, or if it is open for ``interval_ms``. Call it in every loop."""
-        if context.checkpoint.empty():
-            self._open_since = 0.0
-            return
-        self._open_since = self._open_since or time.monotonic()
-        if self._drained or time.monotonic() - self._open_since >= self._commit_sec:
-            records = len(self._open_rows)
+        """Commit the open work if somebody waits for it and no input does, or if it is due. Call it in every loop."""
+        producer = self._step_producer
+        is_awaited = producer.urgent_count and self._drained
+        is_full = not producer.urgent_count and len(self._open_rows) >= DEFERRED_RECORDS_MAX
+        if is_awaited or is_full or time.monotonic() >= producer.due_at:
+            linger_sec = compute_linger_sec(producer.urgent_count, self._commit_sec)
             context.commit_checkpoint(force=True)
-            self._open_since = 0.0
-            self._linger_until = time.monotonic() + compute_linger_sec(records, self._commit_sec)
+            self._linger_until = time.monotonic() + linger_sec
 
-    def produce(self, topic: str, output: OutputRecord) -> None:
-        """Add an output to the open transaction.
+    def produce(self, outputs: Sequence[tuple[str, OutputRecord]]) -> None:
+        """Add the outputs of one input to the open transaction, each with the Kafka name of its topic.
 
         This needs no delivery report: if a record cannot be delivered, the transaction cannot be committed.
         """
-        self._step_producer.outputs.append((topic, output))
+        if not outputs:
+            return
+        producer, is_urgent = self._step_producer, not all(output.can_defer for _, output in outputs)
+        producer.outputs += outputs
+        producer.urgent_count += is_urgent
+        producer.due_at = min(producer.due_at, time.monotonic() + (self._commit_sec if is_urgent else DEFER_SEC_MAX))
 
     @property
     def is_recovered(self) -> bool:
@@ -410,7 +454,7 @@ class StepApplication(QuixApplication):
         drop_outdated_state(self._engine_config.state_dir)
         super()._on_assign(consumer, topic_partitions)
         self.standby.follow(self._standby_partitions - {tp.partition for tp in topic_partitions})
-        self._assigned_once = True
+        self._assigned_once, self._short_polls_left = True, SHORT_POLLS_MAX
 
     def _on_revoke(self, consumer: Any, topic_partitions: list[TopicPartition]) -> None:
         super()._on_revoke(consumer, topic_partitions)

@@ -12,16 +12,23 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name, to_logical_name
-from sluicegate.streams.kafka.connection import LOGGER, await_broker, is_login_refused
-from sluicegate.streams.kafka.messages import poll_batch, to_record
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, get_topic_spec, to_kafka_name, to_logical_name
+from sluicegate.streams.kafka.connection import (
+    FETCH_WAIT_MS,
+    LOGGER,
+    QUIET_AFTER_SEC,
+    await_broker,
+    choose_quiet_fetch_wait_ms,
+    is_login_refused,
+)
+from sluicegate.streams.kafka.messages import Positions, poll_batch, to_record
 from sluicegate.streams.keys.identity import RECORD_ID, Signer, sign_record
 from sluicegate.streams.keys.logins import build_kafka_config
 
@@ -330,22 +337,29 @@ class Tail:
         key: bytes | None = None,
         once: bool = False,
         batched: bool = False,
+        lasting: bool = False,
     ) -> None:
         """``topics`` are logical names; with ``key`` only the partition of that key is read.
 
         Set ``once`` if you stop at the end: Kafka then reports the end at once, instead of waiting for more.
         With ``batched`` Kafka collects records for up to half a second, which costs it less.
+        Set ``lasting`` if you read for a long time: a quiet log then costs less, but `is_at_end` may be seconds late.
         Raises LoginRefused, NotPermitted or Unavailable.
         """
         self._tenant = settings.tenant
         self._errors = BrokerErrors(user)
         self._settings = settings
-        self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else 500}
+        self._options = {"enable_partition_eof": True, "fetch_wait_max_ms": 10 if once else FETCH_WAIT_MS}
         if once:  # by default librdkafka keeps 100,000 records of a backlog in memory, and then pauses for a second
             self._options.update(queued_min_messages=10_000, queued_max_messages_kbytes=4_096, fetch_queue_backoff_ms=5)
         if batched:
             self._options.update(fetch_min_bytes=500_000, queued_max_messages_kbytes=8_192, fetch_queue_backoff_ms=50)
+        self._quiet_wait_ms = choose_quiet_fetch_wait_ms(build_kafka_config(settings, user)) if lasting else 0
+        topics = tuple(topics)
+        if lasting and len(topics) == 1 and get_topic_spec(topics[0]).single_partition:  # none can miss a fetch
+            self._options["fetch_wait_max_ms"], self._quiet_wait_ms = self._quiet_wait_ms, 0
         self.consumer = self._open_consumer()
+        self._read_at, self._positions = time.monotonic(), Positions()
         self._metadata_consumer: Consumer | None = None
         self._next_offsets: dict[tuple[str, int], int] = dict(start) if not isinstance(start, str) else {}
         self._at_end: set[tuple[str, int]] = set()
@@ -408,7 +422,9 @@ class Tail:
     def poll(self, timeout_sec: float) -> list[Record]:
         """The next records, perhaps none after ``timeout_sec``. Raises NotPermitted or Unavailable."""
         records: list[Record] = []
-        for message in poll_batch(self.consumer, RECORDS_PER_POLL_MAX, timeout_sec):
+        messages = poll_batch(self.consumer, RECORDS_PER_POLL_MAX, timeout_sec)
+        positions = self._positions.read(self.consumer, messages)
+        for message in messages:
             error = message.error()
             if error is None:
                 record = to_record(to_logical_name(self._tenant, message.topic() or ""), message)
@@ -426,7 +442,21 @@ class Tail:
                 # A tail joins no group, so missing rights on groups do not matter.
                 raise translate_error(error, self._errors.user, f"read `{message.topic()}`")
         self._errors.check()
+        for (topic, partition), offset in positions.items():
+            tp = (to_logical_name(self._tenant, topic), partition)
+            self._next_offsets[tp] = max(self._next_offsets[tp], offset)
+        if records:
+            self._read_at = time.monotonic()
+        elif self._quiet_wait_ms > FETCH_WAIT_MS and self.is_at_end() and self.quiet_sec > QUIET_AFTER_SEC:
+            # Only now, because a partition that misses the first fetch waits for its end.
+            self._options["fetch_wait_max_ms"], self._quiet_wait_ms = self._quiet_wait_ms, 0
+            self.assign(self._next_offsets)
         return records
+
+    @property
+    def quiet_sec(self) -> float:
+        """For how long no record was read."""
+        return time.monotonic() - self._read_at
 
     def is_at_end(self) -> bool:
         """Whether all partitions were read to their end."""
@@ -438,7 +468,9 @@ class Tail:
 
     def ends(self) -> dict[tuple[str, int], int]:
         """Where the partitions that are read end now."""
-        return {topic_partition: self.fetch_offset_range(*topic_partition)[1] for topic_partition in self._next_offsets}
+        # One request to each broker. Kafka takes this time to mean the end.
+        ends = self.offsets_at(self._next_offsets, OFFSET_END) if self._next_offsets else {}
+        return {tp: ends[tp] if tp in ends else self.fetch_offset_range(*tp)[1] for tp in self._next_offsets}
 
     def has_reached(self, ends: Offsets) -> bool:
         """Whether everything before these offsets was read."""

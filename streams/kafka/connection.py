@@ -25,6 +25,9 @@ LOGGER.addHandler(logging.NullHandler())  # log lines of librdkafka, shown only 
 BROKER_WAIT_SEC_MAX: Final = 30.0
 LOGIN_CACHE_SEC: Final = 5.0
 """How long a successful login check is reused by other clients of this process. Each login costs 20 ms of CPU."""
+FETCH_WAIT_MS: Final = 500
+QUIET_AFTER_SEC: Final = 2.0
+QUIET_FETCH_WAIT_MS: Final = 3_000
 _ATTEMPT_SEC: Final = 0.5
 _accepted_at: Final[dict[tuple[str, ...], float]] = {}
 """The address, name and password of each login that Kafka accepted, and when."""
@@ -79,8 +82,8 @@ def make_ping(connection: Mapping[str, str]) -> Callable[[], None]:
     def ping() -> None:
         client.poll(0)  # its log lines pile up otherwise
         try:
-            client.list_topics(timeout=LOGIN_CACHE_SEC)
-        except KafkaException:
+            client.describe_cluster(request_timeout=LOGIN_CACHE_SEC).result(2 * LOGIN_CACHE_SEC)
+        except (KafkaException, TimeoutError):
             raise Unavailable(f"Kafka does not answer at `{connection['bootstrap.servers']}`; is it running?") from None
 
     return ping
@@ -90,6 +93,17 @@ def choose_session_timeout_ms(connection: Mapping[str, str]) -> int:
     """Return the consumer session timeout, which is longer with several brokers. Raises as `await_broker`."""
     await_broker(connection)
     return CLUSTER_SESSION_TIMEOUT_MS if connection["bootstrap.servers"] in _clusters else SESSION_TIMEOUT_MS
+
+
+def choose_quiet_fetch_wait_ms(connection: Mapping[str, str]) -> int:
+    """Return how long a fetch may wait on topics that have been quiet for `QUIET_AFTER_SEC`.
+
+    A record ends the wait at once, so this delays nothing, and most requests to an idle broker are empty fetches. But a
+    partition that moves to another broker waits for the fetch that is open there, so clusters keep the default.
+    Raises as `await_broker`.
+    """
+    await_broker(connection)
+    return FETCH_WAIT_MS if connection["bootstrap.servers"] in _clusters else QUIET_FETCH_WAIT_MS
 
 
 def describe_refused_login(connection: Mapping[str, str]) -> str:

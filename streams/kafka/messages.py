@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from operator import methodcaller
 from typing import Final
 
@@ -21,6 +22,28 @@ def poll_batch(consumer: Consumer, count_max: int, timeout_sec: float) -> list[M
     """Wait for one message and return it with any others already fetched; `consume` would wait for ``count_max``."""
     first = consumer.poll(timeout_sec)
     return [] if first is None else [first, *consumer.consume(count_max - 1, 0)]
+
+
+class Positions:
+    """Tells how far a consumer has read, transaction markers included, without asking a broker.
+
+    The event at the end of a partition says the same, but only after one more fetch has waited its full time.
+    """
+
+    def __init__(self) -> None:
+        self._last_ends: dict[tuple[str, int], int] = {}
+
+    def read(self, consumer: Consumer, polled: Iterable[Message]) -> dict[tuple[str, int], int]:
+        """Return the next offsets that are known, by Kafka topic and partition. Call it after each poll."""
+        for message in polled:
+            if message.error() is not None:
+                self._last_ends[message.topic() or "", message.partition() or 0] = message.offset() or 0
+        # `consume` counts an end or an error as if it were a record, so the offset after one proves nothing.
+        return {
+            (tp.topic, tp.partition): tp.offset
+            for tp in consumer.position(consumer.assignment())
+            if tp.offset > 0 and tp.offset - 1 != self._last_ends.get((tp.topic, tp.partition))
+        }
 
 
 def to_record(name: str, message: Message) -> Record:

@@ -19,7 +19,7 @@ from prometheus_client import Gauge
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.log.archiving import archive_log
 from sluicegate.streams.log.segments import SegmentArchive
-from sluicegate.streams.process.metrics import METRICS
+from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -72,7 +72,7 @@ def archiving_on_schedule(settings: Settings, user: str) -> Iterator[None]:
         yield
         return
     schedule, stop = ArchiveSchedule(settings, user), threading.Event()
-    _due_gauge().set_function(schedule.is_due)  # so the alert also fires if the thread hangs or has ended
+    _due_gauge(user).set_function(schedule.is_due)  # so the alert also fires if the thread hangs or has ended
 
     def keep_schedule() -> None:
         while not stop.is_set():
@@ -89,7 +89,9 @@ def archiving_on_schedule(settings: Settings, user: str) -> Iterator[None]:
 
 
 @cache
-def _due_gauge() -> Gauge:
+def _due_gauge(service: str) -> Gauge:
     return Gauge(
-        "sluicegate_archive_due", "1 while a scheduled run of the archive has not succeeded.", registry=METRICS
+        "sluicegate_archive_due",
+        "1 while a scheduled run of the archive has not succeeded.",
+        registry=get_metrics(service),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import socket
 import ssl
@@ -16,7 +17,13 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
+    from sluicegate.streams.settings import Settings
+
+WEB_ENDPOINT_FILE: Final = "web-endpoint"
+"""The file in the run folder with the web UI's address; the next start reads it, so that open tabs keep working."""
 SHUTDOWN_SEC_MAX: Final = 3
+TICK_SEC: Final = 0.5
+"""How often a server checks for a stop request. uvicorn's tenth of a second is much of what an idle server costs."""
 WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104  # only to recognise them
 
 
@@ -26,6 +33,11 @@ def read_last_address(endpoint: Path) -> str | None:
         return endpoint.read_text("utf-8").strip() or None
     except OSError:
         return None
+
+
+def read_web_address(run_dir: Path) -> str | None:
+    """Return the address of a run folder's web UI, running or not; None if there never was one."""
+    return read_last_address(run_dir / WEB_ENDPOINT_FILE)
 
 
 def is_loopback(host: str) -> bool:
@@ -66,6 +78,22 @@ def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", sch
     raise Unavailable(f"cannot listen on `{host}:{port}` ({reason}); set `{setting}` to another port, or to 0 for any")
 
 
+def open_web_socket(settings: Settings) -> socket.socket:
+    """Open the listening socket. Raises BadInput for bad TLS files or no TLS outside loopback; Unavailable."""
+    host, cert, key = settings.web_host, settings.web_tls_cert, settings.web_tls_key
+    if cert and key:
+        check_certificate(cert, key)
+    elif cert or key or not (is_loopback(host) or settings.web_url.startswith("https:")):
+        raise BadInput(
+            f"the web UI on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
+            "or only `web_url` to the https address of your proxy"
+        )
+    settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return listen(
+        settings.run_dir / WEB_ENDPOINT_FILE, "web_port", settings.web_port, host, "https" if cert else "http"
+    )
+
+
 @contextmanager
 def serve_in_thread(app: ASGIApp, listener: socket.socket, **options: Any) -> Iterator[Callable[[], None]]:
     """Serve until the block ends; ``options`` go to uvicorn. Yields a check that raises Unavailable if it stopped."""
@@ -82,7 +110,13 @@ def serve_in_thread(app: ASGIApp, listener: socket.socket, **options: Any) -> It
         timeout_graceful_shutdown=SHUTDOWN_SEC_MAX,
         **options,
     )
-    server = uvicorn.Server(config)
+
+    class Server(uvicorn.Server):
+        async def main_loop(self) -> None:
+            while not await self.on_tick(0):  # noqa: ASYNC110  # uvicorn has a flag, no event
+                await asyncio.sleep(TICK_SEC)
+
+    server = Server(config)
     thread = threading.Thread(target=server.run, kwargs={"sockets": [listener]}, name="http", daemon=True)
 
     def check() -> None:

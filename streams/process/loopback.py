@@ -13,11 +13,12 @@ from typing import Any, Final
 from sluicegate.schemas.errors import Unavailable
 
 LOOPBACK: Final = "127.0.0.1"
+_LOCAL_ADDRESSES: Final = {"0.0.0.0": LOOPBACK, "::": "::1"}  # noqa: S104  # only to recognise it
 
 
 def build_local_url(host: str, port: int) -> str:
     """The URL at which this machine reaches a server that listens on ``host``."""
-    host = {"0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)  # noqa: S104  # only to recognise it
+    host = _LOCAL_ADDRESSES.get(host, host)
     return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
 
 
@@ -46,8 +47,8 @@ class LoopbackServer(ThreadingHTTPServer):
     """An HTTP server that runs in a thread from `start` to `stop`."""
 
     daemon_threads = True
-    poll_interval_sec = 0.5
-    """How often the server checks for a stop request."""
+    timeout = 5.0
+    """How often the server checks for a stop request, in case `stop` cannot wake it."""
 
     def __init__(
         self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None, host: str = LOOPBACK
@@ -64,9 +65,12 @@ class LoopbackServer(ThreadingHTTPServer):
         self.port = int(self.server_address[1])
         self.endpoint = build_local_url(host, self.port)
         self._endpoint_file = endpoint_file
-        self._thread = threading.Thread(
-            target=self.serve_forever, args=(self.poll_interval_sec,), name="http", daemon=True
-        )
+        self._stopping = False
+        self._thread = threading.Thread(target=self._serve, name="http", daemon=True)
+
+    def _serve(self) -> None:
+        while not self._stopping:  # `serve_forever` can be stopped only by polling, which costs an idle machine
+            self.handle_request()
 
     def start(self) -> None:
         """Start serving."""
@@ -75,7 +79,10 @@ class LoopbackServer(ThreadingHTTPServer):
     def stop(self) -> None:
         """Stop serving and free the port."""
         if self._thread.is_alive():
-            self.shutdown()
+            self._stopping = True
+            host = _LOCAL_ADDRESSES.get(str(self.server_address[0]), str(self.server_address[0]))
+            with contextlib.suppress(OSError):
+                socket.create_connection((host, self.port), timeout=1.0).close()  # wakes the thread
             self._thread.join()
         self.server_close()
         if self._endpoint_file is not None:

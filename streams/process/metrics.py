@@ -1,20 +1,29 @@
-"""The Prometheus metrics of a process: values from its health report, and whatever is registered in `METRICS`."""
+"""The Prometheus metrics of a service: values from its health report, and what is registered for it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Histogram, Metric, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Sample
 
-METRICS: Final = CollectorRegistry()
-"""Not the library's default registry: a worker is somebody else's program, which may have metrics of its own."""
-ProcessCollector(registry=METRICS)
 SERIES_MAX: Final = 500
 LABEL_CHARS_MAX: Final = 120
 OTHER: Final = "other"
 M = TypeVar("M", Counter, Histogram)
+
+
+@cache
+def get_metrics(service: str) -> CollectorRegistry:
+    """Return the registry of a service. It has the processor time and memory of the process.
+
+    It is not the library's default registry: services may share a process, and a worker is somebody else's program.
+    """
+    registry = CollectorRegistry()
+    ProcessCollector(registry=registry)
+    return registry
 
 
 class MetricSpec(NamedTuple):
@@ -50,7 +59,7 @@ HEALTH_METRICS: Final = {
 
 
 class ScrapeCollector:
-    """All metrics of this process, with ``labels`` on each, for `prometheus_client.generate_latest`."""
+    """All metrics of the service `application`, with ``labels`` on each, for `prometheus_client.generate_latest`."""
 
     def __init__(self, figures: Mapping[str, Any], labels: Mapping[str, str]) -> None:
         self._figures, self._labels = figures, labels
@@ -62,7 +71,7 @@ class ScrapeCollector:
             for name, value in self._figures.items()
             if name in HEALTH_METRICS
         ]
-        for metric in (*reported, *METRICS.collect()):
+        for metric in (*reported, *get_metrics(self._labels["application"]).collect()):
             samples = [sample for sample in metric.samples if not sample.name.endswith("_created")]
             metric.samples = [
                 Sample(sample.name, {**self._labels, **sample.labels}, sample.value) for sample in samples

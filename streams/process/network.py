@@ -95,7 +95,6 @@ class ServiceHandler(Handler):
 
 class _Listener(LoopbackServer):
     request_queue_size = 1_024
-    poll_interval_sec = 0.1
     tls: ssl.SSLContext | None = None
 
     def server_activate(self) -> None:

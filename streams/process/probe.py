@@ -11,7 +11,7 @@ from sluicegate.schemas.errors import SluicegateError
 
 log = logging.getLogger(__name__)
 
-PROBE_SEC: Final = 2.0
+PROBE_SEC: Final = 4.0
 PROBE_RETRY_SEC: Final = 0.2
 
 

@@ -30,21 +30,17 @@ STOP_SEC_MAX: Final = 8.0
 """How long a process may take to stop after SIGTERM. The supervisor kills it after 10 s."""
 EXIT_HUNG: Final = 1
 """The exit code of a process that was ended: it should be started again."""
-POLL_SEC: Final = 0.5
+POLL_SEC: Final = 1.0
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 WAKE_SIGNAL: Final = signal.SIGURG
 """Interrupts a blocking call of the main thread; it has no other effect."""
 
 
 class Watchdog:
-    """Watches the process of the main thread, which must call `start` before it starts other threads.
-
-    ``iteration_sec`` says for how long the current loop iteration has lasted, in seconds; 0 while there is none. It is
-    called from the watchdog's thread. Set it as soon as there is something to watch.
-    """
+    """Watches the process of the main thread, which must call `start` before it starts other threads."""
 
     def __init__(self) -> None:
-        self.iteration_sec: Callable[[], float] = lambda: 0.0
+        self._loops: list[Callable[[], float]] = []
         self.stopping = False
         """Whether this process was told to stop."""
         self._main = threading.main_thread().ident or 0
@@ -58,6 +54,13 @@ class Watchdog:
             signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)  # threads that start later inherit this
             threading.Thread(target=self._receive_signals, name="signals", daemon=True).start()
             self._thread.start()
+
+    def watch(self, iteration_sec: Callable[[], float]) -> None:
+        """Watch a loop. ``iteration_sec`` says for how long its current iteration has lasted; 0 while there is none.
+
+        It is called from the watchdog's thread.
+        """
+        self._loops.append(iteration_sec)
 
     def _receive_signals(self) -> None:
         while True:  # in a thread of its own, because macOS has no `sigtimedwait`
@@ -78,7 +81,7 @@ class Watchdog:
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:
                 _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
-            if self.iteration_sec() > ITERATION_SEC_MAX:
+            if any(iteration_sec() > ITERATION_SEC_MAX for iteration_sec in self._loops):
                 _exit_hung(f"this process hangs: its work has not moved on for {ITERATION_SEC_MAX:g} s")
 
 

@@ -17,13 +17,14 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import is_allowed_on_topic
 from sluicegate.streams.kafka.client import POLL_SEC, Offsets, Tail
+from sluicegate.streams.kafka.connection import QUIET_AFTER_SEC
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
 
-BATCHED_POLL_SEC: Final = 0.25
+SLOW_POLL_SEC: Final = 0.25
 BATCH_RECORDS_MAX: Final = 2_000
 RETRY_SEC: Final = 1.0
 CHECK_SEC: Final = 5.0
@@ -167,7 +168,7 @@ class Follower:
 
     def _connect(self) -> Tail:
         topics, key = self._sink.topics, self._sink.key
-        tail = Tail(self._settings, self._user, (), start={}, batched=self._batched)
+        tail = Tail(self._settings, self._user, (), start={}, batched=self._batched, lasting=not self._batched)
         try:
             spans = {
                 topic_partition: tail.fetch_offset_range(*topic_partition)
@@ -234,7 +235,8 @@ class Follower:
     def _read_batch(self, tail: Tail) -> None:
         with self.changed:
             self._sink.maintain(wall_clock.now_ms(), self.caught_up_at_ms)
-        records = tail.poll(BATCHED_POLL_SEC if self._batched else POLL_SEC)
+        is_wanted = self._checks_wanted > self._checks_done or tail.quiet_sec < QUIET_AFTER_SEC
+        records = tail.poll(POLL_SEC if is_wanted and not self._batched else SLOW_POLL_SEC)
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more
         if not records:

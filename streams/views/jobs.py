@@ -36,10 +36,12 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL
 
-__all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome"]
+__all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome", "get_runner_at_grant"]
 
 OUTCOMES: Final[frozenset[str]] = frozenset(get_args(get_args(JobOutcome)[0]))
 """The states of a job that has ended."""
+CLAIM_MS_MAX: Final = 5_000
+"""How long after an intent its `runner_id` counts. The call that sent it waits longer than this for the gate."""
 _AttemptState = Literal["queued", "running", "output_held", "succeeded", "failed"]
 
 
@@ -123,6 +125,15 @@ def get_outcome(event: Event) -> JobOutcome | None:
     return event.outcome if isinstance(event, Closed) else None
 
 
+def get_runner_at_grant(event: Event, appended_ms: int) -> str | None:
+    """The call that has started an attempt by the grant itself; None if a `Started` is needed, or for another event.
+
+    A step has no clock, so a gate that was down cannot know that the caller has given up. The append time of its event
+    shows it. Output review and every agent API read the same time from the same record, so they always agree.
+    """
+    return event.runner_id if isinstance(event, Granted) and appended_ms <= event.at_ms + CLAIM_MS_MAX else None
+
+
 def _get_gate_state(event: SubmissionEvent) -> JobState | None:
     """The state after an event of the gate; None if the event does not change it."""
     match event:
@@ -148,7 +159,7 @@ def _apply_review(
     if isinstance(event, AttemptEnded):
         state = "queued"  # the gate says what follows
         started_by = started_by if event.has_started else None
-    elif isinstance(event, Result) and event.output is not None:
+    elif isinstance(event, Result) and event.is_released:
         state = "succeeded" if event.succeeded else "failed"
     elif isinstance(event, (Quarantined, Result)):
         state = "output_held"  # a job whose output is never released ends with the gate's `Closed`

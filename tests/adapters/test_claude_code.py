@@ -88,7 +88,7 @@ def test_equal_calls_are_jobs_of_their_own(project: Project) -> None:
     """One after the other, and at the same time."""
     use = bash("echo hello")
     assert project.run(use, [use, use]).results == ["hello"] * 3
-    assert [project.job(use, number)["output"]["stdout"] for number in (1, 2, 3)] == ["hello"] * 3
+    assert [project.job(use, number)["state"] for number in (1, 2, 3)] == ["succeeded"] * 3
 
 
 def test_the_gate_gets_the_workspace_and_the_users_words(project: Project) -> None:

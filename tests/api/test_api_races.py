@@ -13,21 +13,31 @@ from types import SimpleNamespace
 from typing import Any
 
 import httpx2
+import msgspec
 import pytest
 from conformance import make_png
-from world import CODEC, GATE, OPERATOR, World, agent_key, policy_files
+from world import ARTICLE, CODEC, GATE, OPERATOR, World, agent_key, policy_files
 
 from sluicegate.api import app, large_review
 from sluicegate.api.callers import BODY_BYTES_MAX, Caller
 from sluicegate.api.jobs import agent_jobs, backend
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
+from sluicegate.api.jobs.job import derive_runner_id
+from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.context import REQUIRED_SIGNERS
 from sluicegate.schemas.errors import KeyErased, Unavailable
-from sluicegate.schemas.events import ApiReview, Intent, Output, Result, TokenChanged
+from sluicegate.schemas.events import ApiReview, AttemptStarted, Closed, Intent, Output, Result, TokenChanged
 from sluicegate.schemas.sealing import LeafKeyring
+from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.settings import Settings
+from sluicegate.streams.views.jobs import CLAIM_MS_MAX
 from sluicegate.testing.tenant import SIGNERS
+
+ACTIONS = """actions:
+- {topics: [job.own.read, job.claude.read], run_by: agent, risk_tags: [read]}
+- {topics: ['job.own.*'], run_by: agent}"""
+TOKEN = {"Authorization": "Bearer token"}
 
 
 class Keys(LeafKeyring):
@@ -54,7 +64,8 @@ class ApiWorld(World):
 
     def __init__(self) -> None:
         self.keys = Keys()
-        super().__init__(policy_files(**{"actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent}]"}))
+        super().__init__(policy_files(**{"actions.yaml": ACTIONS}))
+        self.publisher = SimpleNamespace(publish=self.write, publish_all=self.write_all)
         self.meanwhile: dict[str, Callable[[], object]] = {}
         digest, scope = hashlib.sha256(b"token").hexdigest(), "agent:deployer"
         token = TokenChanged(command_id="t", scope=scope, token_sha256=digest, by=OPERATOR.key_id)
@@ -67,6 +78,20 @@ class ApiWorld(World):
         self.meanwhile.pop("after", list)()
         self.follow()
         return record.partition, record.offset
+
+    def write_all(self, outputs: list[OutputRecord]) -> None:
+        for output in outputs:
+            self.publisher.publish(output.topic, output.key, output.value, output.headers)
+
+    def call(self, path: str, **body: Any) -> Any:
+        async def post() -> Any:
+            async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app.make_app(self.api))) as http:
+                return (await http.post(f"http://api/v1/{path}", json=body, headers=TOKEN)).json()
+
+        return asyncio.run(post())
+
+    def submit_allowed(self, claim: str = "mine") -> Any:
+        return self.call("jobs", job_id="r", topic="job.own.read", payload={}, claim=claim, wait_sec=0).get("state")
 
     def follow(self, *topics: str) -> None:
         self.api._index_records(
@@ -91,7 +116,7 @@ def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWo
     api_world = ApiWorld()
     monkeypatch.setattr(backend, "require_trusted_gates", lambda _: {GATE.key_id: Ed25519Verifier(GATE.public())})
     monkeypatch.setattr(backend, "load_pool_signer", lambda *_: SIGNERS[REQUIRED_SIGNERS["job.starts"]])
-    monkeypatch.setattr(backend, "Publisher", lambda *_: SimpleNamespace(publish=api_world.write))
+    monkeypatch.setattr(backend, "Publisher", lambda *_: api_world.publisher)
     monkeypatch.setattr(agent_jobs, "load_agent_signer", lambda _, agent: agent_key(agent))
     monkeypatch.setattr(agent_jobs, "create_keyring", lambda *_, **__: api_world.keys)
     monkeypatch.setattr(agent_jobs, "wall_clock", SimpleNamespace(now_ms=lambda: api_world.log.clock_ms))
@@ -125,6 +150,91 @@ def test_a_pause_or_revoke_applies_until_the_permission_is_sent(api_world: ApiWo
     """`outputs` may take long to accept the start."""
     api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
     assert api_world.take() == "running"
+
+
+def test_an_allowed_call_has_its_permission_with_the_grant(api_world: ApiWorld) -> None:
+    """No `Started` is written. Only the claim of the intent gets it, again if it asks again."""
+    claims = ("mine", "rival", "mine")
+    assert [api_world.submit_allowed(claim) for claim in claims] == ["permitted", "running", "permitted"]
+    assert list(api_world.log.records("job.starts")) == []
+    assert api_world.last("job.results", AttemptStarted).worker_id == derive_runner_id("mine")
+    assert api_world.call("jobs/r/output", output=1)["state"] == "succeeded"
+    assert api_world.verify().faults == []
+
+
+@pytest.mark.parametrize("kind", ["pause", "revoke"])
+def test_a_pause_after_the_grant_withholds_the_permission_of_an_allowed_call(api_world: ApiWorld, kind: str) -> None:
+    """The agent API looks last, as it does for a job that was held."""
+    api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
+    assert api_world.submit_allowed() == "running"
+
+
+def test_the_claim_of_an_intent_that_waited_for_the_gate_does_not_count(api_world: ApiWorld) -> None:
+    """Its caller may have given up. The job would count as started, and then as unreported, though nothing ran."""
+
+    def write_late(*out: Any) -> tuple[int, int]:
+        record = api_world.log.produce(*out)
+        api_world.log.advance(CLAIM_MS_MAX + 1)
+        return record.partition, record.offset
+
+    api_world.publisher.publish = write_late
+    assert api_world.submit_allowed() is None
+    api_world.publisher.publish = api_world.write
+    api_world.run()
+    api_world.follow()
+    assert [api_world.submit_allowed(claim) for claim in ("rival", "mine")] == ["permitted", "running"]
+    assert api_world.verify().faults == []
+
+
+def test_the_claim_of_a_job_that_was_held_does_not_count(api_world: ApiWorld) -> None:
+    """Whoever asks first after the approval runs it."""
+    api_world.call("jobs", job_id="h", topic="job.own.pay", payload={}, claim="gone", wait_sec=0)
+    api_world.decide("h", "approve")
+    api_world.follow()
+    assert api_world.call("jobs/h/start", claim="later", wait_sec=0)["state"] == "permitted"
+
+
+@pytest.mark.parametrize(
+    ("text", "is_audited", "is_copied"),
+    [("plain", False, False), ("plain", True, True), ("card 4111 1111 1111 1111", False, True)],
+)
+def test_an_output_that_claude_code_keeps_is_in_the_log_once(
+    api_world: ApiWorld, text: str, is_audited: bool, is_copied: bool
+) -> None:
+    """Unless review changed it, or an audit may show it. The job has succeeded all the same."""
+    if is_audited:
+        audit = (ARTICLE / "audit-policy.yaml").read_text()
+        api_world.activate(policy_files(**{"actions.yaml": ACTIONS, "audit-policy.yaml": audit}))
+    use = {"session_id": "s", "cwd": "/p", "tool_name": "Read", "tool_use_id": "u", "tool_input": {"file_path": "a"}}
+    assert api_world.call("hooks/claude-code/PreToolUse", **use) == {"continue": True}
+    answer = api_world.call("hooks/claude-code/PostToolUse", **use, tool_response=text)
+    assert ("hookSpecificOutput" in answer) == (text != "plain")
+    result = api_world.last("job.results", Result)
+    assert (result.output is not None, api_world.last("job.decisions", Closed).outcome) == (is_copied, "succeeded")
+    assert api_world.call("hooks/claude-code/PostToolBatch", session_id="s", tool_calls=[use]) == {"continue": True}
+    status = api_world.call(f"jobs/{result.job_id}/start", wait_sec=0)
+    assert (status["state"], status["review"] == "incomplete") == ("succeeded", not is_copied)
+    assert api_world.verify().faults == []
+
+
+def test_one_process_reviews_large_outputs_one_after_the_other(api_world: ApiWorld) -> None:
+    """Starting it takes longer than most reviews. One that has died is replaced."""
+    documents = api_world.state().active.documents  # type: ignore[union-attr]  # a policy is active
+    request = msgspec.msgpack.encode((documents, "job.own.read", "default", b'"card 4111 1111 1111 1111"'))
+
+    async def list_processes() -> list[int]:
+        process, pids = large_review.ReviewProcess(), []
+        for is_killed in (False, True, True):
+            assert (await process.review(request)).decision == "REDACT"
+            assert process._process is not None
+            pids.append(process._process.pid)
+            if is_killed:
+                process._process.kill()
+                await process._process.wait()
+        return pids
+
+    first, second, third = asyncio.run(list_processes())
+    assert first == second != third
 
 
 def test_a_grant_of_an_unknown_gate_is_no_permission(api_world: ApiWorld) -> None:
@@ -174,7 +284,7 @@ def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(api_world: ApiWorld) 
 
 def test_calls_that_begin_together_share_the_limit_of_bytes(api_world: ApiWorld) -> None:
     """Their bodies arrive after all the calls were admitted."""
-    caller = Caller(api_world.api, "deployer", asyncio.Lock())
+    caller = Caller(api_world.api, "deployer", large_review.ReviewProcess())
     caller.count_bytes(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
         caller.count_bytes(1)
@@ -239,16 +349,17 @@ def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPa
     """An agent with many reports delays another by only one review. A repeated report is reviewed once."""
     reviewed = []
 
-    async def note(request: bytes) -> None:
+    async def note(_: object, request: bytes) -> bytes:
         await asyncio.sleep(0)
         reviewed.append(request[-2:])
+        return msgspec.msgpack.encode(Review(decision="ALLOW", rule=""))
 
     async def report_all() -> None:
-        lock = asyncio.Lock()
-        agents = {name: large_review.LargeReviews(lock) for name in b"ab"}
+        process = large_review.ReviewProcess()
+        agents = {name: large_review.LargeReviews(process) for name in b"ab"}
         await asyncio.gather(*(agents[item[0]].review("", "", "", item) for item in b"a1 a2 a2 a3 b1".split()))
 
-    monkeypatch.setattr(large_review, "_review_in_subprocess", note)
+    monkeypatch.setattr(large_review.ReviewProcess, "_exchange", note)
     asyncio.run(report_all())
     assert reviewed == b"a1 b1 a2 a3".split()
 

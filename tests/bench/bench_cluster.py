@@ -106,7 +106,7 @@ def running(
     outs: Iterable[tuple[str, int, int]] = (),
 ) -> Iterator[Supervisor]:
     """Run processes under the supervisor during the block, once ready: a real processor, or one of `process.py`."""
-    module = {} if name in (*PROCESSORS, WEB) else {"module": "bench.process"}
+    module = "sluicegate.cli.main" if name in (*PROCESSORS, WEB) else "bench.process"
     supervisor = Supervisor(
         settings,
         (name,),
@@ -114,7 +114,7 @@ def running(
         environment={
             "BENCH_OUTS": msgspec.json.encode(list(outs)).decode(),
         },
-        **module,
+        module=module,
     )
     with supervisor:
         supervisor.start()

@@ -29,13 +29,13 @@ def install(commit: str, folder: Path) -> float:
         raise BadInput(f"git does not know commit `{commit}` here; name another one or a folder with --against")
     folder.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
-    uncached = _build_clean_environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
+    uncached = build_clean_environment() | {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
     began, args = time.perf_counter(), ["make", "install"]
     subprocess.run(args, cwd=folder, env=uncached, stdout=sys.__stderr__, check=True, timeout=INSTALL_SEC_MAX)
     return time.perf_counter() - began
 
 
-def _build_clean_environment() -> dict[str, str]:
+def build_clean_environment() -> dict[str, str]:
     """Return this process's environment without Sluicegate's and Python's variables, so that defaults apply."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("SLUICEGATE_", "PYTHON"))}
 
@@ -77,26 +77,50 @@ class Checkout:
             self.folder = Path.home() / ".cache" / "sluicegate" / "bench" / resolved.stdout.strip()[:12]
             if not (self.folder / ".venv" / ".installed").exists():
                 install(name, self.folder)
-        self._bin_dir = self.folder / ".venv" / "bin"
+        self.bin_dir = self.folder / ".venv" / "bin"
 
     def time_command(self, *args: str) -> float:
         """Run a `sluicegate` command and return how many seconds it took."""
-        began, command = time.perf_counter(), [str(self._bin_dir / "sluicegate"), *args]
+        began, command = time.perf_counter(), [str(self.bin_dir / "sluicegate"), *args]
         subprocess.run(
-            command, cwd=self.folder, env=_build_clean_environment(), capture_output=True, check=True, timeout=60
+            command, cwd=self.folder, env=build_clean_environment(), capture_output=True, check=True, timeout=60
         )
         return time.perf_counter() - began
+
+    def run_command(self, folder: Path, *args: str) -> str:
+        """Run a `sluicegate` command in ``folder``, and return what it printed."""
+        command, environment = [str(self.bin_dir / "sluicegate"), *args], build_clean_environment()
+        return subprocess.run(
+            command, cwd=folder, env=environment, capture_output=True, text=True, check=True, timeout=60
+        ).stdout
 
     @contextmanager
     def running(self, folder: Path, program: str, *args: str) -> Iterator[Program]:
         """Run a program of this installation in ``folder`` during the block, which starts at its first JSON output."""
-        command, pipe = [str(self._bin_dir / program), *args], subprocess.PIPE
-        with subprocess.Popen(command, cwd=folder, env=_build_clean_environment(), stdin=pipe, stdout=pipe) as process:
+        with run_process(folder, self.bin_dir / program, *args) as process:
+            yield Program(process)
+
+
+@contextmanager
+def run_process(folder: Path, *command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command in ``folder`` during the block, with pipes for its input and output."""
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, cwd=folder, env=build_clean_environment(), stdin=pipe, stdout=pipe) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
             try:
-                yield Program(process)
+                process.wait(STOP_SEC_MAX)
             finally:
-                process.terminate()
-                try:
-                    process.wait(STOP_SEC_MAX)
-                finally:
-                    process.kill()
+                process.kill()
+
+
+def wait_for_text(process: subprocess.Popen[bytes], text: str) -> None:
+    """Read a process's output up to this text. Raises Unavailable if it ends or is silent."""
+    stdout, printed = process.stdout, b""
+    assert stdout is not None
+    while select.select([stdout], [], [], ANSWER_SEC_MAX)[0] and (chunk := os.read(stdout.fileno(), 65_536)):
+        if text.encode() in (printed := printed + chunk):
+            return
+    raise Unavailable(f"`{process.args!r}` did not print `{text}`: {printed[-500:]!r}")

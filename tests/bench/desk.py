@@ -27,9 +27,9 @@ from sluicegate.schemas.events import ApprovalRequest, Ask, Granted, Refused, Re
 from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.process.listening import read_web_address
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.logins import create_link_code
-from sluicegate.web.server import read_address
 
 INTERVAL_MS: Final = 50
 """The commit interval that `up` uses."""
@@ -125,7 +125,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, 
 def _time_queue_pages(settings: Settings, count: int) -> list[float]:
     """How long a logged-in reviewer waits for each of ``count`` queue pages, in ms."""
     with running(settings, "web"):
-        url = read_address(settings.run_dir) or ""
+        url = read_web_address(settings.run_dir) or ""
         browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
         code = create_link_code(settings.run_dir, reviewers(1)[0], now_ms())
         browser.open(f"{url}/login", urlencode({"code": code}).encode()).read()

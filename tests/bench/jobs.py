@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from bench.bench_cluster import ROUND_SEC_MAX
-from bench.checkout import ROOT, Checkout, Program, install
+from bench.checkout import ROOT, Checkout, Program, install, run_process, wait_for_text
 from bench.figures import BenchResults, TextBlock, build_figure
 from bench.user import THREADS
 from bench.workload import NO_LIMIT
@@ -38,19 +38,19 @@ _QUIET_SEC: Final = 2.0
 BROKER: Final = "broker"
 WORKER: Final = "worker and handlers"
 ROWS: Final = {
-    "rate": ("jobs from submit to reviewed result", "a second", 150),
-    "cost": ("processor time of a job under load, whole machine", "ms", 12),
-    "decision": ("one job at a time, until its decision, p50", "ms", 25),
-    "result": ("one job at a time, until its result, p50", "ms", 60),
-    "submit": ("`submit`, p50", "ms", 3),
-    "idle": ("idle tenant with Kafka, processor", "cores", 0.08),
-    "memory": ("idle tenant with Kafka, memory (PSS)", "GB", 0.8),
-    "up": ("`sluicegate up` in an empty folder, until ready", "s", 8),
-    "help": ("`sluicegate --help`", "s", 0.25),
-    "check": ("`sluicegate policy check`", "s", 0.6),
-    "records": ("records of a job under load, events and state", "records", 12),
+    "rate": ("jobs from submit to reviewed result", "a second"),
+    "cost": ("processor time of a job under load, whole machine", "ms"),
+    "decision": ("one job at a time, until its decision, p50 (aim 25)", "ms"),
+    "result": ("one job at a time, until its result, p50 (aim 60)", "ms"),
+    "submit": ("`submit`, p50 (aim 3)", "ms"),
+    "idle": ("idle tenant with Kafka, processor", "cores"),
+    "memory": ("idle tenant with Kafka, memory (PSS)", "GB"),
+    "help": ("`sluicegate --help` (aim 0.25)", "s"),
+    "check": ("`sluicegate policy check` (aim 0.6)", "s"),
+    "records": ("records of a job under load, events and state (aim 12)", "records"),
 }
-"""Name, unit and aim of each figure."""
+"""Name and unit of each figure."""
+START_AIM: Final = 0.6
 
 
 class LoadUsage(NamedTuple):
@@ -77,9 +77,9 @@ def measure(bench_results: BenchResults, against: str, *, rounds: int, count: in
     current, other = zip(
         *[[run_round(checkout, count, idle_sec) for checkout in both] for _ in range(rounds)], strict=True
     )
-    for row, (name, unit, aim) in ROWS.items():
+    for row, (name, unit) in ROWS.items():
         values, baseline = ([result.values[row] for result in side] for side in (current, other))
-        bench_results.figures.append(build_figure(f"{name} (aim {aim:g})", unit, values, f"`{against}`", baseline))
+        bench_results.figures.append(build_figure(name, unit, values, f"`{against}`", baseline))
     bench_results.texts += [
         TextBlock(
             "what limits jobs a second, medians of processor time",
@@ -89,6 +89,30 @@ def measure(bench_results: BenchResults, against: str, *, rounds: int, count: in
         TextBlock("idle, share of a core", _format_medians([result.idle for result in current], ".1%")),
         TextBlock("idle, GB", _format_medians([result.memory for result in current], ".2f")),
     ]
+
+
+def measure_start(bench_results: BenchResults, against: str, *, rounds: int) -> None:
+    """From `sluicegate up` until a worker has run the first job, in an empty folder and after a stop."""
+    both, times = (Checkout(str(ROOT)), Checkout(against)), []
+    for checkout in both * rounds:
+        with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
+            times.append([_time_first_job(checkout, Path(name)) for _ in range(2)])
+    for column, row in enumerate(("start", "restart")):
+        values, baseline = ([pair[column] for pair in times[side::2]] for side in range(2))
+        name = f"{row} until the first job has run"
+        bench_results.figures.append(build_figure(name, "s", values, f"`{against}`", baseline, START_AIM))
+
+
+def _time_first_job(checkout: Checkout, folder: Path) -> float:
+    began = time.perf_counter()
+    with run_process(folder, checkout.bin_dir / "sluicegate", "up") as up:
+        wait_for_text(up, "ready:")
+        with (
+            run_process(folder, checkout.bin_dir / USER_COMMAND[0], *USER_COMMAND[1:], "worker"),
+            checkout.running(folder, *USER_COMMAND, "agent") as agent,
+        ):
+            agent.ask("calls 1")
+            return time.perf_counter() - began
 
 
 def measure_install(bench_results: BenchResults, against: str) -> None:
@@ -109,9 +133,8 @@ def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
         for row, command in (("help", "--help"), ("check", "policy check policies/bundles/demo"))
     }
     with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
-        folder, began = Path(name), time.perf_counter()
+        folder = Path(name)
         with checkout.running(folder, "sluicegate", "up", "--json") as up:
-            values["up"] = time.perf_counter() - began
             names = _name_processes(up)
             time.sleep(idle_sec)  # let the startup work finish
             before = _read_cpu_sec(names)
@@ -142,11 +165,11 @@ def _flood(
         topics = [name for name in tail.consumer.list_topics(timeout=10).topics if not name.startswith("__")]
     with closing(Tail(settings, ADMIN, topics, start="end")) as tail:
         start = tail.positions()
-    before, machine = _read_cpu_sec(names), _read_machine_cpu_sec()
+    before, machine = _read_cpu_sec(names), read_machine_cpu_sec()
     sec = count / agent.ask(f"flood {count}")
     used = {name: now - before[name] for name, now in _read_cpu_sec(names).items()}
     # Nobody waits for some short-lived processes, and the kernel removes namespaces in threads of its own.
-    used["rest of the machine"] = max(_read_machine_cpu_sec() - machine - sum(used.values()), 0.0)
+    used["rest of the machine"] = max(read_machine_cpu_sec() - machine - sum(used.values()), 0.0)
     records = Counter[str]()
     with closing(Tail(settings, ADMIN, (), start=start, once=True)) as tail:
         while not tail.is_at_end():
@@ -158,7 +181,8 @@ def _flood(
 
 def _name_processes(up: Program) -> dict[int, str]:
     """The names of the processes of `sluicegate up`, by their ids."""
-    names = {process["pid"]: name for name, process in up.first_output["processes"].items()}
+    # A process with several services is named after the first.
+    names = {process["pid"]: name for name, process in reversed(up.first_output["processes"].items())}
     descendants = psutil.Process(up.pid).children(recursive=True)
     return {up.pid: "up", **names, **{process.pid: BROKER for process in descendants if process.name() == "java"}}
 
@@ -182,7 +206,8 @@ def _read_cpu_sec(names: Mapping[int, str]) -> dict[str, float]:
     return cpu_sec
 
 
-def _read_machine_cpu_sec() -> float:
+def read_machine_cpu_sec() -> float:
+    """Seconds of processor time that the whole machine has used."""
     times = psutil.cpu_times()
     return float(times.user + times.nice + times.system + times.irq + times.softirq)
 
@@ -222,16 +247,16 @@ def measure_bytes(bench_results: BenchResults, *, jobs: int, requests: int) -> N
         folder, limit_names = Path(name), ("open_requests_max", "in_flight_max", "intents_per_min_max")
         (folder / "sluicegate.yaml").write_text("".join(f"{limit}: {NO_LIMIT}\n" for limit in limit_names))
         with checkout.running(folder, "sluicegate", "up", "--json") as up:
-            processes = {name: psutil.Process(process["pid"]) for name, process in up.first_output["processes"].items()}
-            empty = _wait_for_topic_sizes(folder)
+            processes = {name: psutil.Process(pid) for pid, name in _name_processes(up).items()}
+            empty = wait_for_topic_sizes(folder)
             with (
                 checkout.running(folder, *USER_COMMAND, "worker"),
                 checkout.running(folder, *USER_COMMAND, "agent") as agent,
             ):
                 agent.ask(f"flood {jobs}")
-            after_jobs, memory_before = _wait_for_topic_sizes(folder), _read_memory(processes)
+            after_jobs, memory_before = wait_for_topic_sizes(folder), _read_memory(processes)
             _open_requests(Settings(run_dir=folder / ".sluicegate"), requests)
-            after_requests, memory_after = _wait_for_topic_sizes(folder), _read_memory(processes)
+            after_requests, memory_after = wait_for_topic_sizes(folder), _read_memory(processes)
     bench_results.texts += [
         _format_per_item("bytes of a job on Kafka's disk, one replica, before compaction", after_jobs - empty, jobs),
         _format_per_item("the same of an open request", after_requests - after_jobs, requests),
@@ -251,7 +276,7 @@ def _open_requests(settings: Settings, count: int) -> None:
                 raise InvariantBroken(f"a job opened no request, so nothing is measured: {judged}")
 
 
-def _wait_for_topic_sizes(folder: Path) -> Counter[str]:
+def wait_for_topic_sizes(folder: Path) -> Counter[str]:
     """The bytes of each topic, once nobody writes any more."""
     before, deadline = Counter[str](), time.monotonic() + ROUND_SEC_MAX
     while time.monotonic() < deadline:

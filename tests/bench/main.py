@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import age, api, desk, figures, gate, jobs, latency, projection, review, trust, verify
+from bench import age, api, desk, figures, gate, hooks, jobs, latency, peer, projection, review, trust, verify
 from bench.bench_cluster import BenchCluster
 from bench.figures import BenchResults
 from bench.honest import alterations
@@ -53,7 +53,7 @@ FULL: Final = Size(
     events=100_000,
     jobs=800,
     idle_sec=15.0,
-    against="3d25004",
+    against="8118a3c",
     age=age.Load(),
 )
 QUICK: Final = Size(
@@ -73,6 +73,13 @@ Measure = Callable[[BenchCluster, BenchResults, Size], None]
 MEASUREMENTS: Final[dict[str, Measure]] = {
     "jobs": lambda _, results, size: jobs.measure(
         results, size.against, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec
+    ),
+    "start": lambda _, results, size: jobs.measure_start(results, size.against, rounds=size.rounds),
+    "hooks": lambda _, results, size: hooks.measure(
+        results, size.against, size.traces, rounds=size.rounds, count=size.jobs // 8
+    ),
+    "temporal": lambda _, results, size: peer.measure(
+        results, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec / 2
     ),
     "install": lambda _, results, size: jobs.measure_install(results, size.against),
     "gate": lambda cluster, results, size: gate.measure(
@@ -107,6 +114,11 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
 }
 
 
+OPTIONAL: Final = ("temporal",)
+"""Measurements that install other software, and so run only when they are named."""
+DEFAULT: Final = tuple(name for name in MEASUREMENTS if name not in OPTIONAL)
+
+
 def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults:
     """Run these measurements in order and return the results. With ``printing``, print each when it is done."""
     bench_results = figures.create_results()
@@ -131,19 +143,23 @@ def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults
 def main() -> None:
     """Measure what the command line names, all by default."""
     parser = argparse.ArgumentParser(prog="bench", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(MEASUREMENTS)}; all by default")
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help=f"one of {', '.join(MEASUREMENTS)}; by default all but `temporal`"
+    )
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {FULL.against}")
     parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {FULL.age.days}")
-    parser.add_argument("--traces", type=Path, metavar="FOLDER", help="recorded runs of coding agents, for `judgement`")
+    parser.add_argument(
+        "--traces", type=Path, metavar="FOLDER", help="recorded runs of agents, for `judgement`, `hooks`"
+    )
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if options.quick else FULL
     size = msgspec.structs.replace(size, against=options.against or size.against, traces=options.traces)
     size = msgspec.structs.replace(size, age=size.age._replace(days=options.days or size.age.days))
-    results = measure(options.names or tuple(MEASUREMENTS), size, printing=not options.json)
+    results = measure(options.names or DEFAULT, size, printing=not options.json)
     if options.json:
         print(msgspec.json.encode(results).decode())
 

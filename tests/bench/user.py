@@ -1,7 +1,7 @@
 """The README's worker and agent as programs: `user.py worker`, `user.py agent`.
 
 They use only what every commit that is compared has, and run with that commit's Python. Both print a line when they are
-ready and end with their standard input. The agent answers each line, `flood COUNT` or `calls COUNT`, with one of JSON.
+ready and end with their standard input. The agent answers each line, such as `flood COUNT`, with one of JSON.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from sluicegate.clients.worker import Worker
 from sluicegate.streams.settings import Settings
 
 THREADS: Final = 16
+IN_FLIGHT: Final = 64
 RESULT_SEC_MAX: Final = 300.0
 
 
@@ -27,6 +28,14 @@ def flood(agent: Agent, count: int) -> float:
     with ThreadPoolExecutor(THREADS) as threads:
         for pending in threads.map(lambda number: _submit(agent, number), range(count)):
             _expect_success(pending)
+    return count / (time.perf_counter() - began)
+
+
+def keep_busy(agent: Agent, count: int) -> float:
+    """Jobs a second, while each of `IN_FLIGHT` callers submits one job after the other."""
+    began = time.perf_counter()
+    with ThreadPoolExecutor(IN_FLIGHT) as threads:
+        list(threads.map(lambda number: _expect_success(_submit(agent, number)), range(count)))
     return count / (time.perf_counter() - began)
 
 
@@ -67,7 +76,10 @@ def main() -> None:
         print("null", flush=True)
         for line in sys.stdin:
             what, count = line.split()
-            print(json.dumps((flood if what == "flood" else time_calls)(agent, int(count))), flush=True)
+            print(
+                json.dumps({"flood": flood, "busy": keep_busy, "calls": time_calls}[what](agent, int(count))),
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -23,7 +23,6 @@ from bench.figures import BenchResults, build_figure
 from bench.workload import INTENTS, TOPIC, Message, list_agent_ids
 from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.jobs.intents import build_intent
-from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import Grant, Result
@@ -37,7 +36,7 @@ from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.keys.request import KeyResponse
 from sluicegate.streams.keys.seeds import create_auditor_keyring
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 E = TypeVar("E")
 GROWTH: Final = 4

@@ -19,10 +19,10 @@ from fixtures_kafka import TenantFactory
 
 from sluicegate.cli.main import run
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.infra.supervisor import Supervisor, settings_to_env
+from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.events import Event, RequestOpened
 from sluicegate.streams.keys import folder as keys
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 pytestmark = pytest.mark.kafka
 

@@ -122,7 +122,7 @@ def test_a_result_says_whether_it_is_delivered() -> None:
     """A result that review kept back does not read as delivered."""
     event = sample_struct(Result, "thing")
     assert describe_event(event).endswith("is delivered to the agent")
-    assert describe_event(msgspec.structs.replace(event, output=None)).endswith("is withheld")
+    assert describe_event(msgspec.structs.replace(event, output_safety_decision="QUARANTINE")).endswith("is withheld")
 
 
 def test_a_resolution_names_its_reviewers() -> None:

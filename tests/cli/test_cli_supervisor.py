@@ -16,15 +16,15 @@ import pytest
 from waiting import until
 
 from sluicegate.infra import supervisor as module
-from sluicegate.infra.supervisor import Supervisor, settings_to_env
+from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 CHILD = """
 import json, os, pathlib, signal, sys, time
 
 def main():
-    _, name, _, instance = sys.argv[1:]
+    _, name, *others, _, instance = sys.argv[1:]
     how = name.partition("-")[0]
     print(f"{how} says hello")
     if how == "unusable":
@@ -38,6 +38,8 @@ def main():
         path = pathlib.Path(os.environ["SLUICEGATE_RUN_DIR"]) / "run" / f"{name}.{instance}.json"
         port = int(os.environ["SLUICEGATE_METRICS_PORT"]) or 1234
         path.write_text(json.dumps({"pid": os.getpid(), "health_port": port, "ready": True}))
+        for other in others:
+            path.with_name(f"{other}.{instance}.json").write_text(path.read_text())
         if how == "still":
             time.sleep(1.5)
             path.write_text(json.dumps({"pid": os.getpid(), "health_port": port, "ready": False}))
@@ -106,6 +108,25 @@ def test_a_process_that_is_busy_may_take_longer_than_the_limit(make: Make) -> No
     assert supervisor.describe_start() == "waiting for 1 of 1 processes (slow.0)"
     until(supervisor.pids)
     supervisor.wait_ready(1)
+
+
+def test_services_share_a_process_unless_they_have_several_instances(make: Make) -> None:
+    """Each has a state of its own."""
+    supervisor = make("good", "good-b", "good-c", shared={"good": ("good-b", "good-c")}, instances={"good-c": 2})
+    supervisor.wait_ready(20)
+    pids = {f"{state.name}.{state.instance}": state.pid for state in supervisor.status()}
+    assert pids["good.0"] == pids["good-b.0"] == supervisor.kill("good-b")
+    assert len(set(pids.values())) == 3
+
+
+def test_what_no_job_needs_starts_when_the_rest_is_ready(make: Make) -> None:
+    """And the first wait does not include it."""
+    supervisor = make("mute", "good", later=("good",))
+    until(supervisor.pids)
+    assert list(supervisor.pids()) == ["mute.0"]
+    supervisor = make("good", "mute", later=("mute",))
+    supervisor.wait_ready(20, later=False)
+    until(lambda: "mute.0" in supervisor.pids())
 
 
 def test_an_endless_loop_is_no_progress(make: Make) -> None:
@@ -250,7 +271,7 @@ def test_all_settings_reach_a_child_process(tmp_path: Path, monkeypatch: pytest.
 def test_a_log_does_not_grow_for_ever(make: Make, settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     """A long log is rotated, and one older file is kept."""
     monkeypatch.setattr(module, "LOG_BYTES_MAX", 10)
-    monkeypatch.setattr(module, "TRIM_TICKS", 2)
+    monkeypatch.setattr(module, "CHECK_SEC", 0.1)
     supervisor = make("good")
     log = settings.run_dir / "logs" / "good.0.log"
     older = log.with_suffix(".log.1")

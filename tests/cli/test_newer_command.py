@@ -17,7 +17,6 @@ from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.grants.control import start_control_reader
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.streams.contract.registry import get_registry
@@ -27,7 +26,7 @@ from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_operator_signer
 from sluicegate.streams.keys.identity import sign_record
 from sluicegate.streams.keys.logins import OPERATOR
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 pytestmark = pytest.mark.campaign
 

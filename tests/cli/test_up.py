@@ -46,12 +46,14 @@ def cli(up: Tenant, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Monk
     return Cli(capsys)
 
 
-def test_up_runs_each_processor_as_a_process_of_its_own(up: Tenant) -> None:
-    """Each processor, and the web UI, is a live process with a health endpoint; one JSON document says so."""
+def test_up_runs_every_service_in_five_processes(up: Tenant) -> None:
+    """Each service has its own health endpoint, also in a process that it shares; one JSON document says so."""
     processes = up.ready["processes"]
     assert set(processes) == {f"{name}.0" for name in (*PROCESSORS, WEB, "api")}
     assert up.ready["page"].startswith("http://127.0.0.1:")
-    assert len({process["pid"] for process in processes.values()}) == len(processes)
+    assert len({processes[f"{name}.0"]["pid"] for name in ("gate", "outputs", "api", "keys", "desk")}) == 5
+    assert len({process["pid"] for process in processes.values()}) == 5
+    assert len({process["health_port"] for process in processes.values()}) == len(processes)
     for process in processes.values():
         assert psutil.pid_exists(process["pid"])
         assert process["health_port"] > 0

@@ -26,7 +26,7 @@ from sluicegate.streams.log.archiving import archive_log, remove_output
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.log.scheduled_archive import STAMP_FILE, ArchiveSchedule, archiving_on_schedule
 from sluicegate.streams.log.segments import SegmentArchive
-from sluicegate.streams.process.metrics import METRICS
+from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -201,7 +201,7 @@ def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFacto
     writer.flush()
     before = read_log(settings).records
     with archiving_on_schedule(settings, "projector"):
-        until(lambda: METRICS.get_sample_value("sluicegate_archive_due") == 0)
+        until(lambda: get_metrics("projector").get_sample_value("sluicegate_archive_due") == 0)
     assert archive_log(settings, SegmentArchive(settings.archive_path), True, only_expiring=True).differing == []
     cut(settings, "job.outputs", 1)
     after = sorted(read_log(settings).records, key=repr)
@@ -222,7 +222,7 @@ def test_a_scheduled_run_that_fails_stays_due(tmp_path: Path, caplog: pytest.Log
     (tmp_path / "file").touch()
     with archiving_on_schedule(Settings(archive_dir=tmp_path / "file"), "projector"):
         until(lambda: "cannot archive" in caplog.text)
-        assert METRICS.get_sample_value("sluicegate_archive_due") == 1
+        assert get_metrics("projector").get_sample_value("sluicegate_archive_due") == 1
 
 
 def test_a_shorter_retention_is_accepted_once_the_records_are_archived(tenant: TenantFactory, tmp_path: Path) -> None:

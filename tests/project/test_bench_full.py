@@ -64,7 +64,7 @@ def test_recall_and_precision_are_reported_for_every_class(quick: dict[str, Any]
 def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
     """The figure covers all processes together, so each one's CPU time is listed."""
     lines = next(text["lines"] for text in quick["texts"] if text["name"].startswith("what limits"))
-    for name in ("gate.0", "outputs.0", "desk.0", "timers.0", "keys.0", "projector.0", "worker and handlers", "broker"):
+    for name in ("gate.0", "outputs.0", "desk.0", "keys.0", "api.0", "worker and handlers", "broker"):
         assert any(line.startswith(f"{name}: ") for line in lines), name
     assert lines[-1].startswith("the limit is ")
 

@@ -23,7 +23,7 @@ from sluicegate.streams.contract.registry import FileRegistry, get_registry
 NAMES = sorted(EVENT_TYPES)
 CODEC = Codec(get_registry(""))
 TEXTS = ("", "a", "deploy", "job.deploy.prod", "{}", "Größe", "日本", "\u202e", "\x00", "x" * 300)
-PINNED_INTENT = 1435910310
+PINNED_INTENT = 1059827283
 PINNED_TIMER = 1617197302
 PINNED_GRANT_ID = "grant-b7bed21fba8a7a9c27b7ff08b122abe3"
 NUMBERS = (0, 1, -1, 63, 64, 2**31, -(2**31), 2**63 - 1, -(2**63))

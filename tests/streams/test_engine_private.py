@@ -60,8 +60,8 @@ def test_the_list_is_complete(module: ModuleType) -> None:
 
 def test_only_a_busy_engine_lingers() -> None:
     """A single job is not delayed, and no job waits longer than the commit interval."""
-    assert compute_linger_sec(1, 0.05) == compute_linger_sec(3, 0.05) == 0
-    assert 0 < compute_linger_sec(4, 0.05) < compute_linger_sec(1_000, 0.05) == 0.05
+    assert compute_linger_sec(0, 0.05) == compute_linger_sec(1, 0.05) == 0
+    assert 0 < compute_linger_sec(2, 0.05) < compute_linger_sec(1_000, 0.05) == 0.05
 
 
 def test_state_that_may_have_missed_a_deletion_is_dropped(tmp_path: Path) -> None:

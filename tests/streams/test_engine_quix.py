@@ -6,11 +6,12 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
+import msgspec
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from engine_poison import produce_poison
 from engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
@@ -38,7 +39,7 @@ from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines import quix_application
 from sluicegate.streams.engines.quix import QuixEngine
-from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS
+from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -250,6 +251,54 @@ def test_the_status_says_what_is_processed_and_what_waits(kafka_tenant: KafkaTen
     assert sum(status.lag_records.values()) == 0
     world.stop()
     assert not engine.status.ready
+
+
+def test_what_nobody_waits_for_joins_the_next_commit(
+    kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The next input sees its state at once. Without a next input it is committed when its time is up."""
+
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
+        outputs = counting_step(store, record, control)
+        return [msgspec.structs.replace(output, can_defer=record.value == b"later") for output in outputs]
+
+    monkeypatch.setattr(quix_application, "DEFER_SEC_MAX", 3_600.0)
+    monkeypatch.setattr(quix_application, "CHECKPOINT_SEC_MAX", 3_600.0)
+    with closing(KafkaWorld(kafka_tenant)) as world:
+        world.start(step)
+        (engine,) = world._engines.values()
+        world.produce(DESK.inputs[0], b"key", b"later")
+        until(lambda: engine.status.processed_count == 1)
+        assert engine.status.commit_count == 0
+        world.produce(DESK.inputs[0], b"key", b"now")
+        assert_exactly_once(world.outputs(EVENTS, 2), 2)
+        monkeypatch.setattr(quix_application, "DEFER_SEC_MAX", 0.25)
+        world.produce(DESK.inputs[0], b"key", b"later")
+        assert_exactly_once(world.outputs(EVENTS, 3), 3)
+        until(lambda: engine.status.commit_count == 2)
+
+
+def test_a_position_counts_markers_and_never_passes_the_end(kafka_tenant: KafkaTenant) -> None:
+    """Librdkafka's own is one too high after the end of a partition. A reader that believed it would skip a record."""
+    name = to_kafka_name(kafka_tenant.tenant, "control.commands")
+    options = {"group.id": "test", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50}
+    producer = kafka_tenant.producer(**{"transactional.id": f"marker-{kafka_tenant.tenant}"})
+    producer.init_transactions(WAIT_SEC)
+    producer.begin_transaction()
+    producer.produce(name, b"value", b"key")
+    producer.commit_transaction()
+    positions, known, errors = Positions(), set[int](), list[Any]()
+    with closing(Consumer({**kafka_tenant.connection("admin"), **options})) as consumer:
+        consumer.assign([TopicPartition(name, 0, 0)])
+
+        def has_read_the_end() -> bool:
+            messages = consumer.consume(1, 0.01)
+            known.update(positions.read(consumer, messages).values())
+            errors.extend(message for message in messages if message.error())
+            return bool(errors)
+
+        until(has_read_the_end)
+    assert max(known) <= errors[0].offset() == 2
 
 
 def test_headers_that_are_no_text_do_not_end_the_engine(kafka_tenant: KafkaTenant) -> None:

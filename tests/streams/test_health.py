@@ -8,14 +8,14 @@ import logging
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 import structlog
 
-from sluicegate.processors.run import WATCHDOG, serve_health, set_health_check
+from sluicegate.processors.run import WATCHDOG, RunningService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.health import Health, HealthServer
 from sluicegate.streams.process.logs import set_up_logs
@@ -107,12 +107,10 @@ def test_a_processor_answers_at_the_port_of_the_settings(tmp_path: Path) -> None
     """A monitoring system that scrapes `metrics_port` finds the process there."""
     with HealthServer(lambda: Health(True), LABELS) as server:
         port = server.port  # free again when the server is closed
-    with serve_health("timers", Settings(run_dir=tmp_path, metrics_host="127.0.0.2", metrics_port=port), "0"):
-        close = set_health_check(lambda: Health(True, DETAILS))
-        try:
-            assert b"sluicegate_open_timers" in ask(f"http://127.0.0.2:{port}/metrics")[2]
-        finally:
-            close()
+    settings = Settings(run_dir=tmp_path, metrics_host="127.0.0.2", metrics_port=port)
+    with closing(RunningService("timers", settings, "0")) as service:
+        service.set_health_check(lambda: Health(True, DETAILS))
+        assert b"sluicegate_open_timers" in ask(f"http://127.0.0.2:{port}/metrics")[2]
 
 
 def test_a_process_is_live_but_not_ready_while_it_starts_and_stops(
@@ -124,9 +122,9 @@ def test_a_process_is_live_but_not_ready_while_it_starts_and_stops(
         port = json.loads((tmp_path / "run/gate.0.json").read_text())["health_port"]
         return [ask(f"http://{LOOPBACK}:{port}/{page}")[0] for page in ("live", "ready", "metrics")]
 
-    with serve_health("gate", Settings(run_dir=tmp_path), "0"), ExitStack() as stack:
+    with closing(RunningService("gate", Settings(run_dir=tmp_path), "0")) as service:
         assert statuses() == [200, 503, 200]
-        stack.callback(set_health_check(lambda: Health(True)))
+        service.set_health_check(lambda: Health(True))
         assert statuses() == [200, 200, 200]
         monkeypatch.setattr(WATCHDOG, "stopping", True)
         assert statuses() == [200, 503, 200]

@@ -153,7 +153,8 @@ def test_metrics_know_an_open_job_after_a_restart_however_old_it_is(
 
     @contextmanager
     def list_waiting_pools() -> Iterator[Callable[[], set[str]]]:
-        monkeypatch.setattr(telemetry, "METRICS", registry := CollectorRegistry())
+        registry = CollectorRegistry()
+        monkeypatch.setattr(telemetry, "get_metrics", lambda _: registry)
         with telemetry.run_telemetry(settings.model_copy(update={"metrics_port": 1})):
             gauges = ["sluicegate_oldest_grant_age_seconds"]
             yield lambda: {

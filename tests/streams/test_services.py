@@ -13,4 +13,4 @@ def test_each_service_can_be_started_by_its_name_and_has_a_port_of_its_own() -> 
     assert [service.port_offset for service in SERVICES.values()] == list(range(1, len(SERVICES) + 1))
     for service in SERVICES.values():
         start = resolve_name(f"sluicegate.{service.start}")
-        assert list(signature(start).parameters) == ["name", "settings", "instance", "stack"]
+        assert list(signature(start).parameters) == ["service"]

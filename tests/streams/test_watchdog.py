@@ -57,7 +57,7 @@ def test_a_process_that_waits_in_a_call_ends_after_a_signal() -> None:
 def test_a_process_stuck_in_one_iteration_is_ended() -> None:
     """No signal is needed."""
     with program(
-        READY + "began = time.monotonic()\ndog.iteration_sec = lambda: time.monotonic() - began\n" + WAITS_IN_A_CALL
+        READY + "began = time.monotonic()\ndog.watch(lambda: time.monotonic() - began)\n" + WAITS_IN_A_CALL
     ) as process:
         _, stderr = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG

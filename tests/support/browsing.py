@@ -23,10 +23,9 @@ from waiting import until
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.streams.process.listening import listen, serve_in_thread
+from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, listen, serve_in_thread
 from sluicegate.streams.settings import Settings
 from sluicegate.web.login_link import create_login_link
-from sluicegate.web.server import ENDPOINT_FILE
 
 AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")
 CHROMIUM: Final = shutil.which("chromium") or shutil.which("google-chrome")
@@ -127,7 +126,7 @@ def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
     """A web UI that is served without Kafka; the test supplies the events."""
     web_ui = web_world.WebUi(tmp_path)
     with (
-        listen(tmp_path / ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
+        listen(tmp_path / WEB_ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
         serve_in_thread(web_ui.app, port),
         closing(web_ui),
     ):

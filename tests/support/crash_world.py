@@ -28,7 +28,7 @@ from crash_process import effects_dir, get_sleep_marker_path
 
 from sluicegate.admin.prepare import PreparedTenant
 from sluicegate.infra.forks import ForkedProcess
-from sluicegate.infra.supervisor import get_ready_path, read_last_lines, settings_to_env
+from sluicegate.infra.supervisor import get_ready_path, read_last_lines
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
     AuditDrawn,
@@ -46,7 +46,7 @@ from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 AHEAD: Final = 150
 """Intents that are written beyond the next kill's place in the plan."""

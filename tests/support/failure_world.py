@@ -22,8 +22,9 @@ from waiting import until
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
-from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor, settings_to_env
+from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
 from sluicegate.streams.keys.logins import API_LOGIN
+from sluicegate.streams.settings import settings_to_env
 
 HERE: Final = "10.26.0.254"
 SECOND: Final = 4

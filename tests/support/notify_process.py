@@ -17,9 +17,9 @@ from clients_events import journal, make_cause
 from clients_world import RawClient
 from waiting import until
 
-from sluicegate.infra.supervisor import build_health_url, get_ready_path, settings_to_env
+from sluicegate.infra.supervisor import build_health_url, get_ready_path
 from sluicegate.schemas.events import Alarmed, Notice, RequestEscalated, RequestOpened, Resolved
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 
 WAIT_SEC_MAX: Final = 60.0
 HOUR_MS: Final = 3_600_000

@@ -15,9 +15,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.service import serve
-from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
+from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 
@@ -35,7 +34,7 @@ def main(settings: Settings, die_at_write: int) -> None:
     AuditStore.insert = insert_or_die  # type: ignore[method-assign]  # the point of this program
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
-    serve(settings, build_ddl(get_database_name(settings.tenant)), stop, lambda _projector: print("ready", flush=True))  # noqa: T201
+    serve(settings, stop, lambda _projector: print("ready", flush=True))  # noqa: T201
 
 
 if __name__ == "__main__":

@@ -182,7 +182,8 @@ class Checker:
 
     def results(self) -> None:
         accepted = {e["grant_id"] for _, e in self.events("AttemptStarted", "job.results")}
-        started = accepted & {e["grant_id"] for _, e in self.events("Started")}
+        claimed = {r["event"]["grant_id"] for r in self.by_name["Granted"] if r["event"]["runner_id"]}
+        started = accepted & (claimed | {e["grant_id"] for _, e in self.events("Started")})
         outputs = {(e["grant_id"], e["output_hash"]) for _, e in self.events("Output")}
         done: Counter[str] = Counter()
         for record, event in self.events("Result", "job.results"):

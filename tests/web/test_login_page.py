@@ -20,11 +20,11 @@ from web_world import WebUi
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.keys.identity import derive_names_key
+from sluicegate.streams.process.listening import open_web_socket
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.accounts import OidcSessions
 from sluicegate.web.access.logins import create_link_code
 from sluicegate.web.access.provider import OidcClient
-from sluicegate.web.process import open_web_socket
 from sluicegate.web.site.permissions import ActivePolicy
 
 KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

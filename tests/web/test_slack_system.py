@@ -18,13 +18,14 @@ from fixtures_up import running_up
 from notify_world import CHANNEL, SIGNING_SECRET, FakeSlack, world
 from slack_sdk.signature import SignatureVerifier
 from slack_socket import SocketServer, build_click, build_submission
+from waiting import until
 
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.session import Session
+from sluicegate.streams.process.listening import read_web_address
 from sluicegate.streams.settings import Settings
-from sluicegate.web.server import read_address
 
 pytestmark = pytest.mark.system
 
@@ -116,7 +117,9 @@ def test_a_reviewer_sees_the_whole_payload_and_decides_under_their_name(chat: Ch
     text = "a" * 7_000 + " <!channel> the end"
     chat.agent.submit("job.read.notes", {}, correlation_id="chat-1")
     button = chat.ask("job.medium.post", {"text": text}, correlation_id="chat-1", session=Session(request="post it"))
-    view = chat.interact(build_click("UKEN", button))
+    # The web UI's index, which has the conversation, may be a moment behind the message.
+    until(lambda: "job.read.notes" in read_text(chat.interact(build_click("UKEN", button))))
+    view = chat.slack.views[-1]
     assert [words in read_text(view) for words in (text, "post it", "job.read.notes")] == [True] * 3
     assert "initial_option" not in json.dumps(view)
     assert read_text(chat.interact(build_submission("UKEN", view, "approve"))) == "Your approval was accepted."
@@ -170,7 +173,7 @@ def test_a_request_over_http_needs_slacks_signature_and_counts_once(chat: Chat) 
     def post(secret: str, age_sec: int = 0, at: int = int(time.time())) -> int:
         signature = SignatureVerifier(secret).generate_signature(timestamp=str(at - age_sec), body=body) or ""
         headers = {"X-Slack-Request-Timestamp": str(at - age_sec), "X-Slack-Signature": signature}
-        url = f"{read_address(chat.settings.run_dir)}/slack/actions"
+        url = f"{read_web_address(chat.settings.run_dir)}/slack/actions"
         return httpx2.post(url, content=body, headers=headers, timeout=60).status_code
 
     statuses = [post("another"), post(SIGNING_SECRET, 400), post(SIGNING_SECRET), post(SIGNING_SECRET)]

@@ -1,8 +1,13 @@
 """Job operations on behalf of one agent: submit, take a permission, report, withdraw, answer.
 
-A permission is handed out at most once, although API instances share nothing but the log. An API writes `Started` with
-a hash of the caller's *claim*. `outputs` accepts the first start of an attempt and says so in its journal. Only a call
-with that claim gets the permission, from any agent API, and again if the answer was lost.
+A permission is handed out at most once, although API instances share nothing but the log. The log names the one call
+that runs an attempt, by a hash of its *claim*. Only a call with that claim gets the permission, from any agent API, and
+again if the answer was lost. There are two ways into the log:
+
+- The intent has the claim. If the gate grants the job at once, its `Granted` names that call, and no other can start.
+- Otherwise an API writes `Started`. `outputs` accepts the first start of an attempt, and says so in its journal.
+
+Either way the API looks for a pause or a revocation last, right before it answers.
 """
 
 from __future__ import annotations
@@ -162,11 +167,12 @@ class AgentJobs:
         return (await self._backend.get_control()).settings.payload_bytes_max - SALT_BYTES
 
     async def submit(
-        self, job_id: str, topic: str, payload: Any, version: str, traceparent: str, **options: Any
+        self, job_id: str, topic: str, payload: Any, version: str, traceparent: str, claim: str, **options: Any
     ) -> Job:
         """Submit a job and return it once the gate has accepted it. A job the gate already has is not rewritten.
 
-        Options as in `Agent.submit`. Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
+        The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
+        Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         options |= {
             "payload_bytes_max": (await self._backend.get_control()).settings.payload_bytes_max,
@@ -179,6 +185,7 @@ class AgentJobs:
         if (job := self.get_job(job_id)).job_hash == intent.job_hash:
             return job
         intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
+        intent.runner_id = derive_runner_id(claim)
         trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
         record_id = derive_id("intent", self.agent_id, job_id, intent.job_hash)
         return await self._send_to_gate(
@@ -284,10 +291,12 @@ class AgentJobs:
         interrupted: bool = False,
         size_bytes: int = 0,
         review: ApiReview | None = None,
+        agent_has_copy: bool = False,
     ) -> Job:
         """Report the JSON that a job returned; only the first report counts. Raises Declined without a permission.
 
         If the content is a summary, ``size_bytes`` is the size of the whole output, and ``review`` that of its text.
+        With ``agent_has_copy`` the result does not repeat an output that passes review.
         """
         job = await self.permitted(job_id)
         if not job.accepts_report(wall_clock.now_ms()):
@@ -301,7 +310,9 @@ class AgentJobs:
         terms = EnforcedLimits(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
         result = await self.run_in_thread(check_output, grant, content, terms, size_bytes)
         if result.succeeded:
-            result = msgspec.structs.replace(result, succeeded=succeeded, interrupted=interrupted, api_review=review)
+            result = msgspec.structs.replace(
+                result, succeeded=succeeded, interrupted=interrupted, api_review=review, agent_has_copy=agent_has_copy
+            )
         breaches = [events.build_breached(grant, 1, breach, record.headers) for breach in result.breaches]
         outputs = await self.run_in_thread(
             events.build_output, result, record.headers, [breach.constraint for breach in result.breaches]
@@ -366,7 +377,10 @@ class AgentJobs:
 
     async def get_outcome(self, job: Job) -> Outcome | None:
         """Return how a job ended, with its decrypted result; None if it has not ended."""
-        return await self.run_in_thread(lambda: job.fold.outcome) if job.has_ended else None
+        if not job.has_ended:
+            return None
+        needs_key = job.result is not None and job.result.output is not None
+        return await self.run_in_thread(lambda: job.fold.outcome) if needs_key else job.fold.outcome
 
     def _create_worker_events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
@@ -375,8 +389,7 @@ class AgentJobs:
 
     async def _send_to_outputs(self, job: Job, *outputs: OutputRecord) -> Job:
         """Publish these worker events, and wait until the job's state has changed."""
-        publish = self._backend.publisher.publish
-        await self.run_in_thread(lambda: [publish(*msgspec.structs.astuple(output)) for output in outputs])
+        await self.run_in_thread(self._backend.publisher.publish_all, outputs)
 
         def has_changed(current: Job) -> bool:
             if job.runner is not None:  # a report; its deadline may pass while it is in flight

@@ -147,7 +147,7 @@ class Backend:
 
     def _open_tail(self, since_ms: int) -> Tail:
         stored_offsets = self.index.positions()
-        tail = Tail(self.settings, API_LOGIN, TOPICS, start=stored_offsets or "end")
+        tail = Tail(self.settings, API_LOGIN, TOPICS, start=stored_offsets or "end", lasting=True)
         self._startup_end_offsets = tail.ends()
         if not stored_offsets:
             tail.rewind_to(since_ms)

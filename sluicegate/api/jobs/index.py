@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -18,11 +19,14 @@ from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
-from sluicegate.streams.views.jobs import get_outcome
+from sluicegate.streams.views.jobs import get_outcome, get_runner_at_grant
 
 KEPT_LONGER_MS: Final = STALE_AFTER_MS
 """How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
 PURGE_BATCH_MAX: Final = 1_000
+CACHED_ENTRIES_MAX: Final = 256
+CACHED_BYTES_MAX: Final = 16_384
+"""One call reads the entries of its job about twenty times, so the last small ones are kept decoded."""
 _TABLES: Final = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
@@ -39,6 +43,7 @@ class JobIndex:
 
     def __init__(self, path: Path, codec: Codec) -> None:
         self._codec, self._lock = codec, threading.Lock()
+        self._decode_recent = lru_cache(CACHED_ENTRIES_MAX)(self._decode)
         self._reached_ms: dict[tuple[str, int], int] = {}
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
@@ -77,7 +82,8 @@ class JobIndex:
         with self._lock, self._db as db:
             reached_ms = 0
             for agent, job, (record, event) in entries:
-                runner = event.worker_id if isinstance(event, AttemptStarted) else None
+                runner = get_runner_at_grant(event, record.timestamp_ms)
+                runner = event.worker_id if isinstance(event, AttemptStarted) else runner
                 row_key = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
                 row = (*row_key, record.timestamp_ms, get_outcome(event) is not None, runner, _encode_record(record))
                 db.execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
@@ -96,8 +102,11 @@ class JobIndex:
         query = "SELECT record FROM records WHERE agent = ? AND job = ? ORDER BY topic, at_offset"
         with self._lock:
             rows = self._db.execute(query, (agent, job)).fetchall()
-        records = [get_decoder(Record).decode(row[0]) for row in rows]
-        return [Entry(record, self._codec.decode(record.value)) for record in records]
+        return [self._decode_recent(row) if len(row) <= CACHED_BYTES_MAX else self._decode(row) for (row,) in rows]
+
+    def _decode(self, row: bytes) -> Entry:
+        record = get_decoder(Record).decode(row)
+        return Entry(record, self._codec.decode(record.value))
 
     def find_started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
         """Find the id of the last job that ``runner`` started, among ids that begin with ``prefix``."""

@@ -21,7 +21,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.views.jobs import OUTCOMES, JobState
+from sluicegate.streams.views.jobs import OUTCOMES, JobState, get_runner_at_grant
 
 
 class Entry(NamedTuple):
@@ -71,6 +71,8 @@ class Job:
     def _apply(self, record: Record, event: Event, attempt: int) -> None:
         if isinstance(event, Grant) and event.attempt == attempt:
             self.grant, self.grant_record = event, record
+        elif self.state == "ready" and (runner := get_runner_at_grant(event, record.timestamp_ms)) is not None:
+            self.state, self.runner = "running", runner  # output review records the same, with its next commit
         elif isinstance(event, (Quarantined, Result)):
             self.succeeded = event.succeeded
         elif _is_overdue(event):

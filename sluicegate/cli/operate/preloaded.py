@@ -13,14 +13,12 @@ PRELOADED_MODULES: Final = (
     "cli.main",
     "api.process",
     "web.process",
-    "processors.clickhouse.ddl",
-    "processors.clickhouse.service",
-    "processors.oversight.process",
     "processors.timers.process",
+    "processors.clickhouse.on_demand",
+    "processors.oversight.process",
     "processors.desk.step",
     "processors.gate.step",
     "processors.keys.process",
-    "processors.notify.process",
     "processors.outputs.step",
     "processors.run",
     "processors.workflows.step",
@@ -31,5 +29,6 @@ PRELOADED_MODULES: Final = (
 
 for name in PRELOADED_MODULES:
     import_module(f"sluicegate.{name}")
+import_module("sluicegate.cli.main").build_command_tree()
 gc.collect()
 gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it

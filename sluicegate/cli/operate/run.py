@@ -15,7 +15,7 @@ _NAMES: Final = ", ".join(SERVICES)
 
 
 def run(
-    name: Annotated[str, Argument(help=f"Which service: {_NAMES}.", show_default=False)],
+    names: Annotated[list[str], Argument(metavar="NAME...", help=f"Which services: {_NAMES}.", show_default=False)],
     instance: Annotated[
         str,
         Option(
@@ -23,11 +23,11 @@ def run(
         ),
     ] = "",
 ) -> None:
-    """Run one processor until Ctrl-C or SIGTERM.
+    """Run one service, or several in one process, until Ctrl-C or SIGTERM.
 
     It logs to stderr. The port of its health endpoint is in `run/NAME.INSTANCE.json` in the run folder.
     """
     from sluicegate.processors.run import run_processor
 
-    name, settings = former_names.SERVICES.get(name, name), load_settings()
-    raise typer.Exit(run_processor(name, settings, instance or settings.instance("0")))
+    (name, *others), settings = [former_names.SERVICES.get(name, name) for name in names], load_settings()
+    raise typer.Exit(run_processor(name, settings, instance or settings.instance("0"), others))

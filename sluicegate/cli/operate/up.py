@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from collections.abc import Iterator
@@ -12,11 +13,13 @@ from typer import Option
 
 from sluicegate.admin.policy_folder import is_built_in, is_gone, resolve_policy_folder
 from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.operate.background import lock_run_folder, start_detached, write_ready_document
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.contract.services import SHARED_PROCESSES, STARTED_LATER
 from sluicegate.streams.keys.logins import API_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
@@ -27,7 +30,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-POLL_SEC: Final = 0.5
+POLL_SEC: Final = 1.0
 BROKER_RETRY_SEC: Final = 5.0
 HEALTH_SEC_MAX: Final = 1.0
 LAG_NAMES: Final = ("lag_records", "behind", "waiting_requests")
@@ -40,45 +43,72 @@ def up(
     instances: Annotated[
         list[str] | None, Option(metavar="NAME=COUNT", help="Run several instances of a processor: `gate=2`.")
     ] = None,
+    detach: Annotated[bool, Option("--detach", help="Run in the background, until `sluicegate down`.")] = False,
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
     """Start Sluicegate on this machine, until Ctrl-C.
 
     It starts Kafka and ClickHouse, unless the settings `bootstrap` and `clickhouse_dsn` name yours, publishes the
-    policy folder if it has changed, and runs every processor, the web UI and the agent API. The first
-    start downloads Kafka. The data stays in the run folder. With --json it prints one document once all is ready.
+    policy folder if it has changed, and runs every processor, the web UI and the agent API. The first start downloads
+    Kafka. The data stays in the run folder. It says `ready` when jobs can run; approvals and the web UI follow within
+    seconds. With --json it prints one document once all is ready.
     """
     out = Output(as_json)
     counts = dict([_parse_instances(text) for text in instances or ()])
     settings = load_settings()
-    from sluicegate.admin.tokens import publish_pending_tokens
     from sluicegate.infra.forks import start_fork_server
-    from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
-    from sluicegate.streams.process.notify_file import is_notify_configured
 
-    with _interrupt_on_signals():
-        start_fork_server()
+    if not detach:
+        start_fork_server()  # first, so that it imports while this process does
+    from sluicegate.admin.prepare import check_run_dir
+
+    check_run_dir(settings)
+    if detach:
+        given = [("--policies", policies), ("--prefer", prefer), ("--as", operator if operator != OPERATOR else "")]
+        given += [("--instances", text) for text in instances or ()]
+        start_detached(out, settings.run_dir, [f"{name}={value}" for name, value in given if value])
+        return
+    with _interrupt_on_signals(), lock_run_folder(settings.run_dir):
         prepared = prepare_for_command(out, settings, policies, operator, prefer)
         try:
-            publish_pending_tokens(prepared.settings, operator)
-            names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(prepared.settings) else []))
-            supervisor = Supervisor(prepared.settings, names, instances=counts)
-            try:
-                supervisor.start()
-                with out.show_progress(supervisor.describe_start):
-                    supervisor.wait_ready()
-                _print_ready(out, prepared, supervisor)
-                _monitor(out, prepared, supervisor, operator)
-            except KeyboardInterrupt:
-                out.say("stopping")
-            finally:
-                _ignore_signals()
-                supervisor.stop()
+            _run_services(out, prepared, counts, operator)
         finally:
             if prepared.broker is not None:
                 prepared.broker.stop()
     out.say("stopped; the data is kept")
+
+
+def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int], operator: str) -> None:
+    """Run the services until interrupted."""
+    from sluicegate.admin.tokens import publish_pending_tokens
+    from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
+    from sluicegate.streams.process.listening import open_web_socket
+    from sluicegate.streams.process.notify_file import is_notify_configured
+
+    settings = prepared.settings
+    publish_pending_tokens(settings, operator)
+    open_web_socket(settings).close()  # so that its address is known, and a wrong setting found, before `ready`
+    names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(settings) else []))
+    # A projector that copies all the time would delay the key service.
+    shared = {
+        host: [name for name in others if name != "projector" or settings.starts_clickhouse_on_demand]
+        for host, others in SHARED_PROCESSES.items()
+    }
+    supervisor = Supervisor(settings, names, instances=counts, shared=shared, later=STARTED_LATER)
+    try:
+        supervisor.start()
+        with out.show_progress(supervisor.describe_start):
+            supervisor.wait_ready(later=False)
+            _print_first_ready(out, prepared)
+            supervisor.wait_ready()
+        _print_all_ready(out, prepared, supervisor)
+        _monitor(out, prepared, supervisor, operator)
+    except KeyboardInterrupt:
+        out.say("stopping")
+    finally:
+        _ignore_signals()
+        supervisor.stop()
 
 
 def _parse_instances(text: str) -> tuple[str, int]:
@@ -118,41 +148,49 @@ def _ignore_signals() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def _print_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) -> None:
+def _print_first_ready(out: Output, prepared: PreparedTenant) -> None:
+    """Say that jobs can run."""
     from sluicegate.admin.tokens import resolve_api_url
-    from sluicegate.cli.policy.proposal import print_difference
-    from sluicegate.web.server import read_address
 
     settings, activated = prepared.settings, prepared.activated
-    web_url, api_url = read_address(settings.run_dir), resolve_api_url(settings)
-    processes = {f"{process.name}.{process.instance}": process for process in supervisor.status()}
-    out.print_json(
-        {
-            "ready": True,
-            "tenant": settings.tenant,
-            "bootstrap": settings.servers,
-            "run_dir": str(settings.run_dir),
-            "policy_snapshot": activated.snapshot,
-            "page": web_url,
-            "api": api_url,
-            "door": api_url,  # the former name of this field, kept for existing scripts
-            "processes": {
-                label: {"pid": process.pid, "health_port": process.health_port, "log": process.log}
-                for label, process in processes.items()
-            },
-        }
-    )
     if activated.difference:
+        from sluicegate.cli.policy.proposal import print_difference
+
         out.say(f"policy {activated.awaiting or activated.snapshot} instead of {activated.previous}:")
         print_difference(out, activated.difference)
     out.say(f"ready: Kafka at {settings.servers}, policy {activated.snapshot}, logs in {settings.run_dir}/logs")
+    out.say(f"agent API: {resolve_api_url(settings)}; `sluicegate agents token NAME` prints what an agent needs")
+
+
+def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) -> None:
+    from sluicegate.admin.tokens import resolve_api_url
+    from sluicegate.streams.process.listening import read_web_address
+
+    settings, activated = prepared.settings, prepared.activated
+    web_url, api_url = read_web_address(settings.run_dir), resolve_api_url(settings)
     out.say(f"web UI: {web_url}; `sluicegate reviewers login NAME` prints a link to log in")
-    out.say(f"agent API: {api_url}; `sluicegate agents token NAME` prints what an agent needs")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
     example = "; sluicegate job submit job.report.read --as researcher --wait 5"
     out.suggest(f"in another terminal: sluicegate tail{example if 'researcher' in prepared.policy.agents else ''}")
+    document = {
+        "ready": True,
+        "pid": os.getpid(),
+        "tenant": settings.tenant,
+        "bootstrap": settings.servers,
+        "run_dir": str(settings.run_dir),
+        "policy_snapshot": activated.snapshot,
+        "page": web_url,
+        "api": api_url,
+        "door": api_url,  # the former name of this field, kept for existing scripts
+        "processes": {
+            f"{state.name}.{state.instance}": {"pid": state.pid, "health_port": state.health_port, "log": state.log}
+            for state in supervisor.status()
+        },
+    }
+    write_ready_document(settings.run_dir, document)
+    out.print_json(document)
 
 
 def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, operator: str) -> None:
@@ -162,11 +200,11 @@ def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, oper
         from rich.live import Live
 
         host = prepared.settings.metrics_host
-        with Live(_build_status_table(supervisor.status(), host), refresh_per_second=2, transient=True) as live:
+        with Live(_build_status_table(supervisor.status(), host), auto_refresh=False, transient=True) as live:
             while True:
                 time.sleep(POLL_SEC)
                 _keep_broker_running(out, prepared, operator)
-                live.update(_build_status_table(supervisor.status(), host))
+                live.update(_build_status_table(supervisor.status(), host), refresh=True)
     while True:
         time.sleep(POLL_SEC)
         _keep_broker_running(out, prepared, operator)

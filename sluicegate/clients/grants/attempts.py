@@ -72,6 +72,7 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     overran: bool = False
     breaches: tuple[Breach, ...] = ()
     api_review: ApiReview | None = None
+    agent_has_copy: bool = False
 
     @property
     def outcome(self) -> EndKind:
@@ -382,6 +383,7 @@ class WorkerEvents:
             output_size_bytes=len(result.content),
             breached=list(broken),
             api_review=result.api_review,
+            agent_has_copy=result.agent_has_copy,
         )
         return (
             [output] if result.succeeded else [output, self.build_ended(grant, result.outcome, result.detail, headers)]

@@ -425,7 +425,7 @@ class JobFold:
             reason = f"{failure.get('type')}: {failure.get('message')}"
         if erased is not None:
             reason = erased
-        elif result.output is None:
+        elif not result.is_released:
             reason = f"the output was not released: {result.reason or 'quarantined'}"
         return Outcome(
             job_id=self.handle.job_id,

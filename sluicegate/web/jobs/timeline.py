@@ -111,11 +111,13 @@ def _describe_hold_and_grant(job: Job) -> Iterator[TimelineEntry]:
 
 
 def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
-    grant_ids = {grant["grant_id"] for grant in records.get_bodies("Granted")}
+    runner_ids = {grant["grant_id"]: grant["runner_id"] for grant in records.get_bodies("Granted")}
     for row in records.rows:
         at_ms, event_type, body = row["at_ms"], row["type"], row["body"]
-        if event_type == "Started" and body["grant_id"] in grant_ids:
+        if event_type == "Started" and body["grant_id"] in runner_ids:
             yield TimelineEntry(at_ms, _("A worker reported the start"), "accent", quote=body["worker_id"])
+        elif event_type == "AttemptStarted" and runner_ids.get(body["grant_id"]) == body["worker_id"]:
+            yield TimelineEntry(body["at_ms"], _("The agent took the permission"), "accent")
         elif event_type == "AttemptEnded":
             heading = _("Attempt {number} ended without an output", number=body["attempt"])
             yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])

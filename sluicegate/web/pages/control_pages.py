@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 from starlette.responses import Response
 
+from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -99,8 +102,15 @@ def send_command_json(ctx: RequestContext) -> Response:
     return ctx.json(ctx.app_state.control.send_command(ctx.me.id, body.word, body.scope, body.reason))
 
 
+def _wake_clickhouse(auditor: Auditor) -> None:
+    with suppress(SluicegateError):  # the preview says so if it is still unavailable
+        auditor.health()
+
+
 def show_control(ctx: RequestContext, **context: Any) -> Response:
     """Show what is paused, and the command form."""
+    # ClickHouse may have to start. In an emergency it should do so while the form is filled in, not afterwards.
+    threading.Thread(target=_wake_clickhouse, args=(ctx.app_state.auditor,), name="wake", daemon=True).start()
     form_values = {name: ctx.form_field(name) or ctx.query_param(name) for name in ("word", "scope", "reason")}
     return ctx.render(
         "control.html",

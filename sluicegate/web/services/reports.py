@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final, Generic
 
 import msgspec
 
-from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.policies.rules.actions import put_in_cache
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.settings import settings_to_env
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.publishing import R, ReportStatus
 

@@ -115,8 +115,7 @@ def test_a_second_projector_waits_and_takes_over(
         writer, database = Writer(settings), get_database_name(settings.tenant)
         stops, started = [threading.Event(), threading.Event()], list[Projector]()
         first, second = (
-            threading.Thread(target=serve, args=(settings, tables, stop, started.append), daemon=True)
-            for tables, stop in zip((build_ddl(database), ()), stops, strict=True)
+            threading.Thread(target=serve, args=(settings, stop, started.append), daemon=True) for stop in stops
         )
         first.start()
         until(lambda: started, wait_sec=DRAIN_SEC)

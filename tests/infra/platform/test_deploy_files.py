@@ -84,7 +84,7 @@ def test_a_pod_runs_its_role_on_the_configured_ports(role: str, full: Objects) -
     actual, services = specs(full, "StatefulSet")[role], specs(full, "Service")
     (_, verb, *words), environment = first_pod(actual)
     asked = build_command_tree().commands[verb].make_context(verb, words).params
-    assert (verb, asked["name"], asked["instance"]) == ("run", role, f"sluicegate-{role}-0")
+    assert (verb, *asked["names"], asked["instance"]) == ("run", role, f"sluicegate-{role}-0")
     settings = settings_of(environment).model_dump()
     assert settings["agent_bytes_per_sec_max"] == 20_000_000
     for name, server in (("keys_url", "keys"), ("audit_url", "projector")):

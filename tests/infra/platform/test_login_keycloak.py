@@ -25,7 +25,7 @@ from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.clients.operator import read_control_state
 from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, get_keys_dir, write_private
-from sluicegate.web.server import read_address
+from sluicegate.streams.process.listening import read_web_address
 
 SLUICEGATE: Final = (sys.executable, "-m", "sluicegate.cli.main")
 SECRET: Final = "with+odd/signs:%20"
@@ -141,7 +141,7 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
         host = {f"SLUICEGATE_{name}": str(value) for name, value in paths.items()} | {"no_proxy": "*"}
         process = stack.enter_context(subprocess.Popen([*SLUICEGATE, "run", "web"], cwd=own, env=os.environ | host))
         stack.callback(process.kill)
-        url = until(lambda: read_address(own / "run") or "", wait_sec=WAIT_SEC)
+        url = until(lambda: read_web_address(own / "run") or "", wait_sec=WAIT_SEC)
         keycloak.admin("POST", "", realm(url))
         playwright = stack.enter_context(sync_playwright())
         chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])

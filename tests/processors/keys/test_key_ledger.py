@@ -17,7 +17,7 @@ from sluicegate.cli.operate.keys import restore
 from sluicegate.processors.gate.edits import apply_edits
 from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
-from sluicegate.schemas.events import Refused
+from sluicegate.schemas.events import KeysErased, Refused
 from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
@@ -250,3 +250,20 @@ def test_a_new_store_replaces_no_other(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path))
     assert [run(["keys", "new-store"]) for _ in range(2)] == [0, 2]
     assert (tmp_path / "keystore.db").stat().st_size
+
+
+def test_content_is_erased_when_its_whole_month_is_older_than_the_retention(service: Service) -> None:
+    """Once, and the log says who did it and why. Newer content stays."""
+    service.key("old")
+    service.ledger.erase_expired(7)
+    service.now_ms += 40 * DAY_MS
+    new = service.key("new")
+    service.ledger.erase_expired(45)
+    service.key("old", at_ms=NOW_MS)
+    for _ in range(2):
+        service.ledger.erase_expired(7)
+    with pytest.raises(KeyErased):
+        service.key("old", at_ms=NOW_MS)
+    assert service.key("new") == new
+    erasures = [(event.month, event.by) for event in service.events if isinstance(event, KeysErased)]
+    assert erasures == [(MONTH, "service/keys")]

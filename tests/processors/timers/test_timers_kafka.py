@@ -45,6 +45,7 @@ CODEC = Codec(get_registry(""))
 HOUR_MS = 60 * 60 * 1000
 WAIT_SEC_MAX = 60.0
 CHILD = """
+import signal
 import sys, msgspec
 from sluicegate.processors.timers.process import main
 from sluicegate.schemas.errors import SluicegateError
@@ -57,7 +58,8 @@ def on_start(watch):
     print(server.endpoint, flush=True)
 
 try:
-    main(Settings.model_validate_json(sys.argv[1]), "1", on_start)
+    settings = Settings.model_validate_json(sys.argv[1])
+    main(settings, "1", lambda stop: signal.signal(signal.SIGTERM, lambda *_: stop()), on_start)
 except SluicegateError as error:
     sys.exit(f"{type(error).__name__}: {error}")
 """

@@ -15,10 +15,9 @@ from policy_world import PublishingTenant
 
 from bench.page.history import generate_history as history
 from sluicegate.admin.active_policy import load_control_state
-from sluicegate.infra.supervisor import settings_to_env
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.seeds import create_auditor_keyring
-from sluicegate.streams.settings import Settings
+from sluicegate.streams.settings import Settings, settings_to_env
 from sluicegate.web.services.replay import build_report
 from sluicegate.web.site.permissions import ActivePolicy
 

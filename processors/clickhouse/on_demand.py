@@ -1,0 +1,220 @@
+"""Runs the embedded ClickHouse only while it is needed, because it takes more memory than any other process.
+
+The audit service always listens and checks tokens. The first request starts a process with ClickHouse and the
+projector, and is passed on when that has caught up with the log. The process ends after `UNUSED_SEC_MAX` without a
+request. It also runs every `COPY_EVERY_SEC`, so that it has little to catch up on and Kafka deletes nothing before it.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import logging
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final
+
+from sluicegate.processors.clickhouse.http import Reply, Request
+from sluicegate.processors.clickhouse.service import (
+    ENDPOINT_FILE,
+    TOKEN_FILE,
+    WAIT_SEC_MAX,
+    AuditService,
+    build_failure_reply,
+    serve,
+)
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.process.logs import set_up_logs
+from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
+from sluicegate.streams.settings import Settings, settings_to_env
+
+if TYPE_CHECKING:
+    from sluicegate.processors.clickhouse.projector import Projector
+
+log = logging.getLogger("sluicegate.projector")
+
+UNUSED_SEC_MAX: Final = 300.0
+COPY_EVERY_SEC: Final = 3_600.0
+FIRST_COPY_SEC: Final = 300.0
+"""How long after a start nothing is copied unasked: the machine has enough to do."""
+CHECK_SEC: Final = 5.0
+START_SEC_MAX: Final = 120.0
+CATCH_UP_SEC_MAX: Final = 15.0
+"""How long the first request waits for the copy. A later answer says how far behind the log it is."""
+_FOLDER: Final = "run/clickhouse"
+"""Where the process of ClickHouse writes its address and token, in the run folder."""
+_OWN_HEADERS: Final = frozenset(("authorization", "content-length", "x-clickhouse-key"))
+_ADDED_HEADERS: Final = frozenset(("content-length", "date", "server"))
+
+
+class OnDemandStore:
+    """Answers audit requests through a process that it starts and stops. Thread-safe."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._lock = threading.Lock()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._open_requests = 0
+        self._needed_until = 0.0
+        self._is_closed = False
+
+    @property
+    def is_running(self) -> bool:
+        """Whether ClickHouse runs, or is starting."""
+        process = self._process
+        return process is not None and process.poll() is None
+
+    def answer(self, request: Request) -> Reply:
+        """Answer an authorised request; start ClickHouse first if it does not run."""
+        try:
+            body = request.body().encode() if request.method == "POST" else None
+            with self._use(UNUSED_SEC_MAX):
+                return self._forward(request.method, request.target, request.headers.items(), body)
+        except SluicegateError as error:
+            return build_failure_reply(request, error)
+
+    def copy_log(self) -> None:
+        """Copy what is new in the log. A failure is logged."""
+        try:
+            with self._use(0.0):
+                # After a long pause one wait is not enough, and the process would be stopped with the rest undone.
+                reply = self._forward("GET", f"/coverage?wait_sec={WAIT_SEC_MAX:g}", [], None)
+            if reply.status != HTTPStatus.OK:
+                raise Unavailable(json.loads(reply.content)["error"])
+        except SluicegateError as error:
+            log.error("the log was not copied to ClickHouse: %s", error)  # noqa: TRY400  # its text says what to do
+
+    def stop_if_unused(self) -> None:
+        """Stop ClickHouse if nobody has needed it lately."""
+        if self._lock.acquire(blocking=False):  # else it is starting
+            try:
+                if not self._open_requests and time.monotonic() >= self._needed_until:
+                    self._stop()
+            finally:
+                self._lock.release()
+
+    def close(self) -> None:
+        """Stop ClickHouse for good, also while it starts."""
+        self._is_closed = True
+        if (process := self._process) is not None:
+            process.terminate()
+        with self._lock:
+            self._stop()
+
+    @contextmanager
+    def _use(self, keep_sec: float) -> Iterator[None]:
+        with self._lock:
+            if not self.is_running:
+                self._start()
+            self._open_requests += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._open_requests -= 1
+                self._needed_until = max(self._needed_until, time.monotonic() + keep_sec)
+
+    def _start(self) -> None:
+        self._stop()
+        if self._is_closed:
+            raise Unavailable("the audit service is stopping; start `sluicegate up` again")
+        log.info("starting ClickHouse")
+        command, pipe = [sys.executable, "-P", "-m", __name__], subprocess.PIPE
+        environment = os.environ | settings_to_env(self._settings)
+        process = self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment)
+        assert process.stdout is not None
+        has_answered = select.select([process.stdout], [], [], START_SEC_MAX)[0]
+        failure = json.loads((has_answered and process.stdout.readline()) or b'"see the log of the projector"')
+        if failure is not None:
+            self._stop()
+            raise Unavailable(f"ClickHouse did not start: {failure}")
+
+    def _stop(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            with process:
+                process.terminate()
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(STOP_SEC_MAX)
+                process.kill()
+
+    def _forward(self, method: str, target: str, headers: list[tuple[str, str]], body: bytes | None) -> Reply:
+        folder = self._settings.run_dir / _FOLDER
+        try:
+            endpoint, token = ((folder / name).read_text("utf-8").strip() for name in (ENDPOINT_FILE, TOKEN_FILE))
+            address = endpoint.removeprefix("http://")
+            with closing(http.client.HTTPConnection(address, timeout=2 * WAIT_SEC_MAX)) as connection:
+                passed_on = {name: value for name, value in headers if name.lower() not in _OWN_HEADERS}
+                connection.request(method, target, body, {**passed_on, "Authorization": f"Bearer {token}"})
+                response = connection.getresponse()
+                own = {name: value for name, value in response.getheaders() if name.lower() not in _ADDED_HEADERS}
+                return Reply(HTTPStatus(response.status), response.read(), own)
+        except (ValueError, http.client.InvalidURL):
+            raise BadInput("the address or a header has a character that HTTP does not allow; encode it") from None
+        except (OSError, http.client.HTTPException) as error:
+            raise Unavailable(f"ClickHouse stopped ({error}); try again, or see the log of the projector") from None
+
+
+def serve_on_demand(
+    settings: Settings, stop: threading.Event, announce: Callable[[Callable[[], dict[str, Any]]], object]
+) -> None:
+    """Answer audit requests until ``stop`` is set. ``announce`` gets the health report.
+
+    Raises as `AuditService`. A failure of ClickHouse ends nothing: the request that needed it gets the error.
+    """
+    with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
+        service.start()
+        announce(lambda: {"ready": True, "clickhouse": "running" if store.is_running else "stopped"})
+        copy_at = time.monotonic() + FIRST_COPY_SEC
+        while not stop.wait(CHECK_SEC):
+            if time.monotonic() >= copy_at:
+                copy_at = time.monotonic() + COPY_EVERY_SEC
+                threading.Thread(target=store.copy_log, name="copy", daemon=True).start()
+            else:
+                store.stop_if_unused()
+
+
+def main() -> None:
+    """Run ClickHouse and the projector until SIGTERM, or until the standard input closes.
+
+    It prints one line of JSON: null when it answers requests, or else why it cannot.
+    """
+    set_up_logs("clickhouse", "0")
+    Watchdog().start()
+    stop, answers, settings = threading.Event(), os.fdopen(os.dup(1), "w", buffering=1), Settings()
+    os.dup2(2, 1)  # what libraries print belongs in the log
+
+    def stop_with_parent() -> None:
+        os.read(0, 1)
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    def answer_when_current(projector: Projector) -> None:
+        with suppress(Unavailable):  # without Kafka it still answers from what it has
+            projector.drain(CATCH_UP_SEC_MAX)
+        if not projector.has_ended:
+            answers.write("null\n")
+
+    def on_start(projector: Projector) -> None:
+        signal.signal(signal.SIGTERM, lambda *_: stop.set())
+        threading.Thread(target=answer_when_current, args=(projector,), name="catch-up", daemon=True).start()
+
+    threading.Thread(target=stop_with_parent, name="end-with-parent", daemon=True).start()
+    internal = settings.model_copy(update={"run_dir": settings.run_dir / _FOLDER, "audit_host": "", "audit_port": 0})
+    try:
+        serve(settings, stop, on_start, internal)
+    except SluicegateError as error:
+        log.error("%s", error)  # noqa: TRY400  # its text says what to do
+        answers.write(f"{json.dumps(str(error))}\n")
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    main()

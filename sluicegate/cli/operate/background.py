@@ -1,0 +1,147 @@
+"""`sluicegate up --detach` and `sluicegate down`: running without a terminal.
+
+Every `up` holds the lock of `run/up.lock`, which has its process id, and writes `run/up.json` when all is ready. The
+lock ends with the process, so an id that was left behind by a crash is never mistaken for a running `up`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import typer
+
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.options import JsonOption
+from sluicegate.cli.output import Output
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.files.atomic import write_atomically
+from sluicegate.schemas.files.locks import try_lock
+
+LOCK_FILE: Final = "run/up.lock"
+READY_FILE: Final = "run/up.json"
+LOG_FILE: Final = "logs/up.log"
+LOCK_SEC_MAX: Final = 1.0
+START_SEC_MAX: Final = 3_600.0
+"""Only a last limit: `up` gives up by itself when a part of it makes no progress."""
+STOP_SEC_MAX: Final = 60.0
+POLL_SEC: Final = 0.05
+
+
+def _open_private(run_dir: Path, name: str, flags: int) -> int:
+    for folder in (run_dir, (run_dir / name).parent):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return os.open(run_dir / name, os.O_CREAT | flags, 0o600)
+
+
+@contextmanager
+def lock_run_folder(run_dir: Path) -> Iterator[None]:
+    """Mark this process as the `up` of a run folder. Raises BadInput if another one runs there."""
+    with os.fdopen(_open_private(run_dir, LOCK_FILE, os.O_RDWR), "r+b", buffering=0) as lock:
+        if not try_lock(lock, LOCK_SEC_MAX):
+            raise BadInput(
+                f"Sluicegate is already running in `{run_dir}`; stop it with `sluicegate down`, or choose another "
+                "`run_dir`"
+            )
+        (run_dir / READY_FILE).unlink(missing_ok=True)
+        lock.truncate()
+        lock.write(str(os.getpid()).encode())
+        try:
+            yield
+        finally:
+            (run_dir / READY_FILE).unlink(missing_ok=True)
+            lock.truncate(0)
+
+
+def write_ready_document(run_dir: Path, document: dict[str, Any]) -> None:
+    """Tell other commands that all is ready."""
+    write_atomically(run_dir / READY_FILE, json.dumps(document).encode())
+
+
+def _read_ready_document(run_dir: Path, pid: int) -> dict[str, Any] | None:
+    with suppress(OSError, ValueError):
+        document: dict[str, Any] = json.loads((run_dir / READY_FILE).read_bytes())
+        return document if document.get("pid") == pid else None
+    return None
+
+
+def find_running_pid(run_dir: Path) -> int | None:
+    """Return the process id of the `up` that runs in a run folder; None if none does."""
+    with suppress(FileNotFoundError), (run_dir / LOCK_FILE).open("rb") as lock:
+        # The short wait covers another command that looks, and an `up` that has not yet written its id.
+        if not try_lock(lock, 4 * POLL_SEC) and (text := lock.read()).isdigit():
+            return int(text)
+    return None
+
+
+def start_detached(out: Output, run_dir: Path, options: Sequence[str]) -> None:
+    """Run `up` with these options in a session of its own, and return when all is ready.
+
+    What it prints until then goes to stderr. Without options, an `up` that runs already is enough.
+
+    Raises:
+        typer.Exit: With the exit code of `up`, if that ends first.
+        Unavailable: An `up` that was starting has ended, or is not ready in time.
+    """
+    if not options and (pid := find_running_pid(run_dir)) is not None:
+        deadline = time.monotonic() + START_SEC_MAX
+        while (document := _read_ready_document(run_dir, pid)) is None:
+            if find_running_pid(run_dir) != pid or time.monotonic() > deadline:
+                raise Unavailable(f"another `sluicegate up` in `{run_dir}` did not get ready; run this again")
+        out.print_json(document)
+        out.say(f"already running as process {pid}; `sluicegate down` stops it")
+        return
+    command = [sys.executable, "-P", "-m", "sluicegate", "up", *options]
+    with os.fdopen(_open_private(run_dir, LOG_FILE, os.O_WRONLY | os.O_APPEND), "ab") as log:
+        start_offset = os.fstat(log.fileno()).st_size
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+    try:
+        out.print_json(_relay_until_ready(process, run_dir, start_offset))
+    except BaseException:  # also Ctrl-C: a start that was given up must not go on unseen
+        process.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(STOP_SEC_MAX)
+        raise
+    out.say(f"running in the background as process {process.pid}; `sluicegate down` stops it")
+
+
+def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_offset: int) -> dict[str, Any]:
+    deadline = time.monotonic() + START_SEC_MAX
+    with (run_dir / LOG_FILE).open(encoding="utf-8", errors="replace") as log:
+        log.seek(start_offset)
+        while time.monotonic() < deadline:
+            exit_code, document = process.poll(), _read_ready_document(run_dir, process.pid)
+            typer.echo(log.read(), nl=False, err=True)
+            if exit_code is not None:
+                raise typer.Exit(exit_code if exit_code > 0 else 1)
+            if document is not None:
+                return document
+            time.sleep(POLL_SEC)
+    raise Unavailable(f"it is not ready after {START_SEC_MAX:g} s; see `{run_dir / LOG_FILE}`")
+
+
+def down(as_json: JsonOption = False) -> None:
+    """Stop the `sluicegate up` of this run folder, and wait until it has ended. The data stays."""
+    out, run_dir = Output(as_json), load_settings().run_dir
+    pid = find_running_pid(run_dir)
+    if pid is not None:
+        try:
+            os.kill(pid, signal.SIGTERM)
+        except ProcessLookupError:  # it has just ended, or runs in another container
+            pass
+        except PermissionError:
+            raise Unavailable(f"process {pid} belongs to another user; run this as that user") from None
+        deadline = time.monotonic() + STOP_SEC_MAX
+        while find_running_pid(run_dir) == pid:
+            if time.monotonic() > deadline:
+                raise Unavailable(f"process {pid} still runs after {STOP_SEC_MAX:g} s; `kill -9 {pid}` loses nothing")
+    out.print_json({"stopped": pid is not None})
+    out.say(f"nothing runs in {run_dir}" if pid is None else "stopped; the data is kept")

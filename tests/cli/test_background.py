@@ -1,0 +1,70 @@
+"""`up --detach` and `down`, with a Kafka of their own; ClickHouse on demand; a retention that is changed."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from sluicegate.cli.operate.background import LOCK_FILE, find_running_pid, lock_run_folder
+from sluicegate.infra.admin import find_drift
+from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.settings import Settings
+
+
+def run(folder: Path, *args: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    command, environment = [sys.executable, "-m", "sluicegate.cli.main", *args], os.environ | variables
+    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+
+
+def test_a_process_id_that_a_crash_left_behind_is_not_signalled(tmp_path: Path) -> None:
+    """By now it may be that of any program. Only the lock says that `up` runs."""
+    with lock_run_folder(tmp_path / ".sluicegate"):
+        assert find_running_pid(tmp_path / ".sluicegate") == os.getpid()
+        with pytest.raises(BadInput, match="sluicegate down"), lock_run_folder(tmp_path / ".sluicegate"):
+            pass
+    (tmp_path / ".sluicegate" / LOCK_FILE).write_text(str(os.getpid()))
+    assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": False}
+
+
+def test_a_detached_start_that_fails_says_why(tmp_path: Path) -> None:
+    """With the message and the exit code of `up`."""
+    done = run(tmp_path, "up", "--detach", "--policies", "nowhere")
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "nowhere" in done.stderr
+    assert find_running_pid(tmp_path / ".sluicegate") is None
+
+
+@pytest.mark.system
+@pytest.mark.timeout(600)
+def test_it_runs_without_a_terminal_until_down(tmp_path: Path) -> None:
+    """A second start finds the first. ClickHouse starts at the first query, which already has the whole log."""
+
+    def count_clickhouses() -> int:
+        return sum("on_demand" in " ".join(process.cmdline()) for process in up.children(recursive=True))
+
+    try:
+        up = psutil.Process(json.loads(run(tmp_path, "up", "--detach", "--json").stdout)["pid"])
+        assert os.getsid(up.pid) != os.getsid(0)
+        assert f"already running as process {up.pid}" in run(tmp_path, "up", "--detach").stdout
+        assert [run(tmp_path, "up", *args).returncode for args in ((), ("--detach", "--instances=gate=2"))] == [2, 2]
+        run(tmp_path, "job", "submit", "job.deploy.staging", "--as", "deployer", "--wait", "0.1")
+        assert count_clickhouses() == 0
+        answer = run(tmp_path, "audit", "query", "SELECT topic FROM decisions", "--json")
+        assert json.loads(answer.stdout or "{}").get("rows") == [{"topic": "job.deploy.staging"}], answer.stderr
+        assert count_clickhouses() == 1
+        everything = [up, *up.children(recursive=True)]
+        assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": True}
+        _, alive = psutil.wait_procs(everything, timeout=10)
+        assert [process for process in alive if process.status() != psutil.STATUS_ZOMBIE] == []
+
+        assert run(tmp_path, "up", "--detach", SLUICEGATE_CONTENT_RETENTION_DAYS="90").returncode == 0
+        assert find_drift(Settings(run_dir=tmp_path / ".sluicegate", content_retention_days=90)) == []
+        assert [drift.topic for drift in find_drift(Settings(run_dir=tmp_path / ".sluicegate"))] == ["job.outputs"]
+    finally:
+        run(tmp_path, "down")

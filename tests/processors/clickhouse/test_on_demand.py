@@ -1,0 +1,73 @@
+"""The embedded ClickHouse runs only while it is needed."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing
+from typing import Any
+
+import pytest
+from fixtures_kafka import TenantFactory
+from waiting import until
+
+from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse import on_demand
+from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
+from sluicegate.processors.clickhouse.service import AuditService
+from sluicegate.schemas.errors import BadInput, Unavailable
+
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
+
+
+def test_it_stops_when_unused_and_comes_back(tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also after it was killed. A request with a wrong token starts nothing."""
+    settings = tenant(services=("projector",))
+    with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
+        service.start()
+        token_file, auditor = settings.run_dir / "audit-token", Auditor(settings)
+        token = token_file.read_text()
+        token_file.write_text("wrong")
+        with pytest.raises(Unavailable, match="wrong token"):
+            auditor.health()
+        assert not store.is_running
+        token_file.write_text(token)
+        with pytest.raises(BadInput):
+            auditor.query("DROP TABLE events")
+        store.stop_if_unused()
+        first = store._process
+        assert first is not None
+        first.kill()
+        first.wait()
+        monkeypatch.setattr(on_demand, "UNUSED_SEC_MAX", 0.0)
+        store._needed_until = 0.0
+        assert auditor.query("SELECT 1").rows == [[1]]
+        store.stop_if_unused()
+        assert not store.is_running
+
+
+def test_it_copies_the_log_unasked(tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise Kafka could delete records that ClickHouse never got."""
+    settings = tenant(services=("projector",))
+    monkeypatch.setattr(on_demand, "FIRST_COPY_SEC", 0.0)
+    monkeypatch.setattr(on_demand, "CHECK_SEC", 0.2)
+    stop, reports = threading.Event(), list[Any]()
+    thread = threading.Thread(target=serve_on_demand, args=(settings, stop, reports.append))
+    thread.start()
+    try:
+        for state in ("running", "stopped"):
+            until(lambda: reports and reports[0]()["clickhouse"] == state)  # noqa: B023  # it is called at once
+    finally:
+        stop.set()
+        thread.join()
+    assert list((settings.run_dir / "clickhouse").rglob("events*"))
+
+
+def test_why_it_cannot_start_is_told_to_whoever_asks(tenant: TenantFactory) -> None:
+    """The service itself goes on."""
+    settings = tenant(services=("projector",))
+    settings.run_dir.mkdir(exist_ok=True)
+    wrong = settings.model_copy(update={"logins_file": settings.run_dir / "missing.json"})
+    with closing(OnDemandStore(wrong)) as store, AuditService(store, wrong) as service:
+        service.start()
+        with pytest.raises(Unavailable, match=r"ClickHouse did not start: .*missing\.json"):
+            Auditor(wrong).health()
