@@ -145,9 +145,9 @@ def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None
 def ensure_content_retention(settings: Settings, client: AdminClient) -> None:
     """Give raw outputs the retention of `content_retention_days`, and wait until it takes effect.
 
-    Without that setting nothing is changed: a start that only forgot it must not shorten a longer retention.
+    Unless that setting is given nothing is changed: a start that only forgot it must not shorten a longer retention.
     """
-    if not settings.content_retention_days:
+    if "content_retention_days" not in settings.model_fields_set:
         return
     name = to_kafka_name(settings.tenant, OUTPUTS)
     wanted = plan_topics(settings)[name].config[RETENTION]
@@ -345,6 +345,12 @@ def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
         retention_hint = (
             "; a shorter retention is accepted for records that `sluicegate archive` has saved in `archive_dir`"
         )
+        outputs = to_kafka_name(settings.tenant, OUTPUTS)
+        if [difference[:2] for difference in differences] == [(outputs, RETENTION)]:
+            raise TopicDrift(
+                f"{lines}; if `content_retention_days` was set before, set it again, or to 0 for the default of 30 "
+                f"days{retention_hint}"
+            )
         raise TopicDrift(
             f"{len(differences)} differences between Kafka's topics and the expected ones: {lines}; "
             "correct the topics with your broker's tools (the number of partitions needs "

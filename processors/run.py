@@ -26,9 +26,10 @@ import msgspec
 
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError
+from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError, Unavailable
 from sluicegate.schemas.events import Acknowledged
 from sluicegate.schemas.files.atomic import write_atomically
+from sluicegate.schemas.files.locks import try_lock
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, OutputRecord, Record
 from sluicegate.streams.contract.native_paths import make_plain_path
@@ -69,6 +70,7 @@ log = logging.getLogger(__name__)
 
 EXIT_RESTART: Final = 1
 EXIT_BAD_CONFIGURATION: Final = 2
+LOCK_SEC_MAX: Final = 2.0
 ANNOUNCE_SEC: Final = 0.05
 ANNOUNCE_READY_SEC: Final = 1.0
 """How often readiness is checked while a service is not ready, and while it is."""
@@ -86,7 +88,6 @@ class ReadyFile:
         self._path, self._health, self._port = path, health, port
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="announcer", daemon=True)
-        path.parent.mkdir(parents=True, exist_ok=True)
         self._write(ready=False)
         self._thread.start()
 
@@ -113,7 +114,7 @@ class RunningService:
     """One service in this process. It serves health and metrics, and keeps the ready file, until `close`.
 
     It is not ready before `set_health_check` is called, or after the process is told to stop. Raises Unavailable if
-    the health port is taken.
+    the health port is taken, or if this instance already runs in the run folder.
 
     Attributes:
         name: One of `SERVICES`.
@@ -130,10 +131,14 @@ class RunningService:
         self._check: Callable[[], Health] | None = None
         self._stop = threading.Event()
         self._stop_callback: Callable[[], None] | None = None
+        ready_path = settings.run_dir / "run" / f"{name}.{instance}.json"
+        ready_path.parent.mkdir(parents=True, exist_ok=True)
+        if not try_lock(self.stack.enter_context(ready_path.with_suffix(".lock").open("wb")), LOCK_SEC_MAX):
+            self.stack.close()
+            raise Unavailable(f"`{name}.{instance}` already runs in `{settings.run_dir}`; give another --instance")
         labels = {"application": name, "instance": instance, "tenant": settings.tenant}
         server = HealthServer(self._get_health, labels, settings.metrics_port, settings.metrics_host)
         self.stack.enter_context(server)
-        ready_path = settings.run_dir / "run" / f"{name}.{instance}.json"
         self.stack.enter_context(closing(ReadyFile(ready_path, self._get_health, server.port)))
 
     def close(self) -> None:

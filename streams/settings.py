@@ -310,6 +310,12 @@ class Settings(BaseSettings):
         return StepSettings(**values, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
 
 
+def find_run_dir() -> Path:
+    """Return the run folder, even if another setting has a wrong value. Raises BadInput if the file cannot be read."""
+    configured = os.environ.get(f"{PREFIX}RUN_DIR") or _FileSource(Settings)(check_names=False).get("run_dir")
+    return Path(str(configured or Settings.model_fields["run_dir"].default))
+
+
 def settings_to_env(settings: Settings) -> dict[str, str]:
     """The settings as environment variables."""
     variables: dict[str, str] = {}
@@ -326,7 +332,7 @@ class _FileSource(PydanticBaseSettingsSource):
     def get_field_value(self, field: Any, field_name: str) -> tuple[Any, str, bool]:
         return None, field_name, False
 
-    def __call__(self) -> dict[str, Any]:
+    def __call__(self, *, check_names: bool = True) -> dict[str, Any]:
         configured = os.environ.get(CONFIG_VARIABLE, "")
         path = Path(configured or CONFIG_FILE)
         if not configured and not path.exists():
@@ -339,7 +345,7 @@ class _FileSource(PydanticBaseSettingsSource):
         values: Any = source.root.to_plain() if source.root is not None else {}
         values = {former_names.SETTINGS.get(name, name): value for name, value in values.items()}
         for name in values:
-            if name not in Settings.model_fields:
+            if check_names and name not in Settings.model_fields:
                 source.add_fault(
                     (name,), f"unknown setting `{name}`", suggest(name, Settings.model_fields), at_key=True
                 )

@@ -58,15 +58,17 @@ SELECT * FROM (
 )
 ORDER BY log_timestamp, log_topic, log_partition, log_offset"""
 
-# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it. An attempt
-# that starts with its grant has no `Started`.
-STARTS_THAT_RAN: Final = """(
-    SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id FROM {db}.attempt_started
-    WHERE (grant_id, worker_id) IN (SELECT grant_id, runner_id FROM {db}.granted WHERE runner_id IS NOT NULL)
+# An attempt that starts with its grant has no `Started`.
+_STARTS_AT_GRANT: Final = """SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id
+    FROM {db}.attempt_started
+    WHERE (grant_id, worker_id) IN (SELECT grant_id, runner_id FROM {db}.granted WHERE runner_id IS NOT NULL)"""
+# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
+STARTS_THAT_RAN: Final = f"""(
+    {_STARTS_AT_GRANT}
     UNION ALL
-    SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id FROM {db}.started
+    SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id FROM {{db}}.started
     WHERE (log_partition, log_offset) NOT IN (
-        SELECT cause_partition, cause_offset FROM {db}.refused
+        SELECT cause_partition, cause_offset FROM {{db}}.refused
         WHERE log_topic = 'job.results' AND cause_topic = 'job.starts' AND code = 'taken'
     )
 )"""
@@ -112,13 +114,13 @@ ORDER BY approved_at, job_id"""
 
 # A job whose further attempt was denied had run before, with permission, and is not listed. `seq` shows this: the
 # gate's journal numbers an agent's grants and denials in one sequence, and no one else can write there.
-DENIED_NEVER_RUN: Final = """
+DENIED_NEVER_RUN: Final = f"""
 WITH denials AS (
     SELECT agent_id, job_id, log_timestamp AS at, seq, 'policy' AS by, reason AS said
-    FROM {db}.decisions WHERE decision = 'DENY'
+    FROM {{db}}.decisions WHERE decision = 'DENY'
     UNION ALL
     SELECT agent_id, job_id, log_timestamp AS at, seq, ifNull(by, '') AS by, ifNull(reason, '') AS said
-    FROM {db}.closed WHERE outcome = 'denied'
+    FROM {{db}}.closed WHERE outcome = 'denied'
 )
 SELECT
     d.job_id AS job_id, d.agent_id AS agent_id, d.denied_at AS denied_at, d.denied_by AS denied_by,
@@ -130,15 +132,17 @@ FROM (
     FROM denials GROUP BY agent_id, job_id
 ) AS d
 LEFT JOIN (
-    SELECT agent_id, job_id, count() AS starts FROM {db}.started
+    SELECT agent_id, job_id, count() AS starts FROM (
+        SELECT agent_id, job_id FROM {{db}}.started UNION ALL SELECT agent_id, job_id FROM ({_STARTS_AT_GRANT})
+    )
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM denials) GROUP BY agent_id, job_id
 ) AS s ON s.agent_id = d.agent_id AND s.job_id = d.job_id
 LEFT JOIN (
-    SELECT agent_id, job_id, count() AS grants, max(seq) AS last_seq FROM {db}.granted
+    SELECT agent_id, job_id, count() AS grants, max(seq) AS last_seq FROM {{db}}.granted
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM denials) GROUP BY agent_id, job_id
 ) AS g ON g.agent_id = d.agent_id AND g.job_id = d.job_id
 LEFT JOIN (
-    SELECT agent_id, job_id, count() AS results FROM {db}.results
+    SELECT agent_id, job_id, count() AS results FROM {{db}}.results
     WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM denials) GROUP BY agent_id, job_id
 ) AS r ON r.agent_id = d.agent_id AND r.job_id = d.job_id
 WHERE g.grants = 0 OR g.last_seq > d.denied_seq

@@ -129,6 +129,7 @@ _AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
     ev.Grant: "the agent API receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
+    ev.AttemptStarted: f"the permission for {JOB}, attempt {{attempt}}, is taken",
     ev.GrantRefused: f"the agent API does not hand out the permission for {JOB} [{{code}}]: {{message}}",
     ev.Output: "{agent_id} reports {output_size_bytes} encrypted bytes as the output of job {job_id}",
     ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",

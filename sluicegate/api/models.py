@@ -39,7 +39,8 @@ class Start(Wait):
 
     claim: Id | None = None
     """A random id for this attempt to run the job. Only the first claim gets the permission. It gets it again if you
-    repeat the request because its answer was lost. Without a claim the permission is sent only once."""
+    repeat the request because its answer was lost. Without a claim the permission is sent only once. Never use one for
+    a second run: with the claim and the content of a job that still runs, you get that job, whatever your `job_id`."""
     payload: Any = None
     """The payload again. It is needed if it was so large that the log has only the hash of a part."""
 

@@ -6,13 +6,15 @@ import json
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psutil
 import pytest
 
 from sluicegate.cli.operate.background import LOCK_FILE, find_running_pid, lock_run_folder
-from sluicegate.infra.admin import find_drift
+from sluicegate.infra.admin import TopicDrift, find_drift
+from sluicegate.infra.embedded import ensure_tenant
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 
@@ -49,7 +51,10 @@ def test_it_runs_without_a_terminal_until_down(tmp_path: Path) -> None:
         return sum("on_demand" in " ".join(process.cmdline()) for process in up.children(recursive=True))
 
     try:
-        up = psutil.Process(json.loads(run(tmp_path, "up", "--detach", "--json").stdout)["pid"])
+        with ThreadPoolExecutor(2) as threads:
+            both = list(threads.map(lambda _: run(tmp_path, "up", "--detach", "--json"), range(2)))
+        (pid,) = {json.loads(done.stdout)["pid"] for done in both}
+        up = psutil.Process(pid)
         assert os.getsid(up.pid) != os.getsid(0)
         assert f"already running as process {up.pid}" in run(tmp_path, "up", "--detach").stdout
         assert [run(tmp_path, "up", *args).returncode for args in ((), ("--detach", "--instances=gate=2"))] == [2, 2]
@@ -59,12 +64,16 @@ def test_it_runs_without_a_terminal_until_down(tmp_path: Path) -> None:
         assert json.loads(answer.stdout or "{}").get("rows") == [{"topic": "job.deploy.staging"}], answer.stderr
         assert count_clickhouses() == 1
         everything = [up, *up.children(recursive=True)]
-        assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": True}
+        assert json.loads(run(tmp_path, "down", "--json", SLUICEGATE_PARTITIONS="wrong").stdout) == {"stopped": True}
         _, alive = psutil.wait_procs(everything, timeout=10)
         assert [process for process in alive if process.status() != psutil.STATUS_ZOMBIE] == []
 
         assert run(tmp_path, "up", "--detach", SLUICEGATE_CONTENT_RETENTION_DAYS="90").returncode == 0
-        assert find_drift(Settings(run_dir=tmp_path / ".sluicegate", content_retention_days=90)) == []
-        assert [drift.topic for drift in find_drift(Settings(run_dir=tmp_path / ".sluicegate"))] == ["job.outputs"]
+        default = Settings(run_dir=tmp_path / ".sluicegate")
+        assert find_drift(default.model_copy(update={"content_retention_days": 90})) == []
+        with pytest.raises(TopicDrift, match="content_retention_days"):
+            ensure_tenant(default)
+        ensure_tenant(Settings(run_dir=default.run_dir, content_retention_days=0))
+        assert find_drift(default) == []
     finally:
         run(tmp_path, "down")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -28,4 +29,13 @@ def test_when_one_fails_all_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     with pytest.raises(Unavailable, match="Kafka is away"):
         run_in_threads([RunningService(name, Settings(run_dir=tmp_path), "0") for name in ("web", "desk")])
     assert stopped == [True]
-    assert list((tmp_path / "run").iterdir()) == []
+    assert list((tmp_path / "run").glob("*.json")) == []
+
+
+def test_an_instance_runs_once_in_a_run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second one would fence the first, and delete its ready file."""
+    monkeypatch.setattr(run, "LOCK_SEC_MAX", 0.0)
+    with closing(RunningService("gate", Settings(run_dir=tmp_path), "0")):
+        with pytest.raises(Unavailable, match=r"`gate\.0` already runs"):
+            RunningService("gate", Settings(run_dir=tmp_path), "0")
+        assert (tmp_path / "run" / "gate.0.json").exists()

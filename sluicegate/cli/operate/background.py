@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import typer
 
-from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.light import INTERRUPTED
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -27,12 +27,15 @@ from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.files.locks import try_lock
 
 LOCK_FILE: Final = "run/up.lock"
+START_LOCK_FILE: Final = "run/detach.lock"
 READY_FILE: Final = "run/up.json"
 LOG_FILE: Final = "logs/up.log"
 LOCK_SEC_MAX: Final = 1.0
 START_SEC_MAX: Final = 3_600.0
 """Only a last limit: `up` gives up by itself when a part of it makes no progress."""
 STOP_SEC_MAX: Final = 60.0
+HELPERS_SEC_MAX: Final = 2.0
+"""How long `down` waits for the processes that end only after `up`, such as its fork server."""
 POLL_SEC: Final = 0.05
 
 
@@ -91,6 +94,12 @@ def start_detached(out: Output, run_dir: Path, options: Sequence[str]) -> None:
         typer.Exit: With the exit code of `up`, if that ends first.
         Unavailable: An `up` that was starting has ended, or is not ready in time.
     """
+    with os.fdopen(_open_private(run_dir, START_LOCK_FILE, os.O_RDWR), "rb") as lock:
+        try_lock(lock, START_SEC_MAX)  # of two at once, the second finds the first
+        _start_or_find(out, run_dir, options)
+
+
+def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
     if not options and (pid := find_running_pid(run_dir)) is not None:
         deadline = time.monotonic() + START_SEC_MAX
         while (document := _read_ready_document(run_dir, pid)) is None:
@@ -120,8 +129,10 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
         while time.monotonic() < deadline:
             exit_code, document = process.poll(), _read_ready_document(run_dir, process.pid)
             typer.echo(log.read(), nl=False, err=True)
+            if exit_code is not None and 0 < exit_code < INTERRUPTED:
+                raise typer.Exit(exit_code)  # it has said why
             if exit_code is not None:
-                raise typer.Exit(exit_code if exit_code > 0 else 1)
+                raise Unavailable("it was stopped before it was ready; run this again")
             if document is not None:
                 return document
             time.sleep(POLL_SEC)
@@ -130,18 +141,28 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
 
 def down(as_json: JsonOption = False) -> None:
     """Stop the `sluicegate up` of this run folder, and wait until it has ended. The data stays."""
-    out, run_dir = Output(as_json), load_settings().run_dir
+    import psutil
+
+    from sluicegate.streams.settings import find_run_dir
+
+    out, run_dir = Output(as_json), find_run_dir()
     pid = find_running_pid(run_dir)
     if pid is not None:
         try:
-            os.kill(pid, signal.SIGTERM)
-        except ProcessLookupError:  # it has just ended, or runs in another container
-            pass
-        except PermissionError:
-            raise Unavailable(f"process {pid} belongs to another user; run this as that user") from None
+            process = psutil.Process(pid)
+            # In another container the same id belongs to some other program.
+            is_holder = str((run_dir / LOCK_FILE).resolve()) in [file.path for file in process.open_files()]
+            processes = process.children(recursive=True)
+            if is_holder:
+                process.send_signal(signal.SIGTERM)
+        except psutil.Error:
+            is_holder, processes = False, []
+        if not is_holder and find_running_pid(run_dir) == pid:
+            raise Unavailable(f"`up` runs in `{run_dir}` as another user, or in a container; stop it there")
         deadline = time.monotonic() + STOP_SEC_MAX
         while find_running_pid(run_dir) == pid:
             if time.monotonic() > deadline:
                 raise Unavailable(f"process {pid} still runs after {STOP_SEC_MAX:g} s; `kill -9 {pid}` loses nothing")
+        psutil.wait_procs(processes, HELPERS_SEC_MAX)
     out.print_json({"stopped": pid is not None})
     out.say(f"nothing runs in {run_dir}" if pid is None else "stopped; the data is kept")

@@ -116,12 +116,11 @@ def _parse_instances(text: str) -> tuple[str, int]:
 
     name, _, number = text.partition("=")
     name = former_names.SERVICES.get(name, name)
-    if name not in PROCESSORS or not number.isdigit() or not 1 <= int(number) <= 16:
-        raise BadInput(
-            f"`{text}` is not NAME=COUNT; write for example `gate=2`, with 1 to 16 of {', '.join(PROCESSORS)}"
-        )
-    if name == "projector" and int(number) > 1:
+    names = [each for each in PROCESSORS if each != "projector"]
+    if name == "projector" and number != "1":
         raise BadInput("only one `projector` can run, because only one process can open the embedded store")
+    if name not in PROCESSORS or not number.isdigit() or not 1 <= int(number) <= 16:
+        raise BadInput(f"`{text}` is not a NAME=COUNT such as `gate=2`; there can be 1 to 16 of {', '.join(names)}")
     return name, int(number)
 
 

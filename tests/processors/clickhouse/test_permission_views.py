@@ -6,9 +6,11 @@ from typing import Any, Final
 
 import msgspec
 from fixtures_clickhouse import project, rows
-from world import CODEC, World, ids
+from world import CODEC, World, ids, policy_files
 
+from sluicegate.processors.clickhouse.permission_views import STARTS_THAT_RAN
 from sluicegate.schemas.events import Ended, Grant
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.log.clickhouse import AuditStore
 
@@ -108,3 +110,13 @@ def test_a_made_up_start_hides_no_approved_job(audit_store: AuditStore) -> None:
     assert query_rows(audit_store, world, "SELECT job_id, grants, became FROM approved_never_run") == [
         ["waits", 1, "granted"]
     ]
+
+
+def test_a_call_that_starts_with_its_grant_has_run_with_permission(audit_store: AuditStore) -> None:
+    """It has no `Started`."""
+    world = World(policy_files(**{"actions.yaml": "actions: [{topics: ['*'], run_by: agent, risk_tags: [read]}]"}))
+    runner_id = f"{AGENT_POOL}.{'0' * 24}"
+    world.submit("j", "job.crm.read", runner_id=runner_id)
+    world.finish(world.grants("j", AGENT_POOL)[-1], worker=runner_id)
+    assert query_rows(audit_store, world, UNPERMITTED) == []
+    assert rows(audit_store, f"SELECT job_id FROM {STARTS_THAT_RAN.format(db=audit_store.database)}") == [["j"]]
