@@ -64,7 +64,7 @@ _BREAKS_JAR_URL: Final = re.compile("!/|[\\ud800-\\udfff\\U00010000-\\U0010ffff]
 """Java resolves links and makes a URL of each jar, which it cannot read back if the path has one of these."""
 _JAVA_OPTIONS: Final = (
     "-Xmx512m",
-    "-Xms96m",
+    "-Xms72m",
     "-Xmn24m",  # Java would size these two by the machine's memory, and use all of it
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",

@@ -37,7 +37,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     "share.coordinator.state.topic.min.isr": 1,
     "num.network.threads": 2,
     "num.io.threads": 2,
-    "log.cleaner.dedupe.buffer.size": 16_777_216,
+    "log.cleaner.dedupe.buffer.size": 8_388_608,
     "metadata.max.idle.interval.ms": 0,  # else the controller writes an empty record twice a second
     # Short-lived groups and transactions.
     "group.initial.rebalance.delay.ms": 0,

@@ -161,7 +161,7 @@ def parse(text: str) -> When:
     if len(text) > CHARS_MAX:
         raise WhenError(f"the expression has more than {CHARS_MAX} characters", CHARS_MAX + 1, "shorten it")
     try:
-        term = _TermBuilder().transform(_build_parser().parse(text))
+        term = _TermBuilder().transform(build_parser().parse(text))
     except UnexpectedInput as problem:
         raise _to_when_error(text, problem) from None
     except VisitError as problem:
@@ -182,7 +182,8 @@ def format_path(path: Path) -> str:
 
 
 @cache
-def _build_parser() -> Lark:
+def build_parser() -> Lark:
+    """Build the parser of conditions, once in a process."""
     return Lark(GRAMMAR, parser="lalr", propagate_positions=True, maybe_placeholders=False)
 
 

@@ -6,8 +6,8 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes
 - `quixstreams.app.Application._processing_context`: `_commit` wraps its commit, to retry failed work
-- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row`, `_poll`
-  and `_fetch_watermarks` replace three of its methods
+- `quixstreams.app.Application._consumer`: reads offsets and how far the inputs are behind; `_next_row` and
+  `_fetch_watermarks` replace two of its methods
 - `quixstreams.kafka.consumer.BaseConsumer._user_error_cb`: without it a refused login is retried forever
 - `quixstreams.app.Application._dataframe_registry`: needed to reach the next item
 - `quixstreams.dataframe.registry.DataFrameRegistry._requires_time_alignment`: if it stays on, a writer that hangs in
@@ -77,11 +77,6 @@ CHECKPOINT_SEC_MAX: Final = 5.0
 """How long Quix keeps a checkpoint. So offsets of inputs that led to no output are committed within this time."""
 DEFERRED_RECORDS_MAX: Final = 1_000
 """How many inputs stay in memory for a transaction that nobody waits for."""
-SHORT_CHANGELOG_RECORDS: Final = 10_000
-"""Quix recovers a changelog of this size quickly; copying it first would only delay the start."""
-SHORT_POLL_SEC: Final = 0.05
-SHORT_POLLS_MAX: Final = 20
-"""Quix gives up a recovery after 60 polls without a position, so most of those must have their full second."""
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
@@ -280,9 +275,6 @@ class StepApplication(QuixApplication):
         )
         self._quix_watermarks = self._consumer.get_watermark_offsets
         self._consumer.get_watermark_offsets = self._fetch_watermarks  # type: ignore[method-assign]  # see there
-        self._quix_poll = self._consumer.poll
-        self._consumer.poll = self._poll  # type: ignore[method-assign]  # see there
-        self._short_polls_left = 0
         self._commit_sec = config.interval_ms / 1000
         self._linger_until = 0.0
         self._drained = False
@@ -313,9 +305,7 @@ class StepApplication(QuixApplication):
             partition: fetch_watermarks(self._metadata_consumer, changelog.name, partition, self._user)[1]
             for partition in self._standby_partitions
         }
-        self.standby.catch_up(
-            [partition for partition, end in end_offsets.items() if end > SHORT_CHANGELOG_RECORDS], stopped
-        )
+        self.standby.catch_up([partition for partition, end in end_offsets.items() if end], stopped)
 
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
         """The next record; waits for one only while no commit is due."""
@@ -332,14 +322,6 @@ class StepApplication(QuixApplication):
             return None
         self._open_rows.append(self._row_queue.popleft())
         return self._open_rows[-1]
-
-    def _poll(self, timeout: float | None = None) -> Any:
-        """Poll; briefly at the beginning of a recovery, whose end Quix notices only after a poll without a record."""
-        if not (self._short_polls_left and self._state_manager.recovery_required):
-            return self._quix_poll(timeout)
-        message = self._quix_poll(SHORT_POLL_SEC)
-        self._short_polls_left -= message is None
-        return message
 
     def _process_message(self, dataframe_composed: Any) -> None:
         self.held_partitions.retry_due()
@@ -454,7 +436,7 @@ class StepApplication(QuixApplication):
         drop_outdated_state(self._engine_config.state_dir)
         super()._on_assign(consumer, topic_partitions)
         self.standby.follow(self._standby_partitions - {tp.partition for tp in topic_partitions})
-        self._assigned_once, self._short_polls_left = True, SHORT_POLLS_MAX
+        self._assigned_once = True
 
     def _on_revoke(self, consumer: Any, topic_partitions: list[TopicPartition]) -> None:
         super()._on_revoke(consumer, topic_partitions)

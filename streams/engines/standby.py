@@ -105,20 +105,24 @@ class Standby:
     def _write(self, files: Mapping[int, RocksDBStorePartition], messages: list[Message]) -> set[int]:
         """Store the changes; returns the partitions whose end was reached."""
         ended: set[int] = set()
+        last_offsets: dict[int, int] = {}
         changes: dict[int, list[Message]] = {partition: [] for partition in files}
         for message in messages:
             if (error := message.error()) is None:
                 changes[message.partition() or 0].append(message)
+                last_offsets[message.partition() or 0] = message.offset() or 0
             elif error.code() == KafkaError._PARTITION_EOF:
                 ended.add(message.partition() or 0)
+                # With the transaction markers before the end. Otherwise Quix would begin a recovery for them.
+                last_offsets[message.partition() or 0] = (message.offset() or 0) - 1
             else:
                 raise KafkaException(error)
         for partition, updates in changes.items():
             batch = WriteBatch(raw_mode=True)
             for key, value in {message.key() or b"": message.value() for message in updates}.items():
                 batch.delete(key) if value is None else batch.put(key, value)
-            if updates:
-                files[partition].write(PartitionTransactionCache(), updates[-1].offset(), batch)
+            if last_offsets.get(partition, -1) >= 0:
+                files[partition].write(PartitionTransactionCache(), last_offsets[partition], batch)
                 self.copied_count += len(updates)
         return ended
 

@@ -159,7 +159,6 @@ def test_a_standby_has_the_state_before_it_takes_over(
     kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new instance copies all before it joins, then follows the others. Deleted entries stay deleted."""
-    monkeypatch.setattr(quix_application, "SHORT_CHANGELOG_RECORDS", 0)
     monkeypatch.setattr(RecoveryPartition, "recover_from_changelog_message", lambda *_, **__: None)
 
     def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
@@ -182,6 +181,21 @@ def test_a_standby_has_the_state_before_it_takes_over(
             until(lambda: second._app and second._app.standby.copied_count == 2 * first._processed_count > 14)
         kafka_tenant.produce_all(_inputs(14, 7))
         assert_exactly_once(kafka_tenant.read(EVENTS, 21), 21)  # although the recovery of Quix stored nothing
+
+
+def test_a_restart_with_current_state_needs_no_recovery(
+    kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Quix would take the last transaction marker for a missing change, and wait a second or two for it."""
+    with _running(QuixEngine(kafka_tenant.config(), counting_step, NoControl())):
+        kafka_tenant.produce_all(_inputs(0, 7))
+        kafka_tenant.read(EVENTS, 7)
+    recovered: list[object] = []
+    monkeypatch.setattr(RecoveryPartition, "complete_recovery", lambda _: recovered.append(True))
+    with _running(QuixEngine(kafka_tenant.config(), counting_step, NoControl())):
+        kafka_tenant.produce_all(_inputs(7, 7))
+        assert_exactly_once(kafka_tenant.read(EVENTS, 14), 14)
+    assert recovered == []
 
 
 def test_a_recovery_waits_for_the_last_owners_commit(kafka_tenant: KafkaTenant) -> None:

@@ -30,5 +30,6 @@ PRELOADED_MODULES: Final = (
 for name in PRELOADED_MODULES:
     import_module(f"sluicegate.{name}")
 import_module("sluicegate.cli.main").build_command_tree()
+import_module("sluicegate.policies.workflows.when").build_parser()
 gc.collect()
 gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it
