@@ -33,9 +33,9 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.timeout(1_200)]
 
-ALLOWED, HELD = "job.order.read", "job.order.delete"
+ALLOWED, HELD = "job.order.read", "job.refund.pay"
 """The first has its claim in the intent; the second waits for a person, and then needs a `Started`."""
-CASES = [case for case in product(POINTS, (ALLOWED, HELD)) if not case[0].endswith("job.starts") or case[1] == HELD]
+CASES = [(point, ALLOWED) for point in POINTS if "job.starts" not in point] + [(point, HELD) for point in POINTS]
 
 
 class Instance:
