@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.log.clickhouse import READ_SETTINGS
 
 if TYPE_CHECKING:
@@ -74,24 +74,19 @@ def build_error_reply(status: HTTPStatus, message: str, **headers: str) -> Reply
 
 
 def respond(audit: AuditQueries, request: Request) -> Reply:
-    """Answer one query, or return the error."""
+    """Answer one query. Raises BadInput if it is not allowed or fails, and Unavailable."""
     path, _, query = request.target.partition("?")
     if path == "/ping":
         return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
-    try:
-        parameters = _parse_parameters(query)
-        _check_request(parameters, request.headers, audit.database)
-        sql, format_name = _split_format(_read_sql(parameters, request), parameters, request.headers)
-        freshness = audit.get_freshness()
-        content = (
-            audit.run_trusted(_HANDSHAKE_QUERIES[sql], format_name)
-            if sql in _HANDSHAKE_QUERIES
-            else audit.query_as(format_name, sql)
-        )
-    except BadInput as error:
-        return build_error_reply(HTTPStatus.BAD_REQUEST, str(error))
-    except SluicegateError as error:
-        return build_error_reply(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
+    parameters = _parse_parameters(query)
+    _check_request(parameters, request.headers, audit.database)
+    sql, format_name = _split_format(_read_sql(parameters, request), parameters, request.headers)
+    freshness = audit.get_freshness()
+    content = (
+        audit.run_trusted(_HANDSHAKE_QUERIES[sql], format_name)
+        if sql in _HANDSHAKE_QUERIES
+        else audit.query_as(format_name, sql)
+    )
     summary = {name: str(value) for name, value in freshness.items() if value is not None}
     headers = {f"X-Sluicegate-{name.replace('_', '-').title()}": value for name, value in summary.items()}
     headers |= {"X-ClickHouse-Summary": json.dumps(summary), "X-ClickHouse-Format": format_name}

@@ -32,6 +32,7 @@ from sluicegate.processors.clickhouse.service import (
     serve,
 )
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.keys.tls import create_connection
 from sluicegate.streams.process.logs import set_up_logs
 from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 from sluicegate.streams.settings import Settings, settings_to_env
@@ -150,8 +151,7 @@ class OnDemandStore:
         folder = self._settings.run_dir / _FOLDER
         try:
             endpoint, token = ((folder / name).read_text("utf-8").strip() for name in (ENDPOINT_FILE, TOKEN_FILE))
-            address = endpoint.removeprefix("http://")
-            with closing(http.client.HTTPConnection(address, timeout=2 * WAIT_SEC_MAX)) as connection:
+            with closing(create_connection(endpoint, None, 2 * WAIT_SEC_MAX)) as connection:
                 passed_on = {name: value for name, value in headers if name.lower() not in _OWN_HEADERS}
                 connection.request(method, target, body, {**passed_on, "Authorization": f"Bearer {token}"})
                 response = connection.getresponse()

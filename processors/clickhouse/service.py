@@ -101,9 +101,9 @@ class AuditQueries:
 
     def answer(self, request: Request) -> Reply:
         """Answer an authorised request, of ClickHouse's clients or of ours."""
-        if request.target.partition("?")[0] in PATHS:
-            return respond(self, request)
         try:
+            if request.target.partition("?")[0] in PATHS:
+                return respond(self, request)
             return _build_json_reply(*_dispatch(self, request.method, request.target, request.body))
         except SluicegateError as error:
             return build_failure_reply(request, error)

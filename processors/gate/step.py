@@ -100,8 +100,9 @@ def can_defer(ctx: GateContext, event: Event) -> bool:
 
     Whatever makes the gate stricter is committed at once, so that no restart can judge the next intent before it.
     """
-    is_clean = isinstance(event, Result) and event.succeeded and event.output_safety_decision == "ALLOW"
-    return is_clean and getattr(event, "run_id", None) is None
+    if not isinstance(event, Result):
+        return False
+    return event.succeeded and event.output_safety_decision == "ALLOW" and event.run_id is None
 
 
 # --- what agents send

@@ -6,6 +6,7 @@ import gc
 import logging
 import secrets
 import socket
+import threading
 from contextlib import ExitStack, suppress
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
@@ -58,8 +59,7 @@ ACK_TIMEOUT_SEC: Final = 10.0
 
 def start_web(service: RunningService) -> None:
     """Serve the web UI until asked to stop."""
-    settings, instance = service.settings, service.instance
-    service.listen_for_stop()
+    settings, instance, stop = service.settings, service.instance, service.listen_for_stop()
     codec = Codec(get_registry(settings.registry_url))
     commands = CommandHistory()
     control = StepControl(settings, WEB, f"{NAME}-{instance}", codec, commands).reader
@@ -72,7 +72,7 @@ def start_web(service: RunningService) -> None:
             view.requests()  # warm the cache of request views, so that the first visitor does not wait
             gc.freeze()  # otherwise each full garbage collection stalls the web UI to scan them
             with open_live_index(settings, titles_reader) as live_index:
-                _serve(service, listener, view, live_index, control, commands)
+                _serve(service, listener, view, live_index, control, commands, stop)
     finally:
         control.stop()
 
@@ -84,8 +84,9 @@ def _serve(
     live_index: LiveIndex,
     control: ControlReader[ControlState],
     commands: CommandHistory,
+    stop: threading.Event,
 ) -> None:
-    settings, stop = service.settings, service.listen_for_stop()
+    settings = service.settings
     policy = _PolicyCache(settings, control)
 
     def validate_payload(topic: str, payload: Any) -> str | None:

@@ -161,8 +161,8 @@ def build_kafka_config(settings: Settings, user: str, **extra: str | int) -> dic
         "sasl.mechanism": settings.sasl_mechanism,
         "sasl.username": resolve_login(settings, user),
         "sasl.password": read_password(settings, user),
-        # A restarted broker is back at the same address within seconds, but by default clients wait up to 10 s.
         "reconnect.backoff.ms": "20",  # half of it passes before each new client's second connection
+        # A restarted broker is back at the same address within seconds, but by default clients wait up to 10 s.
         "reconnect.backoff.max.ms": "1000",
         **({} if user == ADMIN else _SHORT_TIMEOUTS),  # creating topics is slow
     }
