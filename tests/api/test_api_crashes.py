@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -44,23 +45,25 @@ class Instance:
     def __init__(self, tenant: ApiTenant, name: str) -> None:
         self._tenant, self._name, run_dir = tenant, name, tenant.settings.run_dir
         self.crash_file, self._ready_file = run_dir / f"crash-{name}", get_ready_path(run_dir, "api", name)
+        self._log = run_dir / "logs" / f"api.{name}.log"
         self.crash_file.write_text("")
         self.kills = 0
+        self._lock = threading.Lock()  # both callers notice a kill, and only one may start the next process
         self._start()
 
     def _start(self) -> None:
         self._ready_file.unlink(missing_ok=True)
         environment = {**os.environ, **self._tenant.tenant.environment, "CRASH_FILE": str(self.crash_file)}
-        log = self._tenant.settings.run_dir / "logs" / f"api.{self._name}.log"
-        self._process = ForkedProcess("crash_api", ("run", "api", "--instance", self._name), environment, log)
+        self._process = ForkedProcess("crash_api", ("run", "api", "--instance", self._name), environment, self._log)
 
     def wait_until_ready(self) -> None:
         def is_ready() -> bool:
-            if self._process.exit_code is not None:
-                assert self._process.exit_code == -signal.SIGKILL
-                self.kills += 1
-                self._start()
-            return self._ready_file.exists() and '"ready": true' in self._ready_file.read_text()
+            with self._lock:
+                if self._process.exit_code is not None:
+                    assert self._process.exit_code == -signal.SIGKILL, self._log.read_text()[-2_000:]
+                    self.kills += 1
+                    self._start()
+                return self._ready_file.exists() and '"ready": true' in self._ready_file.read_text()
 
         until(is_ready)
 
