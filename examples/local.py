@@ -14,7 +14,8 @@ from sluicegate import Settings
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import PreparedTenant, prepare
 from sluicegate.infra.forks import start_fork_server
-from sluicegate.infra.supervisor import PROCESSORS, Supervisor, get_ready_path
+from sluicegate.infra.supervisor import PROCESSORS, Supervisor
+from sluicegate.streams.contract.services import get_ready_path
 
 READY_SEC: Final = 120.0
 

@@ -85,11 +85,15 @@ def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
     pools = dict.fromkeys((*settings.pools, *list_pools(settings, client)))
     with_pools = settings.model_copy(update={"pools": tuple(pools)})
     logins = acls.list_logins(agents, with_pools.pools)
-    with ThreadPoolExecutor(1, "quotas") as thread:
-        quotas = thread.submit(ensure_quotas, with_pools, logins)
+
+    def ensure_logins() -> None:
+        ensure_quotas(with_pools, logins)  # before the logins, so that none is ever without a quota
+        ensure_users(with_pools, logins, client)
+        ensure_acls(with_pools, agents, client)  # last: when it has waited for the rights, the logins work too
+
+    with ThreadPoolExecutor(1, "logins") as thread:
+        logins_done = thread.submit(ensure_logins)
         ensure_topics(with_pools, client)
         ensure_content_retention(with_pools, client)
         check_drift(with_pools, client)
-        quotas.result()  # before the logins, so that none is ever without a quota
-    ensure_users(with_pools, logins, client)
-    ensure_acls(with_pools, agents, client)  # last: when it has waited for the rights, the logins work too
+        logins_done.result()

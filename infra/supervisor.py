@@ -21,7 +21,7 @@ import msgspec
 
 from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.contract.services import SERVICES
+from sluicegate.streams.contract.services import SERVICES, get_ready_path
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
 from sluicegate.streams.settings import Settings, settings_to_env
@@ -70,11 +70,6 @@ class ProcessState(msgspec.Struct, frozen=True):
     up_sec: float
     exit_code: int | None
     log: str
-
-
-def get_ready_path(run_dir: Path, name: str, instance: str) -> Path:
-    """Return the path of the file in which a process reports readiness: ``{"pid", "health_port", "ready"}``."""
-    return run_dir / "run" / f"{name}.{instance}.json"
 
 
 def build_health_url(port: int, host: str = LOOPBACK) -> str:

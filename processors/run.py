@@ -34,7 +34,7 @@ from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, OutputRecord, Record
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.services import SERVICES, list_holders
+from sluicegate.streams.contract.services import SERVICES, get_ready_path, list_holders
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.epochs import derive_epoch_key
@@ -131,7 +131,7 @@ class RunningService:
         self._check: Callable[[], Health] | None = None
         self._stop = threading.Event()
         self._stop_callback: Callable[[], None] | None = None
-        ready_path = settings.run_dir / "run" / f"{name}.{instance}.json"
+        ready_path = get_ready_path(settings.run_dir, name, instance)
         ready_path.parent.mkdir(parents=True, exist_ok=True)
         if not try_lock(self.stack.enter_context(ready_path.with_suffix(".lock").open("wb")), LOCK_SEC_MAX):
             self.stack.close()
@@ -424,7 +424,8 @@ class StepControl:
             user=name,
             instance=instance,
             tenant=settings.tenant,
-            age_ms_max=settings.control_age_ms_max,
+            # Oversight lets nothing run, and would otherwise ask Kafka at each of its ticks.
+            age_ms_max=max(settings.control_age_ms_max, CONTROL_AGE_MS_MAX if name == "oversight" else 0),
             topics=folding.topics,
         )
         self.reader: ControlReader[ControlState] = ControlReader(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 from sluicegate.cli.light import LIGHT_COMMANDS, format_version, run_light
@@ -28,6 +29,13 @@ def main() -> None:
         sys.exit(run_light(name, args))
     if is_light_install():
         sys.exit(_run_in_light_install(name))
+    if name == "up" and {"--detach", "--help", "-h"}.isdisjoint(args):
+        from sluicegate.infra.forks import start_fork_server
+
+        start_fork_server()  # first, so that it imports while this process does
+    gc.disable()  # imported objects are never freed, so collecting among them only takes time
     from sluicegate.cli.main import run
 
+    gc.freeze()
+    gc.enable()
     sys.exit(run())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "signing_key"]
@@ -56,3 +57,8 @@ STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "noti
 def list_holders(secret: Secret) -> tuple[str, ...]:
     """The names of the services that hold a secret."""
     return tuple(service.name for service in SERVICES.values() if secret in service.secrets)
+
+
+def get_ready_path(run_dir: Path, name: str, instance: str) -> Path:
+    """Return the path of the file in which a service reports readiness: ``{"pid", "health_port", "ready"}``."""
+    return run_dir / "run" / f"{name}.{instance}.json"

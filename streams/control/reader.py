@@ -16,7 +16,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final, Generic, Protocol, TypeVar
 
@@ -205,7 +205,7 @@ class ControlReader(Generic[S]):
                     f"({self._explain_staleness()}); "
                     f"restart the process when Kafka answers"
                 )
-            if self._caught_up and not self._pending_commands and self._confirm(check_begin=False):
+            if self._caught_up and not self._pending_commands and self._confirm():
                 continue
             with self._changed:
                 self._changed.wait(min(_POLL_SEC, deadline - now))
@@ -237,12 +237,13 @@ class ControlReader(Generic[S]):
         consumer = self._create_consumer(_FIRST_FETCH_WAIT_MS)
         producer = self._create_producer() if self._acknowledge else None
         try:
-            end_offsets: dict[str, int | None] = dict.fromkeys(self._config.topics)
+            end_offsets: dict[str, int] = {}
             confirm_at, save_at, quiet_at = 0.0, 0.0, math.inf
             while not self._stopping:
                 idle = self._caught_up and not self._pending_commands
                 wait_sec = min(max(confirm_at - _clock(), 0.0), _IDLE_SEC_MAX) if idle else _POLL_SEC
                 messages = poll_batch(consumer, _BATCH_RECORDS, wait_sec)
+                self._check_beginnings(consumer)
                 self._handle_messages(consumer, messages)
                 now = _clock()
                 if now >= quiet_at and not self._pending_commands:
@@ -250,9 +251,7 @@ class ControlReader(Generic[S]):
                 if self._pending_commands:
                     self._fold_pending()
                 if not self._caught_up:
-                    end_offsets = {
-                        name: self._fetch_end_offset(name) if end is None else end for name, end in end_offsets.items()
-                    }
+                    end_offsets = end_offsets or self._fetch_end_offsets(self._config.topics)
                     quiet_at = now + QUIET_AFTER_SEC if self._check_caught_up(end_offsets) else math.inf
                 elif messages or now >= confirm_at:
                     confirmed = self._confirm()
@@ -283,14 +282,12 @@ class ControlReader(Generic[S]):
         if self._checkpoints is not None:
             self._folded_state = self._checkpoints.save(self._folded_state, self._last_records)
 
-    def _confirm(self, *, check_begin: bool = True) -> bool:
+    def _confirm(self) -> bool:
         """Check with Kafka that the folded state is complete, and if so make it the current one. Thread-safe."""
         asked_at, reached = _clock(), self._next_offsets[COMMANDS]
-        end_offsets: dict[str, int] = {}
-        for topic in self._config.topics[1:]:  # a snapshot matters only once a command names it
-            if (end := self._fetch_end_offset(topic, check_begin=check_begin)) is None:
-                return False
-            end_offsets[topic] = end
+        end_offsets = self._fetch_end_offsets(self._config.topics[1:])  # a snapshot matters once a command names it
+        if not end_offsets:
+            return False
         if (end := end_offsets[COMMANDS]) < reached:
             raise InvariantBroken(f"`{COMMANDS}` ends at {end}, but more was read before: someone deleted records")
         with self._changed:
@@ -351,7 +348,7 @@ class ControlReader(Generic[S]):
         for earlier, topic in pairwise(self._config.topics):
             if not (records := [record for record in self._pending_commands if record.topic == topic]):
                 continue
-            end = self._fetch_end_offset(earlier)
+            end = self._fetch_end_offsets([earlier]).get(earlier)
             if end is None or self._next_offsets[earlier] < end:
                 return
             for record in records:
@@ -362,9 +359,9 @@ class ControlReader(Generic[S]):
     def _advance(self, topic: str, offset: int) -> None:
         self._next_offsets[topic] = max(self._next_offsets[topic], offset)
 
-    def _check_caught_up(self, end_offsets: dict[str, int | None]) -> bool:
+    def _check_caught_up(self, end_offsets: dict[str, int]) -> bool:
         """Check whether all topics were read to the end that they had when the reader started."""
-        is_at_end = all(end is not None and self._next_offsets[name] >= end for name, end in end_offsets.items())
+        is_at_end = bool(end_offsets) and all(self._next_offsets[name] >= end for name, end in end_offsets.items())
         self._caught_up = is_at_end and not self._pending_commands
         if self._caught_up:
             self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
@@ -379,34 +376,38 @@ class ControlReader(Generic[S]):
             produce_output(producer, to_kafka_name(self._config.tenant, output.topic), output)
         producer.poll(0)
 
-    def _fetch_end_offset(self, name: str, *, check_begin: bool = True) -> int | None:
-        """Fetch a topic's committed end offset; None if Kafka does not respond or another thread is querying.
-
-        ``check_begin`` costs a second request, so only the reader's own thread sets it.
-        """
-        tp = TopicPartition(to_kafka_name(self._config.tenant, name), 0, OFFSET_END)
+    def _fetch_end_offsets(self, names: Sequence[str]) -> dict[str, int]:
+        """Fetch the committed ends of topics; empty if Kafka does not respond or another thread is querying."""
+        tenant = self._config.tenant
+        # Kafka takes this time to mean the end.
+        partitions = [TopicPartition(to_kafka_name(tenant, name), 0, OFFSET_END) for name in names]
         if not self._metadata_lock.acquire(blocking=False):  # after waiting for the lock, the answer would be stale
-            return None
+            return {}
         try:
             if self._stopping:
-                return None
-            if check_begin:
-                begin, end = self._metadata_consumer.get_watermark_offsets(tp, timeout=CONFIRM_SEC_MAX, cached=False)
-            else:  # Kafka takes this time to mean the end
-                begin, end = 0, self._metadata_consumer.offsets_for_times([tp], timeout=CONFIRM_SEC_MAX)[0].offset
+                return {}
+            ends = self._metadata_consumer.offsets_for_times(partitions, timeout=CONFIRM_SEC_MAX)
         except KafkaException as exc:
             if is_login_refused(exc.args[0]):
                 raise LoginRefused(describe_refused_login(self._config.connection)) from exc
-            log.warning("the end of `%s` is unknown: %s", name, exc.args[0].str())
+            log.warning("the end of `%s` is unknown: %s", "`, `".join(names), exc.args[0].str())
             time.sleep(RETRY_SEC)
-            refresh_leaders(self._metadata_consumer, tp.topic)
+            for partition in partitions:
+                refresh_leaders(self._metadata_consumer, partition.topic)
             self._metadata_consumer.poll(0)  # its log lines pile up otherwise
-            return None
+            return {}
         finally:
             self._metadata_lock.release()
-        if begin > 0:
-            raise InvariantBroken(f"`{name}` begins at offset {begin}, not 0: someone deleted records")
-        return int(end) if end >= 0 else None
+        if any(end.error is not None or end.offset < 0 for end in ends):
+            return {}
+        return {to_logical_name(tenant, end.topic): end.offset for end in ends}
+
+    def _check_beginnings(self, consumer: Consumer) -> None:
+        """Raise InvariantBroken if a topic has lost its first records. Each fetch tells where a topic begins."""
+        for partition in consumer.assignment():
+            if (begin := consumer.get_watermark_offsets(partition, cached=True)[0]) > 0:
+                name = to_logical_name(self._config.tenant, partition.topic)
+                raise InvariantBroken(f"`{name}` begins at offset {begin}, not 0: someone deleted records")
 
     @property
     def _client_id(self) -> str:

@@ -166,6 +166,8 @@ def build_kafka_config(settings: Settings, user: str, **extra: str | int) -> dic
         "reconnect.backoff.max.ms": "1000",
         **({} if user == ADMIN else _SHORT_TIMEOUTS),  # creating topics is slow
     }
+    if settings.embedded:  # with one broker no partition can move
+        config.pop("topic.metadata.refresh.interval.ms", None)
     if settings.ssl_ca_location:
         config["ssl.ca.location"] = settings.ssl_ca_location
     elif authority := read_enrolled_ca(settings):

@@ -26,9 +26,9 @@ from waiting import until
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.infra.forks import ForkedProcess
-from sluicegate.infra.supervisor import get_ready_path
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 

@@ -21,7 +21,6 @@ from typing import Any, Final
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sluicegate.clients.worker import Worker
-from sluicegate.infra.supervisor import get_ready_path
 from sluicegate.streams.contract.engine import (
     SESSION_TIMEOUT_MS,
     TRANSACTION_TIMEOUT_MS,
@@ -30,6 +29,7 @@ from sluicegate.streams.contract.engine import (
     Record,
     Store,
 )
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config

@@ -229,10 +229,10 @@ def test_processes_come_back_after_their_fork_server_was_killed(make: Make) -> N
 
 
 def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
-    """A fork has only the thread that forked it; and nothing that a processor needs is left to import."""
+    """A fork has only the thread that forked it; and nothing that the first job needs is left to import."""
     code = (
         "import os, sys, sluicegate.cli.operate.preloaded\nbefore = set(sys.modules)\n"
-        "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.web.process\n"
+        "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.api.process\n"
         "print(len(os.listdir('/proc/self/task')), len(set(sys.modules) - before))"
     )
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)

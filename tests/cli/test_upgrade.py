@@ -33,10 +33,11 @@ from bench.jobs import USER_COMMAND
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.clients.worker import Worker
-from sluicegate.infra.supervisor import build_health_url, get_ready_path
+from sluicegate.infra.supervisor import build_health_url
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision, Granted, Intent, Result, Started
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings

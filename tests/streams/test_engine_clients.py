@@ -188,12 +188,16 @@ def test_each_command_is_acknowledged_once_it_applies(kafka_tenant: KafkaTenant,
 def test_deleted_commands_end_the_reader(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """A truncated log of commands may hide a pause, so the reader raises an error."""
     _command(kafka_tenant, "pause")
+    earlier_reader = reader()
+    earlier_reader.current()
     admin = AdminClient(dict(kafka_tenant.connection("admin")))
     name = to_kafka_name(kafka_tenant.tenant, COMMANDS)
     for answer in admin.delete_records([TopicPartition(name, 0, -1)]).values():
         answer.result()
     with pytest.raises(InvariantBroken, match="deleted"):
         reader().current()
+    with pytest.raises(InvariantBroken, match="deleted"):
+        until(lambda: earlier_reader.latest is None)
 
 
 def test_stopping_a_reader_wakes_its_waiters(kafka_tenant: KafkaTenant, reader: Make) -> None:

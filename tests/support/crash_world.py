@@ -28,7 +28,7 @@ from crash_process import effects_dir, get_sleep_marker_path
 
 from sluicegate.admin.prepare import PreparedTenant
 from sluicegate.infra.forks import ForkedProcess
-from sluicegate.infra.supervisor import get_ready_path, read_last_lines
+from sluicegate.infra.supervisor import read_last_lines
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
     AuditDrawn,
@@ -45,6 +45,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.settings import Settings, settings_to_env
 

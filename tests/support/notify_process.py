@@ -17,8 +17,9 @@ from clients_events import journal, make_cause
 from clients_world import RawClient
 from waiting import until
 
-from sluicegate.infra.supervisor import build_health_url, get_ready_path
+from sluicegate.infra.supervisor import build_health_url
 from sluicegate.schemas.events import Alarmed, Notice, RequestEscalated, RequestOpened, Resolved
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.settings import Settings, settings_to_env
 
 WAIT_SEC_MAX: Final = 60.0

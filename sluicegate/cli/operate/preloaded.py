@@ -12,8 +12,6 @@ from typing import Final
 PRELOADED_MODULES: Final = (
     "cli.main",
     "api.process",
-    "web.process",
-    "processors.timers.process",
     "processors.clickhouse.on_demand",
     "processors.oversight.process",
     "processors.desk.step",
@@ -26,10 +24,13 @@ PRELOADED_MODULES: Final = (
     "streams.process.health",
     "streams.process.logs",
 )
+"""Not the web UI and the timers: only one process needs them, and the first job does not wait for that one."""
 
+gc.disable()
 for name in PRELOADED_MODULES:
     import_module(f"sluicegate.{name}")
 import_module("sluicegate.cli.main").build_command_tree()
 import_module("sluicegate.policies.workflows.when").build_parser()
 gc.collect()
 gc.freeze()  # the garbage collector no longer touches this memory, so forks can share it
+gc.enable()

@@ -57,10 +57,6 @@ def up(
     out = Output(as_json)
     counts = dict([_parse_instances(text) for text in instances or ()])
     settings = load_settings()
-    from sluicegate.infra.forks import start_fork_server
-
-    if not detach:
-        start_fork_server()  # first, so that it imports while this process does
     from sluicegate.admin.prepare import check_run_dir
 
     check_run_dir(settings)

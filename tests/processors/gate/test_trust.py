@@ -11,6 +11,7 @@ from world import CODEC, OPERATOR, World, agent_key, policy_files
 
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
+from sluicegate.processors.base.context import ProcessorStep
 from sluicegate.processors.reports.impact import ImpactReport
 from sluicegate.processors.reports.replay import REQUIRED_TOPICS, LevelOverride, compute_log_impact
 from sluicegate.schemas.events import (
@@ -23,6 +24,7 @@ from sluicegate.schemas.events import (
     Quarantined,
     RequestWithdrawn,
 )
+from sluicegate.streams.contract.engine import OutputRecord
 
 LEAK = b'{"ssn":"536-22-8143"}'
 AUTONOMY = """
@@ -152,6 +154,31 @@ def test_an_incident_applies_to_the_very_next_intent(world: World) -> None:
     assert changes(world)[-1] == ("demoted", 2, 0)
     assert world.last("agent.autonomy", LevelChanged).by == OPERATOR.key_id
     assert world.verify().clean
+
+
+def test_nothing_that_lowers_a_level_waits_for_a_later_commit(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a gate that is killed in between could judge the next intent first. Only good results wait."""
+    deferred: dict[str, set[bool]] = {}
+    call_step = ProcessorStep.__call__
+
+    def record_outputs(step: ProcessorStep, *arguments: Any) -> list[OutputRecord]:
+        outputs = call_step(step, *arguments)
+        for output in outputs:
+            deferred.setdefault(type(CODEC.decode(output.value)).__name__, set()).add(output.can_defer)
+        return outputs
+
+    monkeypatch.setattr(ProcessorStep, "__call__", record_outputs)
+    earn_level(world, 2)
+    assert deferred["Closed"] == {True}
+    deferred.clear()
+    world.submit("leak", "job.crm.read")
+    (grant,) = world.grants("leak")
+    world.start(grant)
+    world.finish(grant, LEAK)
+    incident = Incident(incident_id="i1", agent_id="deployer", kind="safety", note="wrong number")
+    world.signed(OPERATOR, "agent.incidents", "deployer", incident)
+    world.run()
+    assert [deferred[name] for name in ("Quarantined", "IncidentRecorded", "LevelChanged")] == [{False}] * 3
 
 
 def test_a_denial_by_a_rule_is_a_violation(world: World) -> None:
