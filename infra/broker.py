@@ -70,6 +70,8 @@ _JAVA_OPTIONS: Final = (
     "-XX:TieredStopAtLevel=1",
     "-XX:CompileThresholdScaling=0.2",  # else the first few hundred jobs run in the interpreter
     "-XX:-UsePerfData",
+    "-XX:+IgnoreUnrecognizedVMOptions",  # Java has the next one since 17.0.9, and only on Linux
+    "-XX:TrimNativeHeapInterval=5000",  # else it keeps the memory that its compiler once needed
     "-XX:+UnlockDiagnosticVMOptions",
     "-XX:GuaranteedSafepointInterval=0",  # else all threads are stopped once a second, also without work
     "-Djava.awt.headless=true",

@@ -323,7 +323,7 @@ def start_projector(service: RunningService) -> None:
     if settings.starts_clickhouse_on_demand:
         serve_on_demand(settings, service.listen_for_stop(), service.announce)
     else:
-        from sluicegate.processors.clickhouse.service import serve
+        from sluicegate.processors.clickhouse.process import serve
 
         serve(settings, service.listen_for_stop(), lambda projector: service.announce(projector.status))
 

@@ -7,23 +7,18 @@ reaches ClickHouse: settings, parameters and data are refused, and what clients 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from email.message import Message
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
-import msgspec
-
+from sluicegate.processors.clickhouse.service import Reply, Request
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.log.clickhouse import READ_SETTINGS
 
 if TYPE_CHECKING:
-    from sluicegate.processors.clickhouse.service import AuditQueries
+    from sluicegate.processors.clickhouse.answers import AuditQueries
 
-PATHS: Final = ("/", "/ping")
-AUTHENTICATION_FAILED: Final = "516"
-"""ClickHouse's error code for a wrong password."""
 FORMATS: Final = {
     "CSV": "text/csv; charset=UTF-8",
     "CSVWithNames": "text/csv; charset=UTF-8; header=present",
@@ -48,29 +43,6 @@ _HANDSHAKE_QUERIES: Final = {
     ),
 }
 """The exact queries of clickhouse-connect when it connects, and our statements that answer them."""
-
-
-class Request(msgspec.Struct, frozen=True):
-    """An authorised request; ``body`` reads its body."""
-
-    method: str
-    target: str
-    headers: Message
-    body: Callable[[], str]
-
-
-class Reply(msgspec.Struct, frozen=True):
-    """An HTTP response."""
-
-    status: HTTPStatus
-    content: bytes
-    headers: dict[str, str]
-
-
-def build_error_reply(status: HTTPStatus, message: str, **headers: str) -> Reply:
-    """Build an error response in plain text, as ClickHouse's clients expect."""
-    http_headers = {name.replace("_", "-"): value for name, value in headers.items()}
-    return Reply(status, f"{message}\n".encode(), {"Content-Type": "text/plain; charset=UTF-8", **http_headers})
 
 
 def respond(audit: AuditQueries, request: Request) -> Reply:

@@ -22,14 +22,14 @@ from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.processors.clickhouse.http import Reply, Request
 from sluicegate.processors.clickhouse.service import (
     ENDPOINT_FILE,
     TOKEN_FILE,
     WAIT_SEC_MAX,
     AuditService,
+    Reply,
+    Request,
     build_failure_reply,
-    serve,
 )
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.keys.tls import create_connection
@@ -187,6 +187,8 @@ def main() -> None:
 
     It prints one line of JSON: null when it answers requests, or else why it cannot.
     """
+    from sluicegate.processors.clickhouse.process import serve
+
     set_up_logs("clickhouse", "0")
     Watchdog().start()
     stop, answers, settings = threading.Event(), os.fdopen(os.dup(1), "w", buffering=1), Settings()

@@ -16,9 +16,8 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.processors.clickhouse.service import QUERY_CHARS_MAX
 from sluicegate.schemas.errors import BadInput
-
-QUERY_CHARS_MAX: Final = 20_000
 
 _TOKEN: Final = re.compile(
     r"""

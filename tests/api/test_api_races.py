@@ -149,7 +149,7 @@ def test_an_expired_grant_is_not_taken(api_world: ApiWorld) -> None:
 def test_a_pause_or_revoke_applies_until_the_permission_is_sent(api_world: ApiWorld, kind: str) -> None:
     """`outputs` may take long to accept the start."""
     api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
-    assert api_world.take() == "running"
+    assert api_world.take() == ("paused" if kind == "pause" else "running")
 
 
 def test_an_allowed_call_has_its_permission_with_the_grant(api_world: ApiWorld) -> None:
@@ -166,7 +166,7 @@ def test_an_allowed_call_has_its_permission_with_the_grant(api_world: ApiWorld) 
 def test_a_pause_after_the_grant_withholds_the_permission_of_an_allowed_call(api_world: ApiWorld, kind: str) -> None:
     """The agent API looks last, as it does for a job that was held."""
     api_world.meanwhile["after"] = lambda: api_world.command(kind, "agent:deployer")
-    assert api_world.submit_allowed() == "running"
+    assert api_world.submit_allowed() == ("paused" if kind == "pause" else "running")
 
 
 def test_the_claim_of_an_intent_that_waited_for_the_gate_does_not_count(api_world: ApiWorld) -> None:

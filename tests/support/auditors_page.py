@@ -16,8 +16,8 @@ from typing import Any, Final
 from fixtures_clickhouse import project
 from project_sources import ROOT
 
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
-from sluicegate.processors.clickhouse.service import AuditQueries
 from sluicegate.streams.log.clickhouse import AuditStore, QueryResult
 from sluicegate.streams.log.copy import read_records
 

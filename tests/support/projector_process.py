@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from sluicegate.processors.clickhouse.service import serve
+from sluicegate.processors.clickhouse.process import serve
 from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 

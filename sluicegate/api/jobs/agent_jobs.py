@@ -241,7 +241,8 @@ class AgentJobs:
             elif isinstance(judgement, Refuse) and job.state == "ready":
                 await self._send_to_outputs(job, events.build_refused(grant, judgement.code, judgement.message, record))
             elif time.monotonic() >= deadline or self._backend.stopping:
-                job.state = "paused" if job.state == "ready" else job.state
+                # Also if the log has its start: this caller may never have had the permission.
+                job.state = "paused" if job.state == "ready" or isinstance(judgement, Wait) else job.state
                 break
             else:
                 await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))

@@ -207,7 +207,7 @@ def incident(
     monitor: Annotated[str, Option("--as", envvar="SLUICEGATE_AS_MONITOR", help="The monitor who acts.")] = "monitor",
     as_json: JsonOption = False,
 ) -> None:
-    """Report an incident. Unless the policy says otherwise, the agent drops to autonomy level 0 at once."""
+    """Report an incident. With `safety_incident` in `demotion_triggers`, the agent's level drops at once."""
     from sluicegate.clients.monitor import Monitor
 
     out = Output(as_json)

@@ -106,7 +106,7 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
             if find_running_pid(run_dir) != pid or time.monotonic() > deadline:
                 raise Unavailable(f"another `sluicegate up` in `{run_dir}` did not get ready; run this again")
         out.print_json(document)
-        out.say(f"already running as process {pid}; `sluicegate down` stops it")
+        out.say(f"already running as process {pid}; for changed settings or policies, run `sluicegate down` first")
         return
     command = [sys.executable, "-P", "-m", "sluicegate", "up", *options]
     with os.fdopen(_open_private(run_dir, LOG_FILE, os.O_WRONLY | os.O_APPEND), "ab") as log:

@@ -20,9 +20,10 @@ from project_sources import ROOT
 from test_projector_kafka import DRAIN_SEC, Writer
 from waiting import until
 
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.process import serve
 from sluicegate.processors.clickhouse.projector import Projector
-from sluicegate.processors.clickhouse.service import AuditQueries, serve
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
 from sluicegate.streams.log.clickhouse_plan import plan_server

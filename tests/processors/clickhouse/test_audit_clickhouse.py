@@ -15,9 +15,10 @@ from clickhouse_connect.driver.exceptions import DatabaseError, ProgrammingError
 from fixtures_clickhouse import project, record, sample
 
 from sluicegate.cli.main import run
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projector import Projector, ProjectorStatus
-from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditQueries, AuditService
+from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditService
 from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 

@@ -7,8 +7,8 @@ from typing import Final
 import pytest
 from fixtures_clickhouse import project, record, rows, sample
 
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.query import check_text
-from sluicegate.processors.clickhouse.service import AuditQueries
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.log import clickhouse
 from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore

@@ -18,8 +18,8 @@ from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.projector import Projector
-from sluicegate.processors.clickhouse.service import AuditQueries
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config

@@ -16,8 +16,9 @@ from fixtures_clickhouse import CODEC, project, record, rows, sample
 from sluicegate.admin.verify_log import verify_audit_store
 from sluicegate.cli.main import run
 from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
-from sluicegate.processors.clickhouse.service import AuditQueries, AuditService
+from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.processors.clickhouse.views import VIEWS
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, Unavailable

@@ -12,9 +12,10 @@ from world import CODEC, TENANT, World
 
 from sluicegate.admin import verify_log
 from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projection import to_rows
-from sluicegate.processors.clickhouse.service import AuditQueries, AuditService
+from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
 from sluicegate.schemas.events import AttemptStarted
