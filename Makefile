@@ -99,15 +99,38 @@ KEYCLOAK_SHA256 := aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb54050e3f5503f
 KEYCLOAK := $(TOOLS)/keycloak
 tools: $(KEYCLOAK)/.built-$(KEYCLOAK_VERSION)
 
+# Downloads the Maven artifact $(1), whose SHA-256 is $(2), as the only file in the folder $(3).
+define fetch_artifact
+@command -v mvn >/dev/null || { echo '$(1) needs Maven and Java 17 or newer: apt-get install maven' >&2; exit 1; }
+@rm -rf $(3) && mkdir -p $(3)
+@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(abspath $(3)) -Dartifact=$(1)
+@cd $(3) && echo "$(2) " * | $(SHA256SUM) --check --quiet
+endef
+
 $(KEYCLOAK)/.built-$(KEYCLOAK_VERSION): | $(STAMP)
-	@command -v mvn >/dev/null || { echo 'Keycloak needs Maven and Java 17 or newer: apt-get install maven' >&2; exit 1; }
-	@rm -rf $(KEYCLOAK) && mkdir -p $(KEYCLOAK)
-	@mvn --quiet --batch-mode dependency:copy -DoutputDirectory=$(abspath $(KEYCLOAK)) \
-		-Dartifact=org.keycloak:keycloak-quarkus-dist:$(KEYCLOAK_VERSION):tar.gz
-	@cd $(KEYCLOAK) && echo "$(KEYCLOAK_SHA256) " *.tar.gz | $(SHA256SUM) --check --quiet && \
-		tar -xzf *.tar.gz --strip-components=1 && rm *.tar.gz
+	$(call fetch_artifact,org.keycloak:keycloak-quarkus-dist:$(KEYCLOAK_VERSION):tar.gz,$(KEYCLOAK_SHA256),$(@D))
+	@cd $(@D) && tar -xzf *.tar.gz --strip-components=1 && rm *.tar.gz
 	@JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 $(KEYCLOAK)/bin/kc.sh build --db=dev-mem >/dev/null
 	@touch $@
+
+APICURIO_SHA256 := be3a1b4358cf0e4a1b11a8a4dca04ea9c25f575fb70a9fc93d3f2df0f8fbbfd8
+JDBC_SHA256 := 2f3a0ee866119948102008107af6a8f4301cacb132975d1a4441895ca62f5713
+SLF4J_SHA256 := 7e1446499b359675d8aabe6af2de86b85e72ae8a2a932c0b40d0e5ba57097439
+tools: $(TOOLS)/apicurio/.fetched $(TOOLS)/jdbc/.fetched go-examples containers
+
+$(TOOLS)/apicurio/.fetched: | $(STAMP)
+	$(call fetch_artifact,io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all,$(APICURIO_SHA256),$(@D))
+	@cd $(@D) && tar -xzf *.tar.gz && rm *.tar.gz
+	@touch $@
+
+$(TOOLS)/jdbc/.fetched: | $(STAMP)
+	$(call fetch_artifact,com.clickhouse:clickhouse-jdbc:0.11.2:jar:all,$(JDBC_SHA256),$(@D)/driver)
+	$(call fetch_artifact,org.slf4j:slf4j-api:2.0.20,$(SLF4J_SHA256),$(@D)/slf4j)
+	@touch $@
+
+.PHONY: go-examples
+go-examples: | $(STAMP)
+	@cd examples/go && go build -o $(abspath $(TOOLS))/go-examples/ ./...
 
 # Debian's own build. It is unpacked, not installed: installing would start it as a service.
 tools: $(TOOLS)/promtool

@@ -29,6 +29,7 @@ nav:
   - Reference:
       - Python API: docs/api.md
       - HTTP API: docs/agent-api.md
+      - Protocol on Kafka: docs/protocol.md
       - Policies: docs/policies.md
       - What is stable: docs/stability.md
       - Limits: docs/limits.md

@@ -8,7 +8,7 @@ from local import use_sluicegate
 from sluicegate import Agent
 from sluicegate.clients.auditor import Auditor
 
-DECISIONS = "SELECT decision, count() AS jobs FROM decisions GROUP BY decision ORDER BY decision"
+DECISIONS = "SELECT decision, count() AS jobs FROM jobs GROUP BY decision ORDER BY decision"
 UNGRANTED = "SELECT job_id, worker_id FROM executions_without_grant"
 
 

@@ -59,6 +59,7 @@ EscalatesAt = Annotated[int, "when it moves to the next queue unless somebody de
 Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
 ViewId = Annotated[str, "id of the view"]
+Ticket = Annotated[str, "id of the ticket in which the person decided"]
 
 
 class ApprovalRequest(Event, kw_only=True):
@@ -155,6 +156,7 @@ class Verdict(Event, kw_only=True):
     batch_id: BatchId | None = None
     permit: Annotated[Permit | None, "what the approval permits for later jobs, within the request's limits"] = None
     in_chat: InChat = False
+    ticket: Ticket | None = None
 
 
 class Viewed(Event, kw_only=True):
@@ -216,6 +218,8 @@ class VerdictAccepted(Journal, kw_only=True):
     shown_whole: ShownWhole | None = None
     batch_id: BatchId | None = None
     in_chat: InChat = False
+    ticket_system: Annotated[str | None, "the enrolled ticket system that reported it, from the signature"] = None
+    ticket: Ticket | None = None
     still_needed: Annotated[list[str], "rules that need more people to agree"] = []
 
 

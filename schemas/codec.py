@@ -78,6 +78,10 @@ class Codec:
         fastavro.schemaless_writer(out, schema, msgspec.to_builtins(event, builtin_types=(bytes,)))
         return out.getvalue()
 
+    def encode_like(self, original: bytes, event: Event) -> bytes:
+        """As `encode`, with the schema id of ``original``: an event of the same class, perhaps by another registry."""
+        return original[: _PREFIX.size] + self.encode(event)[_PREFIX.size :]
+
     def decode(self, value: bytes) -> Event:
         """Return the event in wire bytes. Raises Undecodable, saying why, for anything else."""
         if len(value) < _PREFIX.size or value[0] != MAGIC:

@@ -74,6 +74,7 @@ class TokenChanged(Event, kw_only=True):
     scope: Annotated[str, "`agent:<id>`"]
     token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if the agent has none now"] = None
     by: Annotated[str, "who changed it; must be the signer"]
+    expires_at_ms: Annotated[int | None, "when the token stops working, ms since the epoch; null: never"] = None
 
 
 class MemberEnrolled(Event, kw_only=True):

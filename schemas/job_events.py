@@ -165,6 +165,7 @@ class Decision(SubmissionEvent, kw_only=True):
     is_confirmed: Annotated[bool, "whether an earlier confirmation of its user replaced the approval"] = False
     effects: Annotated[Sealed | None, "if the user is asked: JSON list of what the gate has read, encrypted"] = None
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
+    references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
     title: JobTitle | None = None
 
 

@@ -200,7 +200,7 @@ class Settings(BaseSettings):
     def _tenant(cls, value: str) -> str:
         if len(value) > TENANT_CHARS_MAX or not _WORD.fullmatch(value):
             raise ValueError(f"use at most {TENANT_CHARS_MAX} of a-z, 0-9, `_`, `-`")
-        if value in RESERVED:
+        if value in RESERVED or f"_{value}".endswith("_raw"):  # the names of tenants' databases with events end so
             raise ValueError("this name is reserved; choose another")
         return value
 

@@ -10,7 +10,7 @@ import effort
 import hypothesis
 import pytest
 from fixtures_api import api_tenant
-from fixtures_clickhouse import audit_store, chdb_dsn, clickhouse_dsn, prepared_database, shared_audit_store
+from fixtures_clickhouse import audit_store, clickhouse_dsn, prepared_database, shared_audit_store
 from fixtures_engine import kafka_tenant
 from fixtures_kafka import broker, kafka_dir, module_tenant, tenant
 from handler_world import any_isolation, run_dir, sandboxed, unsandboxed
@@ -20,7 +20,6 @@ __all__ = [
     "api_tenant",
     "audit_store",
     "broker",
-    "chdb_dsn",
     "clickhouse_dsn",
     "kafka_dir",
     "kafka_tenant",

@@ -32,9 +32,9 @@ CHANGES: Final = (
 )
 """Changes that somebody might propose: one makes a rule stricter, one lets deletions through."""
 QUERIES: Final = {
-    "decisions by kind": "SELECT decision, count() AS n FROM decisions GROUP BY decision ORDER BY decision",
-    "refusals by code": "SELECT code, count() AS n FROM refused GROUP BY code ORDER BY code",
-    "approvals with evidence": "SELECT job_id, outcome, approver_id FROM approvals_with_evidence ORDER BY job_id",
+    "jobs by decision": "SELECT decision, count() AS n FROM jobs GROUP BY decision ORDER BY decision",
+    "incidents by kind": "SELECT kind, count() AS n FROM all_incidents GROUP BY kind ORDER BY kind",
+    "verdicts": "SELECT job_id, verdict, approver_id FROM verdicts ORDER BY job_id",
     "starts without a grant": "SELECT job_id, worker_id FROM executions_without_grant",
 }
 TIMELINE_COLUMNS: Final = ("timestamp", "topic", "partition", "offset", "type", "outcome", "by", "reason")

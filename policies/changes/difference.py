@@ -41,7 +41,9 @@ _LEVELS: Final = build_widenings(
     higher=["*.max_error_rate"],
     lost=["demotion_triggers"],
 )
-_AGENT: Final = build_widenings(none=["version", "initial_level.reason", "initial_level.signer"], gained=["pools"])
+_AGENT: Final = build_widenings(
+    none=["version", "initial_level.reason", "initial_level.signer"], gained=["pools", "subjects"]
+)
 _PERSON: Final = build_widenings(none=["name", "hours*"], gained=["roles", "skills", "away", "login_sha256"])
 _QUEUE: Final = build_widenings(gained=["members"], lost=["skills"], any=["escalates_to"])
 _WEB_ENTRY: Final = build_widenings(gained=["people"])
@@ -165,9 +167,10 @@ def _diff_document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Cha
             "person", PEOPLE, _PERSON, _index_by_id(old[0].get("people")), _index_by_id(new[0].get("people"))
         )
         yield from _diff_entries("queue", PEOPLE, _QUEUE, old[0].get("queues") or {}, new[0].get("queues") or {})
-        yield from _diff_entries("page", PEOPLE, _WEB_ENTRY, old[0].get("pages") or {}, new[0].get("pages") or {})
+        for label, key in (("page", "pages"), ("ticket system", "ticket_systems")):
+            yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old[0].get(key) or {}, new[0].get(key) or {})
         yield from _diff_oidc(old[0].get("oidc") or {}, new[0].get("oidc") or {})
-        rest = _omit_keys(("people", "queues", "pages", "oidc"), old[0], new[0])
+        rest = _omit_keys(("people", "queues", "pages", "ticket_systems", "oidc"), old[0], new[0])
         yield from diff_values(DiffContext("reviewers", REST, _HARMLESS), *rest)
         yield from _diff_order("people", old[0].get("people"), new[0].get("people"))
     else:

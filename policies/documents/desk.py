@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field
 
-from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, ProviderString, WebHostEntry
+from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, ProviderString, TicketSystemEntry, WebHostEntry
 from sluicegate.policies.parsing.fields import (
     Match,
     Name,
@@ -194,4 +194,5 @@ class ReviewersDocument(StrictModel):
     people: list[ReviewerEntry]
     queues: dict[Name, QueueEntry] = {}
     pages: dict[PersonId, WebHostEntry] = {}
+    ticket_systems: dict[PersonId, TicketSystemEntry] = {}
     oidc: OidcEntry | None = None

@@ -59,12 +59,29 @@ class WebHostEntry(StrictModel):
     """Whether it may pause, resume, stop and revoke jobs; `streams/control/web_commands.py` reads this."""
 
 
+class TicketSystemEntry(StrictModel):
+    """The permissions of one enrolled ticket system: an entry of `ticket_systems` in `reviewers.yaml`."""
+
+    people: list[PersonId] | Literal["all"] = []
+    """The people whose verdicts it may report."""
+
+
 class GroupEntry(StrictModel):
     """The roles, queues and skills granted to the members of an OIDC group."""
 
     roles: list[Name] = []
     queues: list[Name] = []
     skills: list[Name] = []
+
+
+class TokenIssuerEntry(StrictModel):
+    """The OpenID Connect provider whose access tokens the agent API accepts: `oidc` in `agents.yaml`."""
+
+    issuer: Annotated[ProviderString, AfterValidator(_check_issuer)]
+    subject_claim: Claim = "sub"
+    """The claim that the `subjects` of an agent are compared with."""
+    audience: ProviderString | None = None
+    """What `aud` must hold. By default the address of the agent API, with or without `/mcp`."""
 
 
 class OidcEntry(StrictModel):

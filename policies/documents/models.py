@@ -7,6 +7,7 @@ checks what involves several fields.
 from __future__ import annotations
 
 import json
+from collections import Counter
 from pathlib import PurePosixPath
 from typing import Annotated, Any, Final, Literal, Self
 
@@ -29,6 +30,7 @@ from sluicegate.policies.documents.desk import (
     ReviewersDocument,
     ThresholdEntry,
 )
+from sluicegate.policies.documents.login import ProviderString, TokenIssuerEntry
 from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.fields import (
@@ -312,6 +314,8 @@ class ActionEntry(StrictModel):
     """The approved definition of the MCP tool, as a JSON string. A call with another definition needs approval."""
     retry_identity: Paths | None = None
     target: Path | None = None
+    references: dict[FactName, ManyPath] = {}
+    """Ids in the payload by which auditors find a job, such as an order's. They stay readable after an erasure."""
     effects: dict[ManyPath, EffectEntry] = {}
     """Arguments that the gate reads, to add risk tags for what they would do."""
     targets: dict[ManyPath, TargetEntry] = {}
@@ -400,6 +404,8 @@ class AgentEntry(StrictModel):
     agent_class: Name = Field(alias="class", default="default")
     initial_level: InitialLevel | None = None
     pools: list[PoolName] | None = None
+    subjects: list[ProviderString] = []
+    """Whose access tokens count as this agent's."""
 
 
 class AgentsDocument(StrictModel):
@@ -407,6 +413,16 @@ class AgentsDocument(StrictModel):
 
     version: Version | None = None
     agents: list[AgentEntry]
+    oidc: TokenIssuerEntry | None = None
+
+    @model_validator(mode="after")
+    def _check_subjects(self) -> Self:
+        subjects = [subject for agent in self.agents for subject in agent.subjects]
+        if subjects and self.oidc is None:
+            raise InvalidValue("an agent has `subjects`, but there is no provider", "describe it under `oidc`")
+        if twice := [subject for subject, count in Counter(subjects).items() if count > 1]:
+            raise InvalidValue(f"the subject `{twice[0]}` is listed twice", "give it to one agent")
+        return self
 
 
 class BaselineEntry(StrictModel):

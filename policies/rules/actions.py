@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeVar
 
@@ -18,9 +19,11 @@ from sluicegate.policies.rules.declared import DeclaredFact, TextFact, compile_f
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.paths import MISSING, compile_path, read_path
+from sluicegate.schemas.paths import MISSING, compile_path, read_all, read_path
 
 DEFAULT_POOL: Final = "default"
+REFERENCES_MAX: Final = 100
+_REFERENCE: Final = re.compile(r"[A-Za-z0-9#][A-Za-z0-9_./:#-]{0,99}")
 ACTION_CACHE_SIZE: Final = 4_096
 """How many topics are cached."""
 
@@ -64,6 +67,7 @@ class Action(msgspec.Struct, frozen=True):
     """The entry that defines when two intents are retries of the same action; empty when there is none."""
     target: PathSteps | None = None
     title: TitleTemplate | None = None
+    references: Mapping[str, PathSteps] = {}
     failures_count: bool = True
     only_reads: bool = False
     tool_definition: str | None = None
@@ -80,6 +84,19 @@ class Action(msgspec.Struct, frozen=True):
     def find_schema_violation(self, payload: Any) -> str | None:
         """Return where the payload violates the topic's schema, or None."""
         return None if self.payload_schema is None else self.payload_schema.find_violation(payload)
+
+    def read_references(self, payload: Any) -> list[str]:
+        """Return the payload's references as `name:value`, sorted, at most `REFERENCES_MAX`.
+
+        Only a whole number or a text that looks like an id counts, because the log keeps it readable forever.
+        """
+        references = {
+            f"{name}:{value}"
+            for name, steps in self.references.items()
+            for value in read_all(payload, steps)
+            if type(value) in (str, int) and _REFERENCE.fullmatch(str(value))
+        }
+        return sorted(references)[:REFERENCES_MAX]
 
     def hash_retry_identity(self, topic: str, payload: Any) -> str:
         """Return a hash shared by retries of one action, from the `retry_identity` paths or the whole payload."""
@@ -167,6 +184,9 @@ class Actions:
             retry_identity=tuple(map(compile_path, _get_first_value(matching, "retry_identity") or ())),
             retry_group=next((hash_topic_group(entry.topics) for entry in matching if entry.retry_identity), ""),
             target=None if target is None else compile_path(target),
+            references={
+                name: compile_path(path) for entry in reversed(matching) for name, path in entry.references.items()
+            },
             title=next((TitleTemplate(entry.title, entry.stakes or ()) for entry in matching if entry.title), None),
         )
 

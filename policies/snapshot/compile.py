@@ -7,7 +7,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, cached_property, lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 import rfc8785
@@ -16,7 +16,7 @@ from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.targets import TargetList
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
-from sluicegate.policies.documents.login import WebHostEntry
+from sluicegate.policies.documents.login import TicketSystemEntry, WebHostEntry
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
@@ -49,6 +49,7 @@ __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "conten
 RULE_CACHE_SIZE: Final = 4_096
 """How many combinations of topic, tags, level and class are cached."""
 _CHAT_TIERS: Final = ("none", "low", "medium", "high")
+E = TypeVar("E")
 DEFAULT_LAYER: Final = "default"
 AUTONOMY: Final = "autonomy"
 """The name of the layer with the rules of the agent's level."""
@@ -120,7 +121,7 @@ class CompiledPolicy:
         self.reviewers: Mapping[str, ReviewerEntry] = {person.id: person for person in bundle.reviewers.people}
         self.desk = DeskTerms(bundle.contract, bundle.reviewers)
         """Who may decide according to the policy files, and their limits. `Control.desk` adds OIDC logins."""
-        self._web_entries = bundle.reviewers.pages
+        self._reviewers_document, self.token_issuer = bundle.reviewers, bundle.agents.oidc
         self.requests = RequestPolicy(bundle.contract)
         """The settings of requests."""
         self.sign_off: docs.SignOff | None = settings.sign_off
@@ -309,13 +310,22 @@ class CompiledPolicy:
         """Return the common baseline of all agents on a topic, for agents with too little history."""
         return self._baseline.get(topic)
 
-    def get_web_entry(self, member_id: str, name: str) -> WebHostEntry:
-        """Return what an enrolled web UI may do; nothing if `reviewers.yaml` does not list it.
+    @cached_property
+    def agents_by_subject(self) -> Mapping[str, str]:
+        """The agent for each subject of the `token_issuer`."""
+        return {subject: agent.id for agent in self.agents.values() for subject in agent.subjects}
 
-        An operator can enrol a new key under the same name. So if policies need a sign-off, only the member id counts.
-        """
-        by_name = self._web_entries.get(name) if self.sign_off is None else None
-        return self._web_entries.get(member_id) or by_name or WebHostEntry()
+    def get_web_entry(self, member_id: str, name: str) -> WebHostEntry:
+        """Return what an enrolled web UI may do; nothing if `reviewers.yaml` does not list it."""
+        return self._find_member_entry(self._reviewers_document.pages, member_id, name) or WebHostEntry()
+
+    def get_ticket_entry(self, member_id: str, name: str) -> TicketSystemEntry:
+        """Return for whom an enrolled ticket system may speak; for nobody if `reviewers.yaml` does not list it."""
+        return self._find_member_entry(self._reviewers_document.ticket_systems, member_id, name) or TicketSystemEntry()
+
+    def _find_member_entry(self, entries: Mapping[str, E], member_id: str, name: str) -> E | None:
+        """An operator can enrol a new key under the same name. So if policies need a sign-off, only the id counts."""
+        return entries.get(member_id) or (entries.get(name) if self.sign_off is None else None)
 
     def can_report_logins(self, member_id: str, name: str, issuer: str) -> bool:
         """Return whether an enrolled web UI may say who has logged in at this provider."""

@@ -21,6 +21,7 @@ def assume_full_groups(reviewers: ReviewersDocument) -> ReviewersDocument:
 def check_login(source: Source, reviewers: ReviewersDocument, agents: tuple[Source, AgentsDocument] | None) -> None:
     """Validate the login settings, and record each fault in the source of its file."""
     _check_web_entries(source, reviewers)
+    _check_ticket_systems(source, reviewers)
     _check_subjects(source, reviewers)
     oidc = reviewers.oidc
     if oidc is None:
@@ -57,6 +58,15 @@ def _check_web_entries(source: Source, reviewers: ReviewersDocument) -> None:
                 source.add_fault(path, f"there is no person `{person}`", suggest(person, people))
             elif people[person].has_account:
                 source.add_fault(path, f"`{person}` logs in at the provider", "remove them here, and set `oidc: true`")
+
+
+def _check_ticket_systems(source: Source, reviewers: ReviewersDocument) -> None:
+    people = [person.id for person in reviewers.people]
+    for name, entry in reviewers.ticket_systems.items():
+        for index, person in enumerate(entry.people if isinstance(entry.people, list) else ()):
+            if person not in people:
+                path = ("ticket_systems", name, "people", index)
+                source.add_fault(path, f"there is no person `{person}`", suggest(person, people))
 
 
 def _check_subjects(source: Source, reviewers: ReviewersDocument) -> None:

@@ -35,7 +35,7 @@ from sluicegate.streams.keys.identity import (
     verify_record,
 )
 
-LOGIC_VERSION: Final = 22
+LOGIC_VERSION: Final = 23
 """The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
 differently, its texts included. `verify` reports events of another version as `logic_version` faults."""
 PAYLOAD_ERASED: Final = "payload_erased"

@@ -9,6 +9,7 @@ from decimal import Decimal
 from functools import cached_property, lru_cache
 from typing import TypeVar, TypeVarTuple
 
+from sluicegate.policies.documents.login import EVERYBODY
 from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
@@ -35,7 +36,7 @@ from sluicegate.streams.keys.identity import (
     parse_principal,
     parse_public_key,
 )
-from sluicegate.streams.keys.members import Member, find_signing_member, has_consent
+from sluicegate.streams.keys.members import TICKETS, Member, find_signing_member, has_consent
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -47,7 +48,8 @@ COMPILE_CACHE_SIZE = 16
 
 
 @lru_cache(maxsize=COMPILE_CACHE_SIZE)
-def _compile_snapshot(digest: str, documents: str) -> CompiledPolicy:
+def compile_snapshot(digest: str, documents: str) -> CompiledPolicy:
+    """Compile a published policy. Raises InvariantBroken if it does not match its digest."""
     bundle = parse_documents(json.loads(documents))
     if bundle.snapshot_digest != digest:
         raise InvariantBroken(f"the content of snapshot `{digest}` does not match its digest; publish it again")
@@ -65,7 +67,7 @@ def load_snapshot_terms(snapshot: Snapshot) -> SnapshotTerms | None:
 @lru_cache(maxsize=COMPILE_CACHE_SIZE)
 def _load_terms(digest: str, documents: str) -> SnapshotTerms | None:
     try:
-        policy = _compile_snapshot(digest, documents)
+        policy = compile_snapshot(digest, documents)
         persons = {
             f"person/{person.id}": Person(parse_public_key(person.public_key), frozenset(person.roles))
             for person in policy.reviewers.values()
@@ -116,7 +118,7 @@ class Control:
         self._master = master
         self._trusted = trusted
         self._verifiers: dict[str, Verifier] = {}
-        self._policy = None if state.active is None else _compile_snapshot(state.active.digest, state.active.documents)
+        self._policy = None if state.active is None else compile_snapshot(state.active.digest, state.active.documents)
 
     @property
     def offset(self) -> int:
@@ -256,12 +258,20 @@ class Control:
         if kind == "person" and member.role == "web":
             member_id = key_id.partition(MEMBER_SEPARATOR)[2]
             return self.is_ready and self.desk.can_web_sign_for(self.policy.get_web_entry(member_id, member.name), name)
+        if kind == "person" and member.role == TICKETS:
+            if not self.is_ready or self.desk.get_person(name) is None:
+                return False
+            people = self.policy.get_ticket_entry(key_id.partition(MEMBER_SEPARATOR)[2], member.name).people
+            return people == EVERYBODY or name in people
         if kind == "person":
             person_key = self.get_verifier(f"person/{name}")
             return isinstance(person_key, Ed25519Verifier) and has_consent(member, self.tenant, person_key)
         if kind == "agent":
             is_listed = self.is_ready and self.policy.get_agent(name) is not None
-            return is_listed and (member.role != "api" or name in self.state.tokens.values())
+            uses_api = name in self.state.tokens.values() or (
+                is_listed and name in self.policy.agents_by_subject.values()
+            )
+            return is_listed and (member.role != "api" or uses_api)
         return True
 
     def _find_verifier(self, key_id: str) -> Verifier | None:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Any, Final
@@ -12,16 +11,14 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from sluicegate.processors.clickhouse.http import respond
+from sluicegate.processors.clickhouse.http import read_query, to_reply
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.query import (
     COMBINATORS_SQL,
-    DATABASES_SQL,
     FUNCTIONS_SQL,
     FunctionAllowlist,
     check_text,
     check_tree,
-    wrap_query,
 )
 from sluicegate.processors.clickhouse.service import (
     PATHS,
@@ -33,7 +30,6 @@ from sluicegate.processors.clickhouse.service import (
 )
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.log.clickhouse import (
-    QUERY_ROWS_MAX,
     AuditStore,
     QueryFailed,
     QueryResult,
@@ -41,15 +37,10 @@ from sluicegate.streams.log.clickhouse import (
 
 JOB_ID_CHARS_MAX: Final = 1_000
 
-_TIMELINE: Final = f"SELECT * FROM job_timeline WHERE job_id = {{job:String}} LIMIT {QUERY_ROWS_MAX + 1}"
+_TIMELINE: Final = "SELECT * FROM job_timeline WHERE job_id = {job:String}"
 _TABLES: Final = """SELECT name, engine = 'View' AS is_view, comment FROM system.tables
 WHERE database = currentDatabase() ORDER BY name"""
-_COLUMNS: Final = """SELECT name, type, comment FROM system.columns
-WHERE database = currentDatabase() AND table = {table:String} ORDER BY position"""
-_SHOW_TABLES: Final = re.compile(r"show\s+tables", re.IGNORECASE)
-_DESCRIBE: Final = re.compile(r"desc(?:ribe)?(?:\s+table)?\s+`?(\w+)`?", re.IGNORECASE)
-"""Match stripped text only: two adjacent whitespace patterns would backtrack for minutes on a long text."""
-_COVERAGE: Final = f"SELECT * FROM coverage LIMIT {QUERY_ROWS_MAX + 1}"
+"""In place of `SHOW TABLES`, which does not say what each is for."""
 
 
 class AuditQueries:
@@ -60,57 +51,44 @@ class AuditQueries:
         self._store = store
         self._projector = projector
         self._allowlist = FunctionAllowlist.from_rows(
-            [(str(name), bool(is_aggregate)) for name, is_aggregate in store.query_system(FUNCTIONS_SQL)],
-            [str(row[0]) for row in store.query_system(COMBINATORS_SQL)],
+            [(str(name), bool(is_aggregate)) for name, is_aggregate in store.read(FUNCTIONS_SQL).rows],
+            [str(row[0]) for row in store.read(COMBINATORS_SQL).rows],
         )
-
-    @property
-    def database(self) -> str:
-        """The one database that is read."""
-        return self._store.database
 
     def answer(self, request: Request) -> Reply:
         """Answer an authorised request, of ClickHouse's clients or of ours."""
         try:
             if request.target.partition("?")[0] in PATHS:
-                return respond(self, request)
+                return self._answer_client(request)
             return build_json_reply(*_dispatch(self, request.method, request.target, request.body))
         except SluicegateError as error:
             return build_failure_reply(request, error)
 
-    def query(self, sql: str) -> QueryResult:
-        """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`.
+    def _answer_client(self, request: Request) -> Reply:
+        if request.target.startswith("/ping"):
+            return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
+        query, freshness = read_query(request, self._store.database), self.get_freshness()
+        with _translate_query_errors():
+            sql = self._check(query.sql, query.parameters)
+            return to_reply(self._store.send(sql, query.options | query.parameters, query.headers), freshness)
 
-        Raises BadInput for what is not allowed or fails in the engine.
+    def query(self, sql: str, *, raw: bool = False) -> QueryResult:
+        """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`. With ``raw`` plain names mean tables of events.
+
+        Raises BadInput for what is not allowed or fails in the engine, and Unavailable.
         """
         freshness = self.get_freshness()
         with _translate_query_errors():
-            answer = self._store.read(*self._prepare_statement(sql, QUERY_ROWS_MAX))
+            sql = self._check(sql, {})
+            answer = self._store.read(_TABLES if sql.lower() == "show tables" else sql, raw=raw)
         return msgspec.structs.replace(answer, **freshness)
 
-    def query_as(self, format_name: str, sql: str) -> bytes:
-        """Like `query`, but return the whole result in a ClickHouse format. Raises BadInput for too many rows."""
-        with _translate_query_errors():
-            return self._store.read_as(format_name, *self._prepare_statement(sql, QUERY_ROWS_MAX + 1))
-
-    def run_trusted(self, statement: str, format_name: str) -> bytes:
-        """Run one of the service's own statements, unchecked, in a format. Never pass an auditor's SQL."""
-        with _translate_query_errors():
-            return self._store.read_as(format_name, statement)
-
-    def _prepare_statement(self, sql: str, rows_max: int) -> tuple[str, dict[str, str]]:
-        """Return the statement and parameters to run for an auditor's SQL. Raises BadInput if it is not allowed."""
-        stripped = sql.strip().removesuffix(";").rstrip()
-        if _SHOW_TABLES.fullmatch(stripped):
-            return _TABLES, {}
-        if described := _DESCRIBE.fullmatch(stripped):
-            if not self._store.read(_COLUMNS, {"table": described[1]}).rows:
-                raise BadInput(f"there is no table `{described[1]}`; see `SHOW TABLES`")
-            return _COLUMNS, {"table": described[1]}
-        statement = wrap_query(check_text(sql), rows_max)
-        databases = [str(row[0]) for row in self._store.query_system(DATABASES_SQL)]
-        check_tree(self._store.explain_ast(statement), self._allowlist, self._store.database, databases)
-        return statement, {}
+    def _check(self, sql: str, parameters: Mapping[str, str]) -> str:
+        """Return the text to run for an auditor's SQL. Raises BadInput if it is not allowed."""
+        sql, is_select = check_text(sql)
+        if is_select:
+            check_tree(self._store.explain_ast(sql, parameters), self._allowlist)
+        return sql
 
     def get_freshness(self) -> dict[str, Any]:
         """Return up to when the log is fully projected, and the lag in offsets; empty without a projector."""
@@ -139,7 +117,7 @@ class AuditQueries:
                 "wait longer, or try again"
             )
         freshness = self.get_freshness()
-        return msgspec.structs.replace(self._store.read(_COVERAGE), **freshness)
+        return msgspec.structs.replace(self._store.read("SELECT * FROM coverage", raw=True), **freshness)
 
     def get_health(self) -> dict[str, Any]:
         """Return the projector's status."""
@@ -169,7 +147,7 @@ def _dispatch(
     parameters = {name: values[-1] for name, values in parse_qs(query).items()}
     routes: dict[tuple[str, str], Callable[[], QueryResult | dict[str, Any]]] = {
         ("GET", "/timeline"): lambda: audit.get_timeline(parameters.get("job", "")),
-        ("POST", "/query"): lambda: audit.query(body()),
+        ("POST", "/query"): lambda: audit.query(body(), raw="raw" in parameters),
         ("GET", "/coverage"): lambda: audit.get_coverage(_parse_wait_sec(parameters.get("wait_sec", "0"))),
         ("GET", "/health"): audit.get_health,
     }

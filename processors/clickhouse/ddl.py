@@ -5,10 +5,12 @@ The tables are MergeTree, replicated or not: the projector never writes a record
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from typing import Final
 
-from sluicegate.processors.clickhouse.views import VIEWS
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.streams.contract.topics import COPY_TOPICS, TOPICS
+from sluicegate.streams.log.clickhouse import RAW_SUFFIX
 from sluicegate.streams.log.tables import (
     EVENT_COLUMNS,
     EVENTS,
@@ -28,22 +30,27 @@ _ABSENCE_VIEWS: Final = {
     "executions_without_grant": "log_timestamp",
     "approved_never_run": "approved_at",
     "denied_never_run": "denied_at",
+    "reconciliation": "day",
 }
 """Views that look for missing rows, with their time column. Beyond the retention, a missing row means nothing."""
 
 
 def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 0) -> tuple[str, ...]:
-    """Return the statements that prepare the database, in order; each is idempotent.
+    """Return the statements that prepare both databases, in order; each is idempotent.
 
     A ``replicated`` database must exist, and passes them on to all its servers. ``retention_days`` only shapes views.
     """
-    engine_prefix = "Replicated" if replicated else ""
+    engine_prefix, raw = "Replicated" if replicated else "", database + RAW_SUFFIX
     return (
-        _build_replication_check(database) if replicated else f"CREATE DATABASE IF NOT EXISTS `{database}`",
-        _build_events_table(database, engine_prefix),
-        *_build_log_tables(database, engine_prefix),
-        *[_build_typed_table(database, table, engine_prefix) for table in get_tables().values()],
-        *_build_views(database, retention_days),
+        *[
+            _build_replication_check(name) if replicated else f"CREATE DATABASE IF NOT EXISTS `{name}`"
+            for name in (database, raw)
+        ],
+        _build_events_table(raw, engine_prefix),
+        *_build_log_tables(raw, engine_prefix),
+        *[_build_typed_table(raw, table, engine_prefix) for table in get_tables().values()],
+        *_build_views(database, raw, AUDITOR_VIEWS, retention_days),
+        *_build_views(raw, raw, DETAIL_VIEWS, retention_days),
     )
 
 
@@ -102,19 +109,9 @@ COMMENT 'the one log that is projected into this database'""",
     ]
 
 
-def _build_views(database: str, retention_days: int) -> list[str]:
-    views = dict(VIEWS)
-    for name, time_column in _ABSENCE_VIEWS.items() if retention_days else ():
-        doc, query = views[name]
-        views[name] = (
-            doc,
-            (
-                f"SELECT * FROM ({query}) WHERE {time_column} >= now() - INTERVAL {retention_days} DAY ORDER BY "
-                f"{time_column}"
-            ),
-        )
-    return [
-        f"CREATE OR REPLACE VIEW `{database}`.`{name}` AS {query.replace('{db}', f'`{database}`')}\n"
-        f"COMMENT {quote_string(doc)}"
-        for name, (doc, query) in views.items()
-    ]
+def _build_views(database: str, raw: str, views: Mapping[str, tuple[str, str]], retention_days: int) -> Iterator[str]:
+    for name, (doc, template) in views.items():
+        query = template.replace("{db}", f"`{raw}`")
+        if retention_days and (column := _ABSENCE_VIEWS.get(name)):
+            query = f"SELECT * FROM ({query}) WHERE {column} >= now() - INTERVAL {retention_days} DAY ORDER BY {column}"
+        yield f"CREATE OR REPLACE VIEW `{database}`.`{name}` AS {query}\nCOMMENT {quote_string(doc)}"

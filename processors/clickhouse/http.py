@@ -1,120 +1,112 @@
-"""The part of ClickHouse's HTTP interface that `clickhouse-connect` and curl need to read the audit database.
+"""Passes requests of ClickHouse's own clients on to its HTTP interface. Pure.
 
-A request is reduced to one SELECT and a format, and the SELECT is checked like that of `audit query`. Nothing else
-reaches ClickHouse: settings, parameters and data are refused, and what clients always send is ignored.
+ClickHouse does formats, parameters, compression and errors. This only finds the SQL, so that it can be checked, and
+lets through no option but those that choose how a result is written or that lower a limit.
 """
 
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Mapping
 from email.message import Message
-from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from sluicegate.processors.clickhouse.service import Reply, Request
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.log.clickhouse import READ_SETTINGS
+from sluicegate.streams.log.clickhouse import ERROR_HEADER, READ_SETTINGS, HttpAnswer
 
-if TYPE_CHECKING:
-    from sluicegate.processors.clickhouse.answers import AuditQueries
-
-FORMATS: Final = {
-    "CSV": "text/csv; charset=UTF-8",
-    "CSVWithNames": "text/csv; charset=UTF-8; header=present",
-    "JSON": "application/json; charset=UTF-8",
-    "JSONCompact": "application/json; charset=UTF-8",
-    "JSONEachRow": "application/x-ndjson; charset=UTF-8",
-    "Native": "application/octet-stream",
-    "TSV": "text/tab-separated-values; charset=UTF-8",
-    "TSVWithNames": "text/tab-separated-values; charset=UTF-8",
-    "TabSeparated": "text/tab-separated-values; charset=UTF-8",
-    "TabSeparatedWithNames": "text/tab-separated-values; charset=UTF-8",
-}
-"""The supported formats and their content types. None of them reads a schema or a template."""
-_IGNORED_PARAMETERS: Final = frozenset(("client_protocol_version", "query_id", "session_id", "wait_end_of_query"))
-"""Parameters that clickhouse-connect always sends, and that are ignored."""
-_ALLOWED_HEADERS: Final = frozenset(f"x-clickhouse-{name}" for name in ("database", "format", "key", "user"))
-_HANDSHAKE_QUERIES: Final = {
-    "SELECT version(), timezone()": "SELECT version(), timezone()",
-    "SELECT name, value, readonly FROM system.settings LIMIT 10000": (
-        "SELECT name, value, readonly FROM system.settings "
-        f"WHERE name IN ({', '.join(repr(name) for name in READ_SETTINGS)}) ORDER BY name"
-    ),
-}
-"""The exact queries of clickhouse-connect when it connects, and our statements that answer them."""
+_PASSED_OPTIONS: Final = re.compile(
+    "database|default_format|query_id|compress|enable_http_compression|client_protocol_version"
+    "|date_time_output_format|output_format_(arrow|binary|csv|json|native|parquet|pretty|tsv)_[a-z0-9_]+"
+)
+"""Not every `output_format_`: one of them names a file to write."""
+_LOWERED_LIMITS: Final = ("max_execution_time", "max_result_rows")
+_IGNORED_OPTIONS: Final = re.compile(
+    "session_(id|timeout)|wait_end_of_query|buffer_size|async_insert|wait_for_async_insert"
+    "|send_progress_in_http_headers|http_headers_progress_interval_ms"
+)
+"""Clients send these by themselves, and they change no result."""
+_OPTIONS_BY_HEADER: Final = {"database": "database", "format": "default_format", "query-id": "query_id"}
+_LOGIN_HEADERS: Final = ("key", "user")
+_REPLY_HEADERS: Final = (
+    "Content-Type",
+    "Content-Encoding",
+    ERROR_HEADER,
+    *(f"X-ClickHouse-{name}" for name in ("Format", "Query-Id", "Timezone")),
+)
 
 
-def respond(audit: AuditQueries, request: Request) -> Reply:
-    """Answer one query. Raises BadInput if it is not allowed or fails, and Unavailable."""
-    path, _, query = request.target.partition("?")
-    if path == "/ping":
-        return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
-    parameters = _parse_parameters(query)
-    _check_request(parameters, request.headers, audit.database)
-    sql, format_name = _split_format(_read_sql(parameters, request), parameters, request.headers)
-    freshness = audit.get_freshness()
-    content = (
-        audit.run_trusted(_HANDSHAKE_QUERIES[sql], format_name)
-        if sql in _HANDSHAKE_QUERIES
-        else audit.query_as(format_name, sql)
-    )
-    summary = {name: str(value) for name, value in freshness.items() if value is not None}
-    headers = {f"X-Sluicegate-{name.replace('_', '-').title()}": value for name, value in summary.items()}
-    headers |= {"X-ClickHouse-Summary": json.dumps(summary), "X-ClickHouse-Format": format_name}
-    return Reply(HTTPStatus.OK, content, {"Content-Type": FORMATS[format_name], **headers})
+class ClientQuery(NamedTuple):
+    """A client's SQL, and what may go with it: its ``parameters`` and other ``options`` of the URL, and headers."""
+
+    sql: str
+    parameters: dict[str, str]
+    options: dict[str, str]
+    headers: dict[str, str]
 
 
-def _parse_parameters(query: str) -> dict[str, str]:
-    parameters: dict[str, str] = {}
-    for name, value in parse_qsl(query, keep_blank_values=True):
-        if name in parameters:
-            raise BadInput(f"the address has `{name[:40]}` twice; give it once")
-        parameters[name] = value
-    return parameters
+def read_query(request: Request, database: str) -> ClientQuery:
+    """Read a request. ``database`` is the default one.
 
-
-def _check_request(parameters: dict[str, str], headers: Message, database: str) -> None:
-    """Raise BadInput for any parameter or header that ClickHouse would act on and that is not allowed here.
-
-    If it were ignored, somebody who sets a limit would not learn that it has no effect.
+    Raises BadInput for what ClickHouse would act on and is not allowed here. If it were ignored, somebody who sets a
+    limit would not learn that it has no effect.
     """
-    for name in parameters:
-        if name.startswith("param_"):
-            raise BadInput(f"query parameters such as `{name[:40]}` are not supported; write the value into the query")
-        if name in ("user", "password"):
-            raise BadInput(f"`{name}` in the address would appear in logs; send the token as the password in a header")
-        if name not in ("query", "default_format", "database") and name not in _IGNORED_PARAMETERS:
-            raise BadInput(f"settings such as `{name[:40]}` cannot be changed; remove it")
-    for name in headers:
-        if name.lower().startswith("x-clickhouse-") and name.lower() not in _ALLOWED_HEADERS:
-            raise BadInput(f"header `{name[:40]}` is not supported; remove it")
-    for requested_database in (parameters.get("database", ""), *headers.get_all("X-ClickHouse-Database", [])):
-        if requested_database not in ("", database):
-            raise BadInput(f"only database `{database}` can be read, not `{requested_database[:40]}`")
-    if headers.get("Transfer-Encoding") is not None:
-        raise BadInput("chunked requests are not supported; send the query with a `Content-Length`")
+    given: dict[str, str] = {}
+    for name, value in parse_qsl(request.target.partition("?")[2], keep_blank_values=True):
+        if name in given:
+            raise BadInput(f"the address has `{name[:40]}` twice; give it once")
+        given[name] = value
+    given |= _read_headers(request.headers)
+    sql, body = given.pop("query", ""), request.body() if request.method == "POST" else ""
+    if sql and body.strip():
+        raise BadInput("there is a query in the address and a text in the body; send only one of them")
+    parameters = {name: given.pop(name) for name in list(given) if name.startswith("param_")}
+    options = {
+        name: _check_option(name, value) for name, value in given.items() if not _IGNORED_OPTIONS.fullmatch(name)
+    }
+    if options.get("database", "") in ("", "default"):  # what clients send when their user names none
+        options["database"] = database
+    encodings = re.findall(r"[a-z0-9]+", request.headers.get("Accept-Encoding", ""))
+    return ClientQuery(sql or body, parameters, options, {"Accept-Encoding": ", ".join(encodings) or "identity"})
+
+
+def _check_option(name: str, value: str) -> str:
+    """Return the value to send for an option. Raises BadInput."""
+    if name in ("user", "password"):
+        raise BadInput(f"`{name}` in the address would appear in logs; send the token as the password in a header")
+    if name in _LOWERED_LIMITS and re.fullmatch("[1-9][0-9]{0,17}", value):
+        return str(min(int(value), int(str(READ_SETTINGS[name]))))
+    if (name, value) == ("result_overflow_mode", "break"):  # how JDBC asks for the first rows only
+        return value
+    if not _PASSED_OPTIONS.fullmatch(name):
+        raise BadInput(f"settings such as `{name[:40]}` cannot be changed; remove it")
+    if not re.fullmatch(r"[\w.:-]{0,200}", value, re.ASCII):
+        raise BadInput(f"`{name}` may only have letters, digits and `_.:-`")
+    return value
+
+
+def _read_headers(headers: Message) -> dict[str, str]:
+    """Return the options that are given as headers. Raises BadInput."""
     if headers.get("Content-Encoding", "identity").lower() != "identity":
         raise BadInput("compressed queries are not supported; send plain text")
     if headers.get_content_maintype() == "multipart":
         raise BadInput("multipart forms are not supported; send the query as plain text")
+    options = {}
+    for header, value in headers.items():
+        prefix, _, name = header.lower().partition("x-clickhouse-")
+        if name in _OPTIONS_BY_HEADER and not prefix:
+            options[_OPTIONS_BY_HEADER[name]] = value
+        elif not prefix and name not in _LOGIN_HEADERS:
+            raise BadInput(f"header `{header[:40]}` is not supported; remove it")
+    return options
 
 
-def _read_sql(parameters: dict[str, str], request: Request) -> str:
-    """Return the query from the URL or from the body."""
-    has_body = request.method == "POST" and request.headers.get("Content-Length", "0").strip() != "0"
-    body = request.body() if has_body else ""
-    if parameters.get("query") and body.strip():
-        raise BadInput("there is a query in the address and a text in the body; send only one of them")
-    return parameters.get("query") or body
-
-
-def _split_format(sql: str, parameters: dict[str, str], headers: Message) -> tuple[str, str]:
-    """Return the query without its FORMAT, and the requested format."""
-    statement = sql.strip().removesuffix(";").rstrip()
-    tokens = statement.rsplit(maxsplit=2)
-    inline_format = tokens[2] if len(tokens) == 3 and tokens[1].lower() == "format" and tokens[2].isalnum() else ""
-    name = inline_format or parameters.get("default_format") or headers.get("X-ClickHouse-Format") or "TabSeparated"
-    if name not in FORMATS:
-        raise BadInput(f"format `{name[:40]}` is not supported; use one of {', '.join(FORMATS)}")
-    return (tokens[0] if inline_format else statement), name
+def to_reply(answer: HttpAnswer, freshness: Mapping[str, Any]) -> Reply:
+    """Convert ClickHouse's response. ``freshness`` is added as headers, and to the summary that clients show."""
+    added = {name: str(value) for name, value in freshness.items() if value is not None}
+    headers = {name: answer.headers[name] for name in _REPLY_HEADERS if name in answer.headers}
+    headers |= {f"X-Sluicegate-{name.replace('_', '-').title()}": value for name, value in added.items()}
+    headers["X-ClickHouse-Summary"] = json.dumps(json.loads(answer.headers.get("X-ClickHouse-Summary", "{}")) | added)
+    return Reply(answer.status, answer.content, headers)

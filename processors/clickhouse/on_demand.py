@@ -52,7 +52,7 @@ CATCH_UP_SEC_MAX: Final = 15.0
 """How long the first request waits for the copy. A later answer says how far behind the log it is."""
 _FOLDER: Final = "run/clickhouse"
 """Where the process of ClickHouse writes its address and token, in the run folder."""
-_OWN_HEADERS: Final = frozenset(("authorization", "content-length", "x-clickhouse-key"))
+_OWN_HEADERS: Final = frozenset(("authorization", "content-length", "transfer-encoding", "x-clickhouse-key"))
 _ADDED_HEADERS: Final = frozenset(("content-length", "date", "server"))
 
 
@@ -156,7 +156,7 @@ class OnDemandStore:
                 connection.request(method, target, body, {**passed_on, "Authorization": f"Bearer {token}"})
                 response = connection.getresponse()
                 own = {name: value for name, value in response.getheaders() if name.lower() not in _ADDED_HEADERS}
-                return Reply(HTTPStatus(response.status), response.read(), own)
+                return Reply(response.status, response.read(), own)
         except (ValueError, http.client.InvalidURL):
             raise BadInput("the address or a header has a character that HTTP does not allow; encode it") from None
         except (OSError, http.client.HTTPException) as error:

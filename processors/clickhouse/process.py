@@ -17,12 +17,8 @@ from sluicegate.processors.clickhouse.service import (
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
-from sluicegate.streams.log.clickhouse import (
-    EMBEDDED,
-    AuditStore,
-    get_database_name,
-    get_store_dsn,
-)
+from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
+from sluicegate.streams.log.clickhouse_embedded import run_embedded
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -40,18 +36,18 @@ def serve(
     ``service_settings`` say where to listen, if not ``settings``. Raises what opening the store, the broker or the
     projection raises; starting again is always safe.
     """
+    database = get_database_name(settings.tenant)
     ddl = build_ddl(
-        get_database_name(settings.tenant),
-        replicated=bool(settings.clickhouse_cluster),
-        retention_days=settings.clickhouse_retention_days,
+        database, replicated=bool(settings.clickhouse_cluster), retention_days=settings.clickhouse_retention_days
     )
     with contextlib.ExitStack() as stack:
-        store = stack.enter_context(
-            contextlib.closing(AuditStore(get_store_dsn(settings), get_database_name(settings.tenant)))
-        )
+        dsn = settings.clickhouse_dsn or stack.enter_context(run_embedded(settings.run_dir / "clickhouse", database))
+        store = stack.enter_context(contextlib.closing(AuditStore(dsn, database)))
+        stack.enter_context(store.explain_failures())
+        store.check_rights()
         store.prepare(ddl)
         connection, lease = build_kafka_config(settings, "projector"), None
-        if not store.dsn.startswith(EMBEDDED):
+        if settings.clickhouse_dsn:
             lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, store.store_id())))
             if not lease.acquire(stop):
                 return

@@ -4,7 +4,7 @@ A consumer reads all partitions of the tenant's topics, committed records only. 
 `events` says where to continue. Each batch writes the typed tables first and `events` last. Rows that a table already
 has are left out, so a batch that is repeated, in whole or in part, changes nothing.
 
-One projector writes at a time. The embedded store allows only one process; on a server they take turns by a `Lease`.
+One projector writes at a time. The embedded ClickHouse has only one; on a server they take turns by a `Lease`.
 """
 
 from __future__ import annotations

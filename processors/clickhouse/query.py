@@ -1,17 +1,15 @@
-"""Checks an auditor's SQL: one SELECT over this tenant's tables, with functions that only compute.
+"""Checks what ClickHouse's access control cannot: that an auditor's SQL calls only functions that compute.
 
-There are four independent barriers. The text must be one statement with balanced brackets and no comments. ClickHouse's
-own parser lists its nodes, tables and functions (`EXPLAIN AST`, which runs nothing), and each must be on an allowlist.
-The query runs as ``SELECT * FROM (...)``, where a second statement, `INTO OUTFILE` or `FORMAT` is a syntax error. And
-the connection is read-only and limited.
-
-`readonly=1` alone is not enough: the embedded ClickHouse still answers `file('/etc/passwd')`.
+ClickHouse itself keeps a query from writing, from reading other databases and from changing settings: it runs
+read-only, as a user with rights on this tenant alone. But it has no rights for functions. The embedded one answers
+`file('/etc/passwd')` to everybody, and some functions take hours where no time limit is checked. So ClickHouse's parser
+lists the nodes of the very text that will run (`EXPLAIN AST`, which runs nothing), and each must be on an allowlist.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
@@ -19,36 +17,22 @@ import msgspec
 from sluicegate.processors.clickhouse.service import QUERY_CHARS_MAX
 from sluicegate.schemas.errors import BadInput
 
-_TOKEN: Final = re.compile(
-    r"""
-      (?P<space>[ \t\r\n]+)
-    | (?P<comment>--|/\*|\#)
-    | (?P<text>'(?:[^'\\]|\\.|'')*')
-    | (?P<name>"[^"\\()\r\n]*"|`[^`\\()\r\n]*`)
-    | (?P<word>[A-Za-z_][A-Za-z0-9_]*)
-    | (?P<number>[0-9][A-Za-z0-9_]*(?:\.[0-9]+(?:[eE][+-]?[0-9]+)?)?|\.[0-9]+)
-    | (?P<open>[(\[{])
-    | (?P<close>[)\]}])
-    | (?P<sign>->|::|\|\||[-+*/%=<>!,.:?|])
-    """,
-    re.VERBOSE | re.DOTALL,
+_LEADING_COMMENTS: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
+_SELECT: Final = re.compile(r"[(\s]*+(select|with)\b", re.IGNORECASE)
+_NAME: Final = r"""(\w+|`[\w-]+`|"[\w-]+")"""
+# These must fit whole: the syntax tree of SHOW leaves out its WHERE, which could call any function.
+_LISTING: Final = re.compile(
+    rf"(show (databases|tables( (from|in) {_NAME})?)( like '[\w%-]*')?"
+    rf"|(desc|describe|exists|show create)( table| view)? {_NAME}(\.{_NAME})?)( format \w+)?",
+    re.IGNORECASE | re.ASCII,
 )
-_BRACKET_PAIRS: Final = {")": "(", "]": "[", "}": "{"}
-_FORBIDDEN_WORDS: Final = {
-    "into": "a query cannot write",
-    "outfile": "a query cannot write files",
-    "infile": "a query cannot read files",
-}
+_CHILDREN: Final = re.compile(r" \(children (\d+)\)$")
 _ALLOWED_NODES: Final = frozenset(
     """SelectWithUnionQuery SelectIntersectExceptQuery SelectQuery ExpressionList TablesInSelectQuery
     TablesInSelectQueryElement TableExpression TableIdentifier TableJoin ArrayJoin Subquery WithElement Function
     Identifier Literal Asterisk QualifiedAsterisk ColumnsListMatcher ColumnsExceptTransformer OrderByElement
     WindowDefinition WindowListElement SampleRatio ColumnsTransformerList ColumnsReplaceTransformer DataType""".split()
 )
-_NODE_REASONS: Final = {
-    "Set": "a query cannot change settings",
-    "QueryParameter": "write the value into the query",
-}
 _LAMBDA: Final = "lambda"
 _TABLE_FUNCTIONS: Final = frozenset(("numbers", "zeros", "values", "generate_series", "generateseries"))
 _CATEGORIES: Final = (
@@ -82,7 +66,8 @@ _CATEGORIES: Final = (
 _EXTRA_FUNCTIONS: Final = frozenset(
     """in notin globalin globalnotin nullin notnullin lambda exists casewithexpression caseWithoutExpression tuple array
     toTypeName transform identity materialize formatReadableSize formatReadableQuantity formatReadableTimeDelta bar
-    rowNumberInAllBlocks countDigits finalizeAggregation untuple grouping interval""".lower().split()
+    rowNumberInAllBlocks countDigits finalizeAggregation untuple grouping interval
+    version currentDatabase currentUser""".lower().split()
 )
 _DENIED_FUNCTIONS: Final = frozenset(
     """chdb formatrow formatrownonewline groupformat servertimezone aggthrow flamegraph isprime isprobableprime
@@ -101,7 +86,6 @@ FUNCTIONS_SQL: Final = (
 )
 """Asks the engine for its functions of the allowed kinds: what a newer engine adds elsewhere stays forbidden."""
 COMBINATORS_SQL: Final = "SELECT lower(name) FROM system.aggregate_function_combinators"
-DATABASES_SQL: Final = "SELECT name FROM system.databases"
 
 
 def _is_denied(name: str) -> bool:
@@ -141,79 +125,42 @@ class FunctionAllowlist(msgspec.Struct, frozen=True):
         return False
 
 
-def wrap_query(sql: str, rows_max: int) -> str:
-    """Wrap a query in the only form that is run. One row above the limit shows that the result is truncated."""
-    return f"SELECT * FROM (\n{sql}\n) LIMIT {rows_max + 1}"
-
-
-def check_text(sql: str) -> str:
-    """Check a query's text and return it stripped, without a final semicolon. Raises BadInput with advice."""
-    sql = sql.strip()
-    if sql.endswith(";"):
-        sql = sql[:-1].rstrip()
-    if not sql:
-        raise BadInput("the query is empty; write a SELECT")
+def check_text(sql: str) -> tuple[str, bool]:
+    """Return the text to run, and whether it is a SELECT, which needs `check_tree`. Raises BadInput with advice."""
     if len(sql) > QUERY_CHARS_MAX:
         raise BadInput(f"the query has {len(sql)} characters, more than {QUERY_CHARS_MAX}; shorten it")
-    first_keyword = ""
-    open_brackets: list[str] = []
-    position = 0
-    while position < len(sql):
-        token = _TOKEN.match(sql, position)
-        if token is None:
-            raise BadInput(_describe_bad_char(sql[position]))
-        kind, text = str(token.lastgroup), token.group()
-        position = token.end()
-        if kind == "comment":
-            raise BadInput(f"comments (`{text}`) are not allowed in a query; remove them")
-        if kind == "word":
-            first_keyword = first_keyword or text.lower()
-            if text.lower() in _FORBIDDEN_WORDS:
-                raise BadInput(f"`{text}` is not allowed: {_FORBIDDEN_WORDS[text.lower()]}")
-        if kind == "open":
-            open_brackets.append(text)
-        elif kind == "close" and (not open_brackets or open_brackets.pop() != _BRACKET_PAIRS[text]):
-            raise BadInput(f"`{text}` has no opening bracket")
-    if open_brackets:
-        raise BadInput(f"`{open_brackets[-1]}` has no closing bracket")
-    if first_keyword not in ("select", "with"):
-        raise BadInput(
-            f"a query must start with SELECT or WITH, not `{sql.split()[0][:40]}`; "
-            "`SHOW TABLES` and `DESCRIBE <table>` also work"
-        )
-    return sql
+    # The text that runs must begin with the keyword: after `EXPLAIN AST`, anything else could be an option of that.
+    sql = _LEADING_COMMENTS.sub("", sql, 1).rstrip().removesuffix(";").rstrip()
+    if not sql:
+        raise BadInput("the query is empty; write a SELECT")
+    if _SELECT.match(sql):
+        return sql, True
+    if _LISTING.fullmatch(listing := " ".join(sql.split())):
+        return listing, False
+    raise BadInput(
+        f"a query must start with SELECT or WITH, not `{sql.split()[0][:40]}`; "
+        "`SHOW TABLES` and `DESCRIBE <table>` also work"
+    )
 
 
-def _describe_bad_char(char: str) -> str:
-    if char == ";":
-        return "only one statement is allowed; remove the `;`"
-    if char in "'\"`":
-        return f"a {char} is not closed, or a quoted name contains a backslash, bracket or line break"
-    return f"`{char}` is not allowed outside quotes"
-
-
-def check_tree(tree: Iterable[str], allowlist: FunctionAllowlist, database: str, databases: Iterable[str]) -> None:
-    """Check each node of the engine's own syntax tree. Raises BadInput, naming what is not allowed.
-
-    ``databases`` are all that the engine has now; only ``database`` may be named.
-    """
-    other_databases = {name.lower() for name in databases} - {database.lower()}
+def check_tree(lines: Sequence[str], allowlist: FunctionAllowlist) -> None:
+    """Check each node of the engine's own syntax tree. Raises BadInput, naming what is not allowed."""
     path: list[str] = []
-    lines = list(tree)
+    awaited_depths = [0]
     for index, line in enumerate(lines):
         depth = len(line) - len(line.lstrip(" "))
+        if not awaited_depths or awaited_depths.pop() != depth:  # a name can hold text that looks like nodes
+            raise BadInput("a quoted name contains a line break, or ends like a node of the syntax tree; rename it")
+        children = _CHILDREN.search(line)
+        awaited_depths += [depth + 1] * min(int(children[1]) if children else 0, len(lines))
         node, _, rest = line.strip().partition(" ")
         del path[depth:]
         parent = path[-1] if path else ""
         name = rest.split(" (")[0]
         path.append(_LAMBDA if (node, name) == ("Function", _LAMBDA) else node)
         if node not in _ALLOWED_NODES:
-            reason = _NODE_REASONS.get(node, "use plain SELECTs, joins and functions")
+            reason = "a query cannot change settings" if node == "Set" else "use plain SELECTs, joins and functions"
             raise BadInput(f"`{node}` is not allowed in a query: {reason}")
-        if node == "TableIdentifier" and "." in name and name.rsplit(".", 1)[0] != database:
-            raise BadInput(f"only tables of `{database}` can be read, not `{name}`")
-        if node == "Identifier" and "." in name and name.split(".", 1)[0].lower() in other_databases:
-            raise BadInput(f"only tables of `{database}` can be read, not `{name}`")
         if node == "Function" and parent == "TableExpression":
             if name.lower() not in _TABLE_FUNCTIONS:
                 raise BadInput(f"table function `{name}` is not allowed, because it reads other data")
@@ -224,7 +171,7 @@ def check_tree(tree: Iterable[str], allowlist: FunctionAllowlist, database: str,
             raise BadInput(f"`{name}` within a lambda {reason}; use IN, arrayIntersect or a join")
 
 
-def _is_unbounded_search(function: str, arguments: list[str]) -> bool:
+def _is_unbounded_search(function: str, arguments: Sequence[str]) -> bool:
     """Check whether a call searches a possibly long collection; ``arguments[1]`` is its first argument.
 
     A literal is bounded by the length of the query.

@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable, Sequence
 from email.message import Message
 from http import HTTPStatus
+from io import BufferedIOBase
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
@@ -28,8 +29,11 @@ if TYPE_CHECKING:
 TOKEN_FILE: Final = "audit-token"
 ENDPOINT_FILE: Final = "audit-endpoint"
 PATHS: Final = ("/", "/ping")
-AUTHENTICATION_FAILED: Final = "516"
-"""ClickHouse's error code for a wrong password."""
+_CLICKHOUSE_ERRORS: Final = {
+    HTTPStatus.BAD_REQUEST: (36, "BAD_ARGUMENTS"),
+    HTTPStatus.UNAUTHORIZED: (516, "AUTHENTICATION_FAILED"),
+    HTTPStatus.SERVICE_UNAVAILABLE: (210, "NETWORK_ERROR"),
+}
 QUERY_CHARS_MAX: Final = 20_000
 BODY_BYTES_MAX: Final = 4 * QUERY_CHARS_MAX
 CONNECTION_SEC_MAX: Final = 15
@@ -48,15 +52,9 @@ class Request(msgspec.Struct, frozen=True):
 class Reply(msgspec.Struct, frozen=True):
     """An HTTP response."""
 
-    status: HTTPStatus
+    status: int
     content: bytes
     headers: dict[str, str]
-
-
-def build_error_reply(status: HTTPStatus, message: str, **headers: str) -> Reply:
-    """Build an error response in plain text, as ClickHouse's clients expect."""
-    http_headers = {name.replace("_", "-"): value for name, value in headers.items()}
-    return Reply(status, f"{message}\n".encode(), {"Content-Type": "text/plain; charset=UTF-8", **http_headers})
 
 
 class AuditBackend(Protocol):
@@ -97,6 +95,21 @@ def _extract_token(headers: Message) -> bytes:
     return credentials.encode("utf-8", "replace")
 
 
+def _read_body(headers: Message, source: BufferedIOBase) -> bytes:
+    """Read a body, which may come in chunks. Raises BadInput."""
+    is_chunked, body = headers.get("Transfer-Encoding", "").lower() == "chunked", b""
+    while True:
+        try:
+            size = int(source.readline(20), 16) if is_chunked else int(headers.get("Content-Length", ""))
+        except ValueError:
+            raise BadInput("the length of the body is missing; send the SQL with `Content-Length`") from None
+        if size < 0 or len(body) + size > BODY_BYTES_MAX:
+            raise BadInput(f"the body has {len(body) + size} bytes, more than {BODY_BYTES_MAX}")
+        body += source.read(size + 2)[:size] if is_chunked else source.read(size)
+        if not is_chunked or not size:
+            return body
+
+
 def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHandler]:
     class AuditHandler(ServiceHandler):
         timeout = CONNECTION_SEC_MAX
@@ -108,30 +121,19 @@ def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHan
             self._answer("POST")
 
         def _answer(self, method: str) -> None:
-            for_clickhouse = self.path.partition("?")[0] in PATHS
             authorised = any(hmac.compare_digest(_extract_token(self.headers), token.encode()) for token in tokens)
             if authorised:
                 self.mark_authenticated(self.client_address[0])
             if not authorised:
                 text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host again"
-                reply = build_json_reply(HTTPStatus.UNAUTHORIZED, {"error": text})
-                if for_clickhouse:
-                    reply = build_error_reply(
-                        HTTPStatus.UNAUTHORIZED, text, X_ClickHouse_Exception_Code=AUTHENTICATION_FAILED
-                    )
+                reply = _build_error_reply(self.path, HTTPStatus.UNAUTHORIZED, text)
             else:
                 reply = audit.answer(Request(method, self.path, self.headers, self._body))
             self.answer(reply.status, reply.content, reply.headers)
 
         def _body(self) -> str:
             try:
-                length = int(self.headers.get("Content-Length", ""))
-            except ValueError:
-                raise BadInput("`Content-Length` is missing; send the SQL as the body") from None
-            if not 0 <= length <= BODY_BYTES_MAX:
-                raise BadInput(f"the body has {length} bytes, more than {BODY_BYTES_MAX}")
-            try:
-                return self.rfile.read(length).decode("utf-8")
+                return _read_body(self.headers, self.rfile).decode("utf-8")
             except UnicodeDecodeError:
                 raise BadInput("the SQL is not valid UTF-8") from None
 
@@ -147,6 +149,12 @@ def build_json_reply(status: HTTPStatus, payload: msgspec.Struct | dict[str, Any
 def build_failure_reply(request: Request, error: SluicegateError) -> Reply:
     """Build the reply to a request that failed, in the form that its client expects."""
     status = HTTPStatus.BAD_REQUEST if isinstance(error, BadInput) else HTTPStatus.SERVICE_UNAVAILABLE
-    if request.target.partition("?")[0] in PATHS:
-        return build_error_reply(status, str(error))
-    return build_json_reply(status, {"error": str(error)})
+    return _build_error_reply(request.target, status, str(error))
+
+
+def _build_error_reply(target: str, status: HTTPStatus, message: str) -> Reply:
+    if target.partition("?")[0] not in PATHS:
+        return build_json_reply(status, {"error": message})
+    code, name = _CLICKHOUSE_ERRORS[status]
+    headers = {"Content-Type": "text/plain; charset=UTF-8", "X-ClickHouse-Exception-Code": str(code)}
+    return Reply(status, f"Code: {code}. DB::Exception: {message}. ({name})\n".encode(errors="replace"), headers)

@@ -1,18 +1,23 @@
 """The ClickHouse views: answers to common questions that need more than one table, in plain SQL.
 
-`SHOW TABLES` lists tables and views. Each record is in a table only once, so simple joins and counts are exact.
+Auditors meet `AUDITOR_VIEWS`. The others stand with the tables of events, in a database of their own.
+
+Each record is in a table only once, so simple joins and counts are exact.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from sluicegate.policies.people.terms import AUDITOR
+from sluicegate.processors.clickhouse.job_views import JOBS, RECONCILIATION, VERDICTS
 from sluicegate.processors.clickhouse.permission_views import (
     APPROVED_NEVER_RUN,
     DENIED_NEVER_RUN,
     EXECUTIONS_WITHOUT_GRANT,
     STARTS_THAT_RAN,
 )
+from sluicegate.schemas.files.names import PERSON
 from sluicegate.schemas.ids import AGENT_POOL
 
 _TIMELINE_COLUMNS: Final = """
@@ -258,6 +263,77 @@ WHERE c.kind = 'activate' AND c.answer != 'refused' AND (
 )
 ORDER BY changed_at"""
 
+# The same rules as in `policies/people`. Somebody with an account at the provider has rights only while logged in.
+_APPROVERS: Final = f"""
+WITH toDateTime64('2100-01-01', 3, 'UTC') AS open_end, periods AS (
+    SELECT
+        c.policy_snapshot AS policy_snapshot, c.changed_at AS began, leadInFrame(c.changed_at, 1, open_end) OVER (
+            ORDER BY c.changed_at ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING
+        ) AS ended,
+        JSONExtract(p.document, 'people', 'Array(Tuple(
+            id String, public_key String, roles Array(String), skills Array(String), subject String,
+            away Array(Tuple(`from` String, until String, deputy String))))') AS people,
+        JSONExtractKeysAndValues(p.document, 'queues', 'Tuple(members Array(String), skills Array(String))') AS known,
+        JSONExtractKeysAndValues(
+            p.document, 'oidc', 'groups', 'Tuple(roles Array(String), queues Array(String), skills Array(String))'
+        ) AS mapped,
+        JSONExtractString(p.document, 'oidc', 'issuer') AS issuer,
+        ifNull(JSONExtract(p.document, 'oidc', 'valid_sec', 'Nullable(Int64)'), 28800) AS valid_sec
+    FROM ({_POLICY_CHANGES}) AS c
+    LEFT ANY JOIN {{db}}.commands AS m ON m.command_id = c.command_id
+    LEFT ANY JOIN (
+        SELECT digest, arrayFirst(
+            file -> startsWith(file.1, 'reviewers.'), JSONExtractKeysAndValuesRaw(documents)
+        ).2 AS document FROM {{db}}.snapshot_published WHERE digest = lower(hex(SHA256(documents)))
+    ) AS p ON p.digest = assumeNotNull(m.policy_digest)
+), logins AS (
+    SELECT subject, issuer, groups, fromUnixTimestamp64Milli(valid_from_ms, 'UTC') AS valid_from, log_timestamp AS at,
+        leadInFrame(log_timestamp, 1, open_end) OVER (
+            PARTITION BY subject ORDER BY seq ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING
+        ) AS replaced_at
+    FROM {{db}}.login_accepted
+), rights AS (
+    SELECT one.id AS person, 'policy' AS source, one.roles AS own_roles, one.skills AS skills, [] AS joined, known,
+        began AS since, ended AS till, policy_snapshot
+    FROM periods ARRAY JOIN people AS one WHERE one.public_key != '' AND (issuer = '' OR one.subject IN ('', 'none'))
+    UNION ALL
+    SELECT
+        multiIf(
+            (arrayFirst(one -> one.subject = l.subject, people) AS listed).id != '', listed.id,
+            match(l.subject, '{PERSON}') AND NOT startsWith(l.subject, 'oidc-'), l.subject,
+            concat('oidc-', left(lower(hex(SHA256(l.subject))), 32))
+        ) AS person, 'login',
+        arrayConcat(listed.roles, arrayFlatten((arrayFilter(g -> has(l.groups, g.1), mapped).2 AS mine).roles)),
+        arrayConcat(listed.skills, arrayFlatten(mine.skills)), arrayFlatten(mine.queues), known, greatest(began, l.at),
+        least(ended, l.replaced_at, l.valid_from + toIntervalSecond(valid_sec)), policy_snapshot
+    FROM logins AS l INNER JOIN periods AS p ON p.issuer = l.issuer
+    WHERE l.at < ended AND l.replaced_at > began
+        AND (listed.id != '' OR (notEmpty(mine) AND NOT has(people.id, person)))
+)
+SELECT * FROM (
+    SELECT
+        person, arraySort(arrayDistinct(own_roles)) AS roles, arraySort(arrayFilter(
+            queue -> (has(queue.2.members, person) OR has(joined, queue.1)) AND hasAll(skills, queue.2.skills), known
+        ).1) AS queues, source, '' AS stands_in_for, since AS valid_from, till AS valid_until, policy_snapshot
+    FROM rights WHERE NOT has(own_roles, '{AUDITOR}')
+    UNION ALL
+    SELECT
+        absence.deputy, [], [], 'deputy', one.id,
+        greatest(began, parseDateTime64BestEffortOrZero(absence.`from`, 3, 'UTC')),
+        least(ended, parseDateTime64BestEffortOrZero(absence.until, 3, 'UTC')), policy_snapshot
+    FROM periods ARRAY JOIN people AS one ARRAY JOIN one.away AS absence WHERE absence.deputy != ''
+    UNION ALL
+    SELECT deputy, [], queues, 'delegation', person, at, least(until, next_at), NULL FROM (
+        SELECT ifNull(to, '') AS deputy, queues, person, word, log_timestamp AS at,
+            fromUnixTimestamp64Milli(ifNull(until_ms, 0), 'UTC') AS until,
+            leadInFrame(log_timestamp, 1, open_end) OVER (
+                PARTITION BY person, to ORDER BY seq ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING
+            ) AS next_at
+        FROM {{db}}.duty_changed WHERE word IN ('delegate', 'undelegate')
+    ) WHERE word = 'delegate'
+)
+WHERE valid_from < valid_until ORDER BY person, valid_from, source"""
+
 _COMMANDS_OBEYED: Final = """
 SELECT
     c.log_timestamp AS commanded_at, toString(c.kind) AS kind, c.scope AS scope, c.by AS by, c.reason AS reason,
@@ -352,36 +428,43 @@ FROM (SELECT agent_id, job_id, argMax(outcome, seq) AS outcome FROM {{db}}.close
 WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')
 GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
 
-VIEWS: Final[dict[str, tuple[str, str]]] = {
-    "break_glass_runs": (
-        "jobs that ran under emergency access, without the approval they needed, and their later review",
-        _BREAK_GLASS_RUNS,
-    ),
+AUDITOR_VIEWS: Final[dict[str, tuple[str, str]]] = {
+    "jobs": ("one row for each job: what was decided, who approved it, and how it ended", JOBS),
+    "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
+    "verdicts": ("each verdict that counted; refused ones are in all_incidents and among the raw events", VERDICTS),
+    "approvers": ("who could approve from when until when, with their roles and queues", _APPROVERS),
+    "reconciliation": ("for each day and agent, what became of all intents", RECONCILIATION),
     "executions_without_grant": (
         "jobs that ran without a valid grant from the gate; must be empty",
         EXECUTIONS_WITHOUT_GRANT,
     ),
-    "denied_never_run": (
-        "each denied job with its starts, grants and results; all must be 0",
-        DENIED_NEVER_RUN,
+    "all_incidents": (
+        "incidents: what people reported, attacks that were refused, and limits that jobs broke",
+        _ALL_INCIDENTS,
     ),
-    "approved_never_run": (
-        "approved jobs that never started, and how they ended",
-        APPROVED_NEVER_RUN,
+    "who_looked": ("who viewed which request, for how long, and whether they saw masked content", _WHO_LOOKED),
+    "autonomy_history": (
+        "autonomy levels of each agent over time, why they changed, and who decided",
+        _AUTONOMY_HISTORY,
     ),
+    "samples": ("each finished job that was drawn for audit, and the finding", _SAMPLES),
+    "policy_changes": ("each activated policy: what changed, who published it, who signed it off", _POLICY_CHANGES),
+    "commands_obeyed": ("each control command, how many gates applied it, and how soon", _COMMANDS_OBEYED),
+}
+"""The description and the query of each view; ``{db}`` is replaced by the name of the database with the events."""
+DETAIL_VIEWS: Final[dict[str, tuple[str, str]]] = {
+    "break_glass_runs": (
+        "jobs that ran under emergency access, without the approval they needed, and their later review",
+        _BREAK_GLASS_RUNS,
+    ),
+    "denied_never_run": ("each denied job with its starts, grants and results; all must be 0", DENIED_NEVER_RUN),
+    "approved_never_run": ("approved jobs that never started, and how they ended", APPROVED_NEVER_RUN),
     "run_by_agents": (
         "for each agent the jobs that it was permitted to run itself, and how many it never reported",
         _RUN_BY_AGENTS,
     ),
-    "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
-    "attempts": (
-        "each grant with its start, its end and the review of its output; filter by job_id",
-        _ATTEMPTS,
-    ),
-    "workflow_runs": (
-        "each workflow run with its state, its jobs, and who steered it",
-        _WORKFLOW_RUNS,
-    ),
+    "attempts": ("each grant with its start, its end and the review of its output; filter by job_id", _ATTEMPTS),
+    "workflow_runs": ("each workflow run with its state, its jobs, and who steered it", _WORKFLOW_RUNS),
     "decisions_by_rule": (
         "how often each rule determined a decision, by policy snapshot and job topic",
         _DECISIONS_BY_RULE,
@@ -390,22 +473,9 @@ VIEWS: Final[dict[str, tuple[str, str]]] = {
         "each resolution with its verdicts, and which evidence is missing",
         _APPROVALS_WITH_EVIDENCE,
     ),
-    "who_looked": ("who viewed which request, for how long, and whether they saw masked content", _WHO_LOOKED),
-    "autonomy_history": (
-        "autonomy levels of each agent over time, why they changed, and who decided",
-        _AUTONOMY_HISTORY,
-    ),
-    "samples": ("each finished job that was drawn for audit, and the finding", _SAMPLES),
     "error_rates": (
         "wrong samples by day, agent and sampling group; `sluicegate audit report` adds confidence limits",
         _ERROR_RATES,
     ),
-    "policy_changes": ("each activated policy: what changed, who published it, who signed it off", _POLICY_CHANGES),
-    "commands_obeyed": ("each control command, how many gates applied it, and how soon", _COMMANDS_OBEYED),
-    "all_incidents": (
-        "incidents: what people reported, attacks that were refused, and limits that jobs broke",
-        _ALL_INCIDENTS,
-    ),
     "coverage": ("how far each partition has been copied to ClickHouse, and where its log ends", _COVERAGE),
 }
-"""The description and the query of each view; ``{db}`` is replaced by the name of the database."""

@@ -58,7 +58,7 @@ def on_handling(ctx: DeskContext, event: Handling) -> None:
     entry = load_entry(ctx, event.request_id)
     kind = _SIGNER_KINDS.get(event.action, "person")
     wrong_signer_message = f"`{event.action}` must be signed by {_SIGNER_DESCRIPTIONS[kind]}"
-    principal, code, message = verify_signer(ctx, event.desk, kind, wrong_signer_message, "a request")
+    principal, code, message = verify_signer(ctx, event, event.desk, kind, wrong_signer_message, "a request")
     if code is not None or principal is None:
         key_id = None if principal is None else principal.key_id
         authenticated = principal is not None

@@ -43,7 +43,9 @@ def apply_logins(ctx: DeskContext) -> None:
 
 def on_login(ctx: DeskContext, event: LoginChecked) -> None:
     """Accept what a web UI reports about a person; it replaces their earlier login."""
-    principal, code, message = verify_signer(ctx, DEFAULT_DESK, "web", "only a web UI can report logins", "a login")
+    principal, code, message = verify_signer(
+        ctx, event, DEFAULT_DESK, "web", "only a web UI can report logins", "a login"
+    )
     key_id = None if principal is None else principal.key_id
     if code is not None:
         refuse(ctx, "login", event.login_id, code, message, None, key_id, authenticated=principal is not None)

@@ -8,10 +8,12 @@ import msgspec
 
 from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, release_claim, timer_name
+from sluicegate.processors.desk.tickets import check_ticket_input
 from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
     Duty,
+    Event,
     Handling,
     Permit,
     PermitCommand,
@@ -103,7 +105,7 @@ def refuse(
 
 
 def verify_signer(
-    ctx: DeskContext, desk: str, kind: str, wrong_message: str, subject: str
+    ctx: DeskContext, event: Event, desk: str, kind: str, wrong_message: str, subject: str
 ) -> tuple[Principal | None, str | None, str]:
     """Verify the signer of an input and return (principal, refusal code or None, message).
 
@@ -117,7 +119,8 @@ def verify_signer(
     person = checked.principal if checked.code is None and kind == "person" else None
     if person is not None and ctx.control.desk.must_log_in(person.id, ctx.record.timestamp_ms):
         return person, "login_expired", "you have no valid login at the provider; log in in the web UI first"
-    return checked.principal, checked.code, checked.message
+    fault = check_ticket_input(ctx, event, checked.code) if checked.code in (None, "unknown_key") else None
+    return checked.principal, *(fault or (checked.code, checked.message))
 
 
 def authenticate_person(
@@ -129,7 +132,7 @@ def authenticate_person(
 ) -> str | None:
     """Return the enrolled person who signed the input, or refuse the input and return None."""
     wrong_message = f"a {subject} must be signed by an enrolled person"
-    principal, code, message = verify_signer(ctx, event.desk, "person", wrong_message, f"a {subject}")
+    principal, code, message = verify_signer(ctx, event, event.desk, "person", wrong_message, f"a {subject}")
     person = principal.id if principal is not None and principal.kind == "person" else None
     if code is None:
         return person

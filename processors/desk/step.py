@@ -240,7 +240,9 @@ def on_viewed(ctx: DeskContext, event: Viewed) -> None:
 
 def on_alarm(ctx: DeskContext, event: Alarm) -> None:
     """Journal an alarm from oversight."""
-    principal, code, message = verify_signer(ctx, event.desk, "oversight", "only oversight can send alarms", "an alarm")
+    principal, code, message = verify_signer(
+        ctx, event, event.desk, "oversight", "only oversight can send alarms", "an alarm"
+    )
     if code is not None:
         refuse(ctx, "alarm", event.alarm_id, code, message, None, None if principal is None else principal.key_id)
         return

@@ -30,6 +30,7 @@ from sluicegate.processors.desk.state import (
     release_claim,
     save_duty,
 )
+from sluicegate.processors.desk.tickets import find_ticket_system
 from sluicegate.processors.desk.verdict_checks import check_verdict, find_missing_evidence
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
 
@@ -181,6 +182,8 @@ def _count_verdict(
         shown_whole=verdict.shown_whole,
         batch_id=verdict.batch_id,
         in_chat=verdict.in_chat,
+        ticket_system=None if (signer := find_ticket_system(ctx)) is None else signer[0],
+        ticket=verdict.ticket,
         still_needed=[] if denied else sorted(missing),
     )
     lacking = find_missing_evidence(ctx, verdict)

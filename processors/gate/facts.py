@@ -240,6 +240,12 @@ def open_payload(ctx: GateContext, intent: Intent) -> Any:
     return json.loads(ctx.control.keys.open(intent.payload)[0])
 
 
+def read_references(ctx: GateContext, intent: Intent) -> list[str]:
+    """Return the references that the action declares, from the payload. Raises KeyErased."""
+    action = ctx.control.policy.get_action(intent.topic)
+    return action.read_references(open_payload(ctx, intent)) if action.references else []
+
+
 def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: int) -> Session:
     """Return what counts of an intent's session. One that cannot be read says nothing. Raises KeyErased."""
     action = policy.get_action(intent.topic)

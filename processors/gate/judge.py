@@ -18,7 +18,14 @@ from sluicegate.policies.snapshot.reasons import can_user_confirm, find_reasons
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate import audits, permits, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
-from sluicegate.processors.gate.facts import ComputedFacts, collect_facts, get_history, open_payload, open_session
+from sluicegate.processors.gate.facts import (
+    ComputedFacts,
+    collect_facts,
+    get_history,
+    open_payload,
+    open_session,
+    read_references,
+)
 from sluicegate.processors.gate.requests import (
     ASK_LAYER,
     ask_user,
@@ -266,6 +273,7 @@ def _journal_decision(
         is_confirmed=is_exempt and job.is_confirmed,
         effects=path.effects,
         after_lost_attempt=job.lost,
+        references=ctx.control.read_sealed(read_references, ctx, intent),
         title=job.title,
     )
 

@@ -78,7 +78,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.RequestEscalated: f"{REQUEST} escalates from queue {{queue_before}} to {{queue}}{{by:, sent by @}}, "
     "until {expires_at_ms}{note:: @}",
     ev.VerdictAccepted: "{approver_id}{acting_for: for @}: {verdict} request {request_id}{job_id: (job @)}"
-    "{choice:, @}{still_needed:, still needed: @}{reason:: @}",
+    "{ticket_system:, reported by @}{ticket:, in ticket @}{choice:, @}{still_needed:, still needed: @}{reason:: @}",
     ev.ViewAccepted: "{approver_id} sees the unmasked output of job {job_id}",
     ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by: by @}",
     ev.Resolution: f"{REQUEST} was {{outcome}}{{choice: (@)}}{{verdicts: by @}}{{constraints: within @}}",
@@ -117,7 +117,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
     ev.LoginChecked: "a web UI says that {issuer} knows {subject}{groups:, in the groups @}",
     ev.LoginAccepted: "the desk accepts the login of {subject}{groups:, in the groups @}",
-    ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}",
+    ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}"
+    "{expires_at_ms: until @}",
     ev.KeyIssued: "the key service gives {person} a key of request {request_id}",
     ev.KeysMade: "the key service makes the keys of {agent_id} for {month}",
     ev.KeysErased: "{by} erases keys of {agent_id} for {month}{job_digits:, job @}: {reason}",

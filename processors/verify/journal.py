@@ -21,11 +21,12 @@ from sluicegate.processors.verify.draws import EpochKeys
 from sluicegate.processors.verify.payloads import EventGroup, KeyState, Replayer, RerunResult
 from sluicegate.processors.verify.report import RECOMPUTED, VerifyReport, count_verified, describe_difference
 from sluicegate.processors.verify.times import AppendTimeChecker
-from sluicegate.schemas.codec import get_decoder
+from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, get_position
 from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.registry import get_registry, has_own_id
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, ScratchFailed, StoredRecords
 
@@ -95,6 +96,7 @@ class _JournalReplay:
         self._history = log.history
         self._step = step
         self._codec = step.codec
+        self._step_without_registry = step.processor.bind(Codec(get_registry("")), step.tenant, step.partitions)
         self._partition = partition
         self._result = result
         self._report = result.report
@@ -186,8 +188,9 @@ class _JournalReplay:
             self._result.checkpoint.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
 
     def _replay_input(self, store: KeyState, cause: Position, group: EventGroup) -> None:
-        step, log = self._step, self._log
         first_record, first = group[0]
+        # A schema registry may have been set up later. Until then a step wrote other ids, and did not know its ids.
+        step, log = self._step_without_registry if has_own_id(first_record.value) else self._step, self._log
         position = get_position(first_record)
         if any(event.logic_version != LOGIC_VERSION for _, event in group):
             self._report.add_fault(

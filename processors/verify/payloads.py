@@ -215,7 +215,9 @@ class Replayer:
         if not isinstance(output, Output):
             return source
         envelopes = [event.output for _, event in group if isinstance(event, Result) and event.output is not None]
-        values = [self._codec.encode(msgspec.structs.replace(output, output=envelope)) for envelope in envelopes]
+        values = [
+            self._codec.encode_like(source.value, msgspec.structs.replace(output, output=one)) for one in envelopes
+        ]
         if not values and (dead := self._dead_outputs.get(get_position(source))) is not None:
             values = [dead.content[SALT_BYTES:]]
         for value in values:

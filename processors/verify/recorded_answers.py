@@ -146,6 +146,7 @@ class RecordedAnswers:
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             limits.open_and_check_payload: self._check_payload,
             facts.open_payload: self._open_payload,
+            facts.read_references: self._read_references,
             titles.sealed_title: self._seal_title,
             titles.seal_effects_title: self._seal_effects_title,
             seal_effects: self._seal_effects,
@@ -183,6 +184,13 @@ class RecordedAnswers:
             return facts.open_payload(ctx, intent)
         except KeyErased:
             return ERASED_PAYLOAD
+
+    def _read_references(self, ctx: GateContext, intent: ev.Intent) -> list[str]:
+        """Return the references; the recorded ones if the key is erased. No decision depends on them."""
+        try:
+            return facts.read_references(ctx, intent)
+        except KeyErased:
+            return [] if self.decision is None else self.decision.references
 
     def _seal_title(self, ctx: GateContext, intent: ev.Intent, payload: Any) -> ev.Sealed | None:
         """Return the title; the recorded one if the key is erased.

@@ -67,6 +67,11 @@ def to_topic_segment(name: str) -> str:
     return segment if segment[:1].isalnum() else f"x{segment}"
 
 
+def to_pool_name(server: str) -> str:
+    """Return the pool of the worker that runs an MCP server; ``server`` is a `to_topic_segment`."""
+    return server.replace("_", "-")[:50].strip("-")
+
+
 def is_result_tool(name: str) -> bool:
     """Return whether a name is `RESULT_TOOL`, with or without the suffix of a proxy."""
     return re.fullmatch(f"{RESULT_TOOL}(_[0-9a-f]{{6}})?", to_topic_segment(name)) is not None

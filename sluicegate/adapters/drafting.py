@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from sluicegate.adapters.guessing import Guess, can_fail_by_input, get_hints
-from sluicegate.schemas.files.names import is_result_tool
+from sluicegate.schemas.files.names import is_result_tool, to_pool_name
 from sluicegate.schemas.files.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
@@ -105,8 +105,16 @@ def _declare_facts(guess: Guess) -> dict[str, Any]:
     return {_to_fact_name(name): {"path": name, "kind": "text", "optional": True} for name in guess.allowed_values}
 
 
-def render_server_action(server: str) -> str:
+def render_server_action(server: str, *, by_worker: bool = False) -> str:
     """Render the `actions.yaml` entry for all tools of a server. Here and below, ``server`` is a `to_topic_segment`."""
+    if by_worker:
+        return f"""\
+# All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
+- topics: ["job.{server}.*"]
+  pool: {to_pool_name(server)}  # `sluicegate worker` runs them, and only it has the credentials
+  audience: agent     # a model reads the output: it keeps addresses and accounts, and gets no keys or card numbers
+  known_targets: [{to_list_name(server)}]
+"""
     return f"""\
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
 - topics: ["job.{server}.*"]
@@ -173,8 +181,10 @@ def _render_reasons(server: str, guessed: Sequence[Guess], confirming: str) -> s
     return f"  # The gate adds these tags for what it reads in the arguments.\n{rules}\n" if allowed else ""
 
 
-def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool, is_alone: bool = False) -> str:
-    """Render a layer in observe mode, with one rule per tool. Rules name topics, because an agent can add tags.
+def render_rules(
+    server: str, guessed: Sequence[Guess], *, lets_run: bool, is_alone: bool = False, is_enforced: bool = False
+) -> str:
+    """Render a layer with one rule per tool, in observe mode unless ``is_enforced``. Rules name topics, not tags.
 
     Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode. If the
     folder has one reviewer (``is_alone``), the agent's user confirms: it is the same person.
@@ -183,17 +193,19 @@ def render_rules(server: str, guessed: Sequence[Guess], *, lets_run: bool, is_al
     ordered = sorted(guessed, key=lambda guess: not guess.can_run)
     rules = "".join(_render_rule(guess, number, confirming) for number, guess in enumerate(ordered))
     has_shell = any(kind == "shell" for guess in guessed for kind in guess.effects.values())
-    return f"""\
-# Which calls of `{server}` wait for a person. This is a draft, so check each `allow`. A decision can also be `deny`.
-# Edit freely: a later draft does not change this file.
-{_LIMITS_OF_READING * has_shell}{_USER_CONFIRMS * is_alone}
+    observing = f"""\
 # `observe` only records what these rules would do. `sluicegate policy impact` counts that, and
 # `sluicegate policy enforce {server}` turns them on.
 mode: observe
 # Until then these tools run as they do without the gate. What the rest of this folder enforces still holds.
 {"" if lets_run else "# "}observed_topics: ["job.{server}.*"]
 
-rules:
+"""
+    return f"""\
+# Which calls of `{server}` wait for a person. This is a draft, so check each `allow`. A decision can also be `deny`.
+# Edit freely: a later draft does not change this file.
+{_LIMITS_OF_READING * has_shell}{_USER_CONFIRMS * is_alone}
+{"" if is_enforced else observing}rules:
 {rules}{_render_reasons(server, guessed, confirming)}\
   # The first rule that matches decides, so keep this one last.
   - id: other.tools

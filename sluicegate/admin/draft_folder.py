@@ -18,7 +18,7 @@ from sluicegate.policies.parsing.normal_forms import normalize_host
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import PERSON, to_topic_segment
+from sluicegate.schemas.files.names import PERSON, to_pool_name, to_topic_segment
 from sluicegate.schemas.files.tool_definitions import definition_text, describe_changes
 from sluicegate.schemas.ids import AGENT_POOL
 
@@ -48,11 +48,18 @@ class DraftResult:
 
 
 def write_draft(
-    folder: Path, server: str, tools: Sequence[Mapping[str, Any] | Guess], agent: str, trusted_hosts: Sequence[str] = ()
+    folder: Path,
+    server: str,
+    tools: Sequence[Mapping[str, Any] | Guess],
+    agent: str,
+    trusted_hosts: Sequence[str] = (),
+    *,
+    by_worker: bool = False,
 ) -> DraftResult:
     """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
 
     Only a new folder gets ``agent``, and this user as its reviewer. ``trusted_hosts`` join the server's known targets.
+    With ``by_worker`` the rules are enforced at once: without the gate the agent could not have run these tools.
     Raises PolicyFaults or BadInput before it writes.
     """
     server, guessed = to_topic_segment(server), guess_effects(server, tools)
@@ -66,14 +73,16 @@ def write_draft(
     added = [guess for guess in guessed if guess.topic not in actions_by_topic]
     blocks = [drafting.render_action(guess, schemas[guess.topic]) for guess in added]
     wildcard_action = actions_by_topic.get(f"job.{server}.*")
-    if is_first_draft := wildcard_action is None or wildcard_action.run_by != "agent":
+    pool = to_pool_name(server) if by_worker else AGENT_POOL
+    if is_first_draft := wildcard_action is None or wildcard_action.effective_pool != pool:
         _check_name_unused(bundle, server)
-        blocks.append(drafting.render_server_action(server))
+        blocks.append(drafting.render_server_action(server, by_worker=by_worker))
         texts[f"{server}.yaml"] = drafting.render_rules(
             server,
             guessed,
             lets_run=bundle.settings.default != "deny",
-            is_alone=len(bundle.reviewers.people) == 1 and bundle.reviewers.oidc is None,
+            is_alone=len(bundle.reviewers.people) == 1 and bundle.reviewers.oidc is None and not by_worker,
+            is_enforced=by_worker,
         )
         if drafting.to_list_name(server) not in bundle.lists:
             texts[f"{drafting.to_list_name(server)}.yaml"] = drafting.render_targets(server)
@@ -87,11 +96,20 @@ def write_draft(
         )
     policy = compile_bundle(parse_bundle(texts))
     for topic in (*schemas, f"job.{server}.*") if is_first_draft else ():
-        if policy.get_action(topic).pool != AGENT_POOL:
+        if policy.get_action(topic).pool != pool:
             reason = "a draft would let them run it unasked; narrow that entry of `actions.yaml`"
-            raise BadInput(f"the policies give `{topic}` to workers, and {reason}")
+            raise BadInput(f"the policies give `{topic}` to {'others' if by_worker else 'workers'}, and {reason}")
     changed = {name: text for name, text in texts.items() if text != before.get(name)}
     write_texts(folder, changed)
+    differing = _find_differing(policy, guessed, actions_by_topic, schemas)
+    enforced = _describe_still_enforced(policy, f"job.{server}.*", agent) if is_first_draft and not by_worker else []
+    return DraftResult(sorted(changed), added, differing, is_first_draft, None if in_use else person, enforced)
+
+
+def _find_differing(
+    policy: CompiledPolicy, guessed: Sequence[Guess], actions_by_topic: Mapping[str, Any], schemas: Mapping[str, Any]
+) -> dict[str, list[str]]:
+    """Return what has changed in each tool since it was drafted."""
     differing = {}
     for guess in guessed:
         recorded, current = policy.get_action(guess.topic).tool_definition, definition_text(guess.tool)
@@ -102,8 +120,7 @@ def write_draft(
             schemas[guess.topic],
         ):
             differing[guess.topic] = ["inputSchema"]
-    enforced = _describe_still_enforced(policy, f"job.{server}.*", agent) if is_first_draft else []
-    return DraftResult(sorted(changed), added, differing, is_first_draft, None if in_use else person, enforced)
+    return differing
 
 
 def _add_trusted_hosts(texts: dict[str, str], name: str, hosts: Sequence[str]) -> None:

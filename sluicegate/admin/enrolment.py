@@ -35,7 +35,7 @@ from sluicegate.streams.keys.logins import (
     resolve_login,
     save_logins,
 )
-from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, Member, build_consent_message
+from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, TICKETS, Member, build_consent_message
 from sluicegate.streams.log.reading import list_log_topics
 from sluicegate.streams.settings import Settings
 
@@ -64,6 +64,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     "audit_epoch_sec": ("oversight",),
     **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
     "archive_every_sec": ("projector",),
+    "api_url": ("api",),
     "web_url": ("web", "notify"),
     "web_retention_days": ("web",),
 }
@@ -108,6 +109,9 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
     if role == "web" and not control.policy.get_web_entry(member_id, name).model_fields_set:
         entry = f"pages: {{ {member_id}: {{ people: all }} }}"
         notes.append(f"nobody can log in yet: add `{entry}` to reviewers.yaml and publish it; see docs/login.md")
+    if role == TICKETS and not control.policy.get_ticket_entry(member_id, name).people:
+        entry = f"ticket_systems: {{ {member_id}: {{ people: [NAME] }} }}"
+        notes.append(f"it may speak for nobody yet: add `{entry}` to reviewers.yaml and publish it")
     if settings.embedded:
         notes.append("the embedded Kafka listens on this machine only; for other hosts set `bootstrap` to your own")
     identity = {"role": role, "name": name, "subject": subject, "member_id": member_id}
@@ -159,7 +163,7 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
         files[SALTS] = salts if role == "api" else derive_agent_secret(salts, subject)
     if role in NAMES_KEY_HOLDERS:
         files[keys.NAMES_KEY] = keys.load_names_key(settings)
-    for file in (keys.OIDC_SECRET, keys.OIDC_CA) if role == "web" else ():
+    for file in {"web": (keys.OIDC_SECRET, keys.OIDC_CA), "api": (keys.OIDC_CA,)}.get(role, ()):
         if keys.has_secret(settings, file):
             files[file] = keys.read_secret(settings, file, "see docs/login.md")
     if settings.ssl_ca_location:

@@ -57,13 +57,19 @@ def has_token(settings: Settings, agent: str) -> bool:
     return agent in read_control_state(settings).tokens.values()
 
 
-def set_token(settings: Settings, agent: str, operator: str, digest: str | None, out: Reporter) -> CommandResult | None:
+def set_token(
+    settings: Settings, agent: str, operator: str, digest: str | None, out: Reporter, expires_at_ms: int | None = None
+) -> CommandResult | None:
     """Publish the hash of an agent's token, or None to revoke it. Returns the gates' answers; None if Kafka is down."""
     if is_kafka_down(settings):
         load_agent_signer(settings, agent)  # also checks that the name is safe as a file name
-        write_private(settings.run_dir / "api" / "waiting" / agent, (digest or "").encode())
+        write_private(
+            settings.run_dir / "api" / "waiting" / agent, f"{digest or ''} {expires_at_ms or ''}".strip().encode()
+        )
         return None
-    result = send_and_wait(out, settings, lambda client: client.set_token(agent, digest), operator=operator)
+    result = send_and_wait(
+        out, settings, lambda client: client.set_token(agent, digest, expires_at_ms), operator=operator
+    )
     if not result.refused and not result.missing:
         _mark_published(settings, agent)
     return result
@@ -93,6 +99,7 @@ def publish_pending_tokens(settings: Settings, operator: str) -> None:
     for path in sorted((settings.run_dir / "api" / "waiting").glob("[!.]*")):
         # A later change may remove or replace the file meanwhile.
         with Operator(settings, operator) as client, suppress(FileNotFoundError):
-            client.set_token(path.name, (digest := path.read_text()) or None)
-            if path.read_text() == digest:
+            digest, _, expires_at_ms = (change := path.read_text()).partition(" ")
+            client.set_token(path.name, digest or None, int(expires_at_ms) if expires_at_ms else None)
+            if path.read_text() == change:
                 _mark_published(settings, path.name)

@@ -227,7 +227,7 @@ def verify_audit_store(
     """
     verifier = RowVerifier(codec, log.records, (log.starts, log.ends), _fetch_projected_offsets(auditor), report)
     count_sql = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
-    non_empty = {name for name, count in auditor.query(count_sql).rows if int(count)}
+    non_empty = {name for name, count in auditor.query(count_sql, raw=True).rows if int(count)}
     for table in [name for name in verifier.tables if name in non_empty]:
         for rows in _read_pages(auditor, table):
             verifier.compare_rows(table, rows)
@@ -258,7 +258,7 @@ def _read_pages(auditor: Auditor, table: str) -> Iterator[list[list[Any]]]:
     while True:
         sql = f"SELECT {select_list} FROM {table} {where}ORDER BY {order_by} LIMIT {size} WITH TIES"  # noqa: S608  # our own names, and a quoted topic
         try:
-            rows = auditor.query(sql).rows
+            rows = auditor.query(sql, raw=True).rows
         except BadInput:
             if size == 1:
                 raise

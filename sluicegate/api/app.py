@@ -6,18 +6,21 @@ import asyncio
 import json
 import time
 from collections.abc import Coroutine, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import cache, partial
+from importlib import import_module
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, urljoin
 
 from pydantic import BaseModel, ValidationError
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sluicegate.api.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
+from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.hooks import HOOK_OPERATIONS
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.backend import Backend
@@ -25,8 +28,10 @@ from sluicegate.api.models import JobStatus
 from sluicegate.api.openapi import build_document
 from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
 from sluicegate.api.problems import explain_error, to_invalid_request
+from sluicegate.api.schema_registry import SchemaCatalogue, build_registry_routes
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.process.problems import build_problem
 
 OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS)
@@ -35,10 +40,11 @@ SMALL_BYTES_MAX: Final = 16_384
 BODY_SEC_MAX: Final = 10.0
 """The timeout for reading a body, per `COUNTED_BYTES_MAX` bytes."""
 CALL_SEC_MAX: Final = 59.0
+RESOURCE_METADATA: Final = "/.well-known/oauth-protected-resource"
 
 
 def make_app(backend: Backend) -> Starlette:
-    """Create the ASGI application. Only `/openapi.json` and `/ready`, for a load balancer, need no token."""
+    """Create the ASGI application. Only descriptions, schemas and `/ready`, for a load balancer, need no token."""
     callers, get_document = Callers(backend), cache(partial(build_document, OPERATIONS))
 
     async def openapi(_: Request) -> Response:
@@ -52,7 +58,21 @@ def make_app(backend: Backend) -> Starlette:
             else build_problem("unavailable", "the agent API still reads the log; wait")
         )
 
-    routes = [Route("/openapi.json", openapi), Route("/ready", ready)]
+    def list_pools() -> tuple[str, ...]:
+        return get_catalogue(backend.latest_documents).policy.pools
+
+    def create_schema_catalogue() -> SchemaCatalogue:
+        settings = backend.settings
+        return SchemaCatalogue(get_registry(settings.registry_url), settings.tenant, list_pools)
+
+    mcp = McpEndpoint(backend, callers)
+    routes = [
+        Route("/openapi.json", openapi),
+        Route("/ready", ready),
+        *build_registry_routes(create_schema_catalogue),
+        Route("/mcp", mcp),
+        *[Route(RESOURCE_METADATA + suffix, mcp.describe_resource) for suffix in ("", "/mcp")],
+    ]
     for path in dict.fromkeys(operation.path for operation in OPERATIONS):
         methods = {operation.method: operation for operation in OPERATIONS if operation.path == path}
         routes.append(Route(path, partial(_handle_request, callers, methods), methods=list(methods)))
@@ -76,36 +96,20 @@ async def _handle_error(_: Request, error: Exception) -> Response:
 
 async def _handle_request(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
     operation, started_at, ctx = methods.get(request.method) or methods["GET"], time.monotonic(), None
-    authorization, traceparent = (request.headers.get(name, "") for name in ("authorization", "traceparent"))
-
-    async def confirm() -> None:
-        await callers.identify(authorization)
-
     try:
         async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as stack:
-            caller, catalogue = await callers.identify(authorization)
+            caller, catalogue = await callers.identify(request.headers.get("authorization", ""))
             with caller.admit_call(reports=operation.submits_output):
                 body = await _read_body(request, caller, stack)
                 parse = partial(_parse_params, request, operation, body)
                 params = parse() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.run_in_thread(parse)
-                valid_traceparent = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
-                job_id = request.path_params.get("job_id", "")
-                ctx = RequestContext(
-                    caller.jobs,
-                    caller.large_reviews,
-                    catalogue,
-                    confirm,
-                    job_id,
-                    valid_traceparent,
-                    started_at,
-                    request.headers,
-                )
+                ctx = _build_context(callers, caller, catalogue, request, started_at)
                 await caller.jobs.wait_for_index()
                 work = operation.run(ctx, params)
                 # A report or a withdrawal is completed even if the caller disconnects.
                 outlives_connection = operation.submits_output or operation.method == "DELETE"
                 result = await (work if outlives_connection else _run_while_connected(request, work))
-                await confirm()
+                await ctx.check_not_revoked()
                 if ctx.logged_bytes is not None:
                     caller.refund(min(len(body), COUNTED_BYTES_MAX) - ctx.logged_bytes)
                 return _to_response(result)
@@ -114,6 +118,78 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
     except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
         log_extra = None if ctx is None else log_fields(ctx.jobs.agent_id, ctx.job_id[:200], ctx.traceparent)
         return build_problem(*explain_error(error, log_extra), None if ctx is None else ctx.job_id[:200] or None)
+
+
+def _build_context(
+    callers: Callers, caller: Caller, catalogue: Catalogue, request: Request, started_at: float
+) -> RequestContext:
+    async def confirm() -> None:
+        await callers.identify(request.headers.get("authorization", ""))
+
+    traceparent, job_id = request.headers.get("traceparent", ""), request.path_params.get("job_id", "")
+    traceparent = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
+    return RequestContext(
+        caller.jobs, caller.large_reviews, catalogue, confirm, job_id, traceparent, started_at, request.headers
+    )
+
+
+class McpEndpoint:
+    """`/mcp`: checks token and limits as for any operation, and leaves the rest to `mcp_tools`."""
+
+    def __init__(self, backend: Backend, callers: Callers) -> None:
+        self._backend, self._callers = backend, callers
+
+    async def describe_resource(self, _: Request) -> Response:
+        """Tell clients where to get a token (RFC 9728)."""
+        oidc = get_catalogue(self._backend.latest_documents).policy.token_issuer
+        if oidc is None:
+            return build_problem("unknown_path", "agents.yaml names no `oidc` provider; ask an operator for a token")
+        document = {"authorization_servers": [oidc.issuer], "bearer_methods_supported": ["header"]}
+        return JSONResponse({"resource": self._callers.resource, **document})
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        request = Request(scope, receive)
+        async with AsyncExitStack() as stack:
+            try:
+                async with asyncio.timeout(CALL_SEC_MAX):
+                    body, server = await self._admit(request, stack)
+            except ClientDisconnect:
+                return
+            except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
+                await self._build_refusal(request, error)(scope, receive, send)
+                return
+            unread: list[Message] = [{"type": "http.request", "body": body}]
+
+            async def receive_again() -> Message:
+                return unread.pop() if unread else await receive()
+
+            with suppress(TimeoutError):  # only a stream that a client keeps open lasts so long
+                async with asyncio.timeout(CALL_SEC_MAX):
+                    await server(scope, receive_again, send)
+
+    async def _admit(self, request: Request, stack: AsyncExitStack) -> tuple[bytes, ASGIApp]:
+        started_at, origin = time.monotonic(), request.headers.get("origin")
+        if origin is not None and not self._callers.resource.startswith(f"{origin}/"):
+            raise Declined("wrong_origin", "pages of other sites may not call the agent API")
+        caller, catalogue = await self._callers.identify(request.headers.get("authorization", ""))
+        stack.enter_context(caller.admit_call(reports=False))
+        body = await _read_body(request, caller, stack)
+        await caller.jobs.wait_for_index()
+        # The SDK takes a second to import and much memory, and most tenants never use it.
+        tools = await asyncio.to_thread(import_module, "sluicegate.api.mcp_tools")
+        return body, tools.ToolServer(_build_context(self._callers, caller, catalogue, request, started_at))
+
+    def _build_refusal(self, request: Request, error: Exception) -> Response:
+        code, detail = explain_error(error)
+        response, fields = build_problem(code, detail), []
+        if code == "wrong_token":
+            if "authorization" in request.headers:
+                fields += ['error="invalid_token"']
+            if get_catalogue(self._backend.latest_documents).policy.token_issuer is not None:
+                fields += [f'resource_metadata="{urljoin(self._callers.resource, RESOURCE_METADATA)}/mcp"']
+            response.headers["WWW-Authenticate"] = f"Bearer {', '.join(fields)}".strip()
+        return response
 
 
 def _parse_params(request: Request, operation: Operation, body: bytes) -> BaseModel:

@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import Final
 
+from sluicegate.admin.oidc_provider import OidcProvider, create_provider_http
+from sluicegate.admin.tokens import resolve_api_url
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.large_review import LargeReviews, ReviewProcess
+from sluicegate.api.oidc_tokens import OidcTokens
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
+from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.control.state import ControlState
 
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
@@ -90,17 +97,34 @@ class Callers:
     def __init__(self, backend: Backend) -> None:
         self._backend, self._review_process = backend, ReviewProcess()
         self._callers: dict[str, Caller] = {}
+        self._oidc_tokens = OidcTokens(lambda: OidcProvider(create_provider_http(backend.settings)))
 
-    async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
-        """Return the agent of an `Authorization` header, and the active policy. Raises Declined, StaleControl."""
-        control = await self._backend.get_control()
-        scheme, _, token = authorization.partition(" ")
-        agent_id = control.tokens.get(token_sha256(token.strip()))
-        if agent_id is None or scheme.lower() != "bearer":
+    @cached_property
+    def resource(self) -> str:
+        """The URL of `/mcp`, which is the audience of OIDC tokens. A request's `Host` must not choose it."""
+        return f"{resolve_api_url(self._backend.settings).rstrip('/')}/mcp"
+
+    async def _find_agent(self, control: ControlState, catalogue: Catalogue, token: str) -> str:
+        if (agent_id := control.tokens.get(token_sha256(token))) is not None:
+            if control.token_expiries.get(agent_id, math.inf) <= wall_clock.now_ms():
+                raise Declined("wrong_token", f"the token has expired; `sluicegate agents token {agent_id}` renews it")
+            return agent_id
+        if (oidc := catalogue.policy.token_issuer) is None or token.count(".") != 2:
             advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
             raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
+        subject = await self._oidc_tokens.read_subject(oidc, token, self.resource)
+        if subject not in catalogue.policy.agents_by_subject:
+            advice = "add it to the `subjects` of an agent in agents.yaml"
+            raise Declined("unknown_agent", f"no agent has the `{oidc.subject_claim}` `{subject[:255]}`; {advice}")
+        return catalogue.policy.agents_by_subject[subject]
+
+    async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
+        """Return the agent of an `Authorization` header, and the active policy. Raises Declined, Unavailable."""
+        control = await self._backend.get_control()
+        scheme, _, token = authorization.partition(" ")
         assert control.active is not None, "the agent API's control waits for a policy"
         catalogue = get_catalogue(control.active.documents)
+        agent_id = await self._find_agent(control, catalogue, token.strip() if scheme.lower() == "bearer" else "")
         if agent_id not in catalogue.policy.agents:
             advice = f"run `sluicegate agents add {agent_id} --owner PERSON`, which says if a sign-off is missing"
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")

@@ -27,6 +27,7 @@ from sluicegate.cli.operate.background import down
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
+from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
 from sluicegate.schemas.errors import SluicegateError
 
@@ -76,6 +77,7 @@ def _options(
 app.command(rich_help_panel=RUN)(up)
 app.command(rich_help_panel=RUN)(down)
 app.command("run", rich_help_panel=RUN)(run_processor)
+app.command(rich_help_panel=RUN)(worker)
 app.command(rich_help_panel=RUN)(tail)
 for name, (_, summary) in LIGHT_COMMANDS.items():  # only for the list of commands: they read their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)

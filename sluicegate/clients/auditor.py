@@ -78,7 +78,7 @@ class Auditor:
 
     Example:
         ```python
-        print(Auditor(Settings()).query("SELECT count() FROM granted").rows)
+        print(Auditor(Settings()).query("SELECT count() FROM jobs").rows)
         ```
     """
 
@@ -101,11 +101,12 @@ class Auditor:
         """
         return self._fetch_table("/timeline?" + urllib.parse.urlencode({"job": job_id}))
 
-    def query(self, sql: str) -> Table:
+    def query(self, sql: str, *, raw: bool = False) -> Table:
         """Run one read-only SELECT, limited to 10 s and 10,000 rows.
 
         Args:
             sql: The query, in ClickHouse's SQL.
+            raw: Whether plain names mean the tables of events instead of the views for auditors.
 
         Returns:
             At most 10,000 rows.
@@ -114,7 +115,7 @@ class Auditor:
             BadInput: The query is invalid or not allowed.
             Unavailable: The audit service does not answer.
         """
-        return self._fetch_table("/query", sql.encode())
+        return self._fetch_table("/query?raw=1" if raw else "/query", sql.encode())
 
     def coverage(self, wait_sec: float = 0) -> Table:
         """Return how much of each partition ClickHouse has.

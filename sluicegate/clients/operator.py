@@ -247,12 +247,13 @@ class Operator(SigningClient):
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
-    def set_token(self, agent_id: str, token_sha256: str | None) -> str:
+    def set_token(self, agent_id: str, token_sha256: str | None, expires_at_ms: int | None = None) -> str:
         """Replace or revoke an agent's token for the agent API.
 
         Args:
             agent_id: The agent.
             token_sha256: The SHA-256 of the new token, in hex; None revokes the token.
+            expires_at_ms: When it stops working, in ms since the epoch; None for never.
 
         Returns:
             The id of the command.
@@ -262,7 +263,13 @@ class Operator(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id, scope = f"command-{uuid.uuid4().hex}", f"agent:{agent_id}"
-        event = TokenChanged(command_id=command_id, scope=scope, token_sha256=token_sha256, by=self._principal)
+        event = TokenChanged(
+            command_id=command_id,
+            scope=scope,
+            token_sha256=token_sha256,
+            by=self._principal,
+            expires_at_ms=expires_at_ms,
+        )
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 

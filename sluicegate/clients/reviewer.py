@@ -180,6 +180,7 @@ class Reviewer(DeskActions):
         shown_whole: bool | None = None,
         summary_only: bool = False,
         in_chat: bool = False,
+        ticket: str | None = None,
     ) -> VerdictAnswer:
         """Approve a request.
 
@@ -198,6 +199,7 @@ class Reviewer(DeskActions):
             shown_whole: False if the person did not see everything; the desk then refuses the approval.
             summary_only: Set it if your program fetched the texts but showed a summary.
             in_chat: Set it if the person decided in a chat. The policy's `chat_tier_max` then applies.
+            ticket: For a ticket system: the id of the ticket in which the person decided.
 
         Returns:
             The desk's answer; check its `status`.
@@ -218,6 +220,7 @@ class Reviewer(DeskActions):
             shown_whole=shown_whole,
             summary_only=summary_only,
             in_chat=in_chat,
+            ticket=ticket,
         )
 
     def release(
@@ -326,7 +329,13 @@ class Reviewer(DeskActions):
         return decrypt_text(raw, self.keys(request_id))
 
     def deny(
-        self, request_id: str, reason: str, timeout_sec: float = WAIT_SEC, *, in_chat: bool = False
+        self,
+        request_id: str,
+        reason: str,
+        timeout_sec: float = WAIT_SEC,
+        *,
+        in_chat: bool = False,
+        ticket: str | None = None,
     ) -> VerdictAnswer:
         """Deny a request.
 
@@ -335,6 +344,7 @@ class Reviewer(DeskActions):
             reason: Why; the agent sees it.
             timeout_sec: How many seconds to wait for the desk's answer.
             in_chat: As for `approve`.
+            ticket: As for `approve`.
 
         Returns:
             The desk's answer; check its `status`.
@@ -344,7 +354,7 @@ class Reviewer(DeskActions):
             Unavailable: Kafka does not answer.
         """
         _require_denial_reason(reason)
-        return self._decide(request_id, "deny", reason, timeout_sec, in_chat=in_chat)
+        return self._decide(request_id, "deny", reason, timeout_sec, in_chat=in_chat, ticket=ticket)
 
     def deny_many(self, request_ids: Iterable[str], reason: str, timeout_sec: float = WAIT_SEC) -> list[VerdictAnswer]:
         """Deny several requests for the same reason.
@@ -436,6 +446,7 @@ class Reviewer(DeskActions):
         shown_whole: bool | None = None,
         summary_only: bool = False,
         in_chat: bool = False,
+        ticket: str | None = None,
         error_class: str | None = None,
         severity: Severity | None = None,
     ) -> VerdictAnswer:
@@ -446,7 +457,7 @@ class Reviewer(DeskActions):
             check_edits(request.topic, json.loads(request.payload), edits, self._payload_fault)
         verdict = self._build_verdict(request, verdict_kind, reason, at_ms)
         verdict.constraints = rfc8785.dumps(dict(constraints or {})).decode()
-        verdict.choice, verdict.in_chat = choice, in_chat
+        verdict.choice, verdict.in_chat, verdict.ticket = choice, in_chat, ticket
         verdict.permit = None if permit is None else complete_permit(permit, request.permit, request.offered_scopes)
         verdict.error_class, verdict.severity = error_class, severity
         if edits:

@@ -18,7 +18,7 @@ def build_asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]
             "version": version,
             "description": "Read with `isolation.level=read_committed`, and write with the murmur2 partitioner. "
             "The tags of an operation are the roles that may use it. What agents, workers, reviewers and operators "
-            "write counts only with a signature in its headers; the clients of Sluicegate add it.",
+            "write counts only with a signature in its headers, which docs/protocol.md specifies.",
             "license": {"name": "Apache-2.0"},
         },
         "defaultContentType": "application/avro",
@@ -58,6 +58,22 @@ def _build_message(name: str) -> dict[str, Any]:
     binding = {"schemaIdLocation": "payload", "schemaIdPayloadEncoding": "confluent", "bindingVersion": "0.5.0"}
     return {
         "name": name,
+        "headers": {"type": "object", "properties": _build_headers(name)},
         "payload": {"schemaFormat": "application/vnd.apache.avro+json;version=1.9.0", "schema": schema_json(name)},
         "bindings": {"kafka": {"key": {"type": "string"}, **binding}},
     }
+
+
+def _build_headers(name: str) -> dict[str, Any]:
+    texts = {
+        "ce_specversion": "`1.0`: the headers are those of CloudEvents, in binary mode",
+        "ce_source": "who wrote it",
+        "ce_type": f"`sluicegate.{name}.v1`",
+        "traceparent": "optional; W3C Trace Context",
+        "ce_id": "id of the record; part of what is signed",
+        "sg_key_id": "if signed: by whom, as `kind/name` or `kind/name#member`",
+        "sg_issued_at_ms": "if signed: when, in ms since the epoch, as decimal digits",
+        "sg_signature": "if signed: the raw bytes of HMAC-SHA256 or Ed25519",
+    }
+    headers = {header: {"type": "string", "description": text} for header, text in texts.items()}
+    return headers | {"sg_signature": headers["sg_signature"] | {"format": "binary"}}

@@ -39,6 +39,20 @@ def compute_schema_id(schema: dict[str, Any]) -> int:
     return int.from_bytes(hashlib.sha256(canonical.encode()).digest()[:4], "big") >> 1
 
 
+def has_own_id(value: bytes) -> bool:
+    """Whether a record's value begins with an id of `FileRegistry`, and so was written without a server."""
+    try:
+        get_registry("").get_schema(int.from_bytes(value[1:5], "big"))
+    except Undecodable:
+        return False
+    return True
+
+
+def _to_text(schema: dict[str, Any]) -> str:
+    """Apicurio before 2.4 takes a default that begins with a brace for an object, unless the brace is escaped."""
+    return json.dumps(schema).replace('"default": "{', '"default": "\\u007b')
+
+
 class FileRegistry:
     """The schemas of this package; their ids are computed from their content."""
 
@@ -63,6 +77,8 @@ class FileRegistry:
 class ServerRegistry:
     """A Confluent-compatible schema registry; subjects are ``<namespace>.<name>`` (RecordNameStrategy).
 
+    It also knows the ids of `FileRegistry`, which a log has from before the server was set up.
+
     The first use registers all schemas, and after that the server is not asked again. Until that has worked, every
     use raises Unavailable, so no record is mistaken for malformed. A login in the URL is sent by Basic authentication.
     """
@@ -79,9 +95,7 @@ class ServerRegistry:
     def get_schema(self, schema_id: int) -> dict[str, Any]:
         """Our schema with this id. Raises Undecodable for any other id."""
         name = self._load_names().get(schema_id)
-        if name is None:
-            raise Undecodable(f"this version does not know schema id `{schema_id}`")
-        return schema_json(name)
+        return get_registry("").get_schema(schema_id) if name is None else schema_json(name)
 
     def _load_names(self) -> dict[int, str]:
         with self._lock:
@@ -100,7 +114,8 @@ class ServerRegistry:
             raise
         except Exception as error:  # noqa: BLE001  # the client does not validate responses, so it may raise anything
             raise self._make_error(f"does not answer ({mask_passwords(str(error), self._url)})") from None
-        if len(names) != len(EVENT_TYPES):
+        own_names = {get_registry("").get_id(name): name for name in EVENT_TYPES}
+        if len(names) != len(EVENT_TYPES) or any(own_names.get(key, name) != name for key, name in names.items()):
             raise self._make_error("gave two schemas the same id")
         return names
 
@@ -118,7 +133,7 @@ class ServerRegistry:
     def _register(self, client: SchemaRegistryClient, name: str) -> int:
         from confluent_kafka.schema_registry import Schema, SchemaRegistryError
 
-        subject, schema = f"{NAMESPACE}.{name}", Schema(json.dumps(schema_json(name)))
+        subject, schema = f"{NAMESPACE}.{name}", Schema(_to_text(schema_json(name)))
         schema_id: object
         try:
             schema_id = client.register_schema(subject, schema)

@@ -243,6 +243,7 @@ class ControlFold:
     def _apply_token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
         kind, _, agent_id = event.scope.partition(":")
         tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
+        expiries = {**state.token_expiries, agent_id: event.expires_at_ms}
         faults = {
             "wrong_signer": not can_issue_command(record, event),
             "repeated": is_duplicate_command(state, event),
@@ -258,6 +259,7 @@ class ControlFold:
             state,
             event.command_id,
             tokens=tokens if event.token_sha256 is None else {**tokens, event.token_sha256: agent_id},
+            token_expiries={name: at_ms for name, at_ms in expiries.items() if at_ms is not None},
             first_token_at_ms=state.first_token_at_ms or record.timestamp_ms,
             recent_command_ids=recent_ids.add(state.recent_command_ids, _build_dedup_key(event), state.at_ms),
         )

@@ -103,6 +103,8 @@ class ControlState(msgspec.Struct, frozen=True):
     """Epochs of sampled audits whose keys are still secret, in order; the last one is current."""
     tokens: dict[str, str] = {}
     """SHA-256 in hex of each valid token for the agent API, and its agent."""
+    token_expiries: dict[str, int] = {}
+    """When the token of an agent stops working, in ms since the epoch, if it does."""
     first_token_at_ms: int = 0
     """When the first token was given; 0 before. The agent API reads nothing until then."""
     members: dict[str, Member] = {}

@@ -22,6 +22,7 @@ def is_private_mode(mode: int) -> bool:
 
 def build_member_login(role: str, subject: str, member_id: str) -> str:
     """A member's Kafka login, without the tenant: its role's login, `@`, and its id."""
+    role = "reviewer" if role == "tickets" else role  # a ticket system reads and writes the same topics
     return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
 
 

@@ -25,6 +25,8 @@ from sluicegate.streams.keys.identity import (
 )
 
 ANY: Final = "*"
+TICKETS: Final = "tickets"
+"""The role of a ticket system, which reports the verdicts of people."""
 PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
     "agent": ("agent/{}",),
     "worker": ("pool/{}",),
@@ -32,6 +34,7 @@ PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
     "operator": ("operator/{}",),
     "api": (f"agent/{ANY}", f"pool/{AGENT_POOL}"),
     "web": (f"person/{ANY}", "web/web"),
+    TICKETS: (f"person/{ANY}",),
     **{name: (f"{name}/{name}",) for name in ("gate", "outputs", "desk", "workflows", "oversight", "notify")},
     **dict.fromkeys(("timers", "keys", "projector"), ()),
 }

@@ -106,7 +106,7 @@ def remove_output(record: Record, codec: Codec) -> Record:
     if not isinstance(event, Output):
         return record
     event.output.content = bytes(len(event.output.content))
-    if len(value := codec.encode(event)) != len(record.value):
+    if len(value := codec.encode_like(record.value, event)) != len(record.value):
         return record  # not encoded as our workers do it; with another size its row would count as changed
     return msgspec.structs.replace(record, value=value, original_sha256=record.hash_value())
 

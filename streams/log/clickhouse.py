@@ -1,49 +1,50 @@
-"""Writes and reads the ClickHouse tables, with clickhouse-connect.
+"""Writes and reads the ClickHouse tables over HTTP, on a server or in `clickhouse_embedded`.
 
-``chdb:///path`` opens ClickHouse embedded in this process (one process for each path, one path for each process); any
-other DSN is a server. Reading uses its own read-only connections, so that no query can change the state of the writer.
+A tenant has two databases: one with the views for auditors, and one with a table for each event class. Writing uses
+clickhouse-connect. Reading sends each query by itself, read-only, so that none can change what another one does.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-import queue
-import tempfile
+import re
+import threading
 from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
 from itertools import compress
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, cast
+from urllib.parse import urlencode
 
 import clickhouse_connect
 import msgspec
+import urllib3
 from clickhouse_connect.datatypes.base import ClickHouseType
-from clickhouse_connect.driver.client import Client
+from clickhouse_connect.driver.binding import bind_query
 from clickhouse_connect.driver.exceptions import ClickHouseError
+from clickhouse_connect.driver.httpclient import HttpClient
+from clickhouse_connect.driver.httputil import get_pool_manager
 
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.urls import mask_passwords, mask_url
-from sluicegate.streams.contract.native_paths import is_plain_path, make_plain_path
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.log.tables import EVENTS, LOG_ENDS, PERMANENT_TOPICS, get_tables, quote_string, render_column
+from sluicegate.streams.process.loopback import LOOPBACK
 
-if TYPE_CHECKING:
-    from sluicegate.streams.settings import Settings
-
-EMBEDDED: Final = "chdb://"
+RAW_SUFFIX: Final = "_raw"
+"""Added to the name of the database with the views, it names the one with the events."""
 QUERY_SEC_MAX: Final = 10
 QUERY_ROWS_MAX: Final = 10_000
+EXPORT_ROWS_MAX: Final = 1_000_000
+"""The limit for ClickHouse's own clients."""
 RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
+RESPONSE_BYTES_MAX: Final = 4 * RESULT_BYTES_MAX
+"""A format such as JSON is larger than the result."""
+RESPONSE_SEC_MAX: Final = 30.0
 READER_MEMORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 READERS: Final = 3
 """Number of queries that can run at the same time, so that a long one does not block the others."""
 
-EMBEDDED_OPTIONS: Final = {
-    "background_processing_pool_task_sleep_seconds_when_no_work_multiplier": 4,
-    "background_streaming_processing_pool_task_sleep_seconds_when_no_work_multiplier": 4,
-}
-"""Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
-factor of 1.1 our tables take 2 % of a core for minutes."""
 WRITE_SETTINGS: Final = {"max_threads": 1, "max_insert_threads": 1, "async_insert": 0}
 """One insert makes one part, in order, and is complete when it returns. Resuming after a crash depends on that."""
 REPLICA_SEC_MAX: Final = 60
@@ -54,7 +55,7 @@ SERVER_SETTINGS: Final = {
     "distributed_ddl_task_timeout": REPLICA_SEC_MAX,
     "distributed_ddl_output_mode": "none_only_active",  # a replica that is down does not hold up a start
 }
-"""For the writer on a server; they matter only for replicated tables."""
+"""For the writer; they matter only for replicated tables."""
 GRACE_DAYS: Final = 2
 """Rows are deleted at midnight, one to two days after the retention, so a retained job start still has its grant."""
 READ_SETTINGS: Final = {
@@ -63,17 +64,24 @@ READ_SETTINGS: Final = {
     "function_range_max_elements_in_block": 1_000_000,
     "max_execution_time": QUERY_SEC_MAX,
     "timeout_overflow_mode": "throw",
-    "max_result_rows": QUERY_ROWS_MAX + 1,
+    "max_result_rows": EXPORT_ROWS_MAX,
     "max_result_bytes": RESULT_BYTES_MAX,
     "result_overflow_mode": "throw",
     "max_memory_usage": READER_MEMORY_BYTES_MAX,
     "max_ast_depth": 200,
     "max_ast_elements": 5_000,
+    "allow_introspection_functions": 0,
+    "wait_end_of_query": 1,  # so that a query that fails gives an error, and never a part of its result
+    "readonly": 1,
+}
+_JSON_SETTINGS: Final = {
+    "default_format": "JSONCompact",
     "date_time_output_format": "iso",
     "output_format_json_quote_64bit_integers": 0,
-    "allow_introspection_functions": 0,
-    "readonly": 1,  # must be last, because after it no setting can be changed
+    "http_write_exception_in_output_format": 0,
 }
+ERROR_HEADER: Final = "X-ClickHouse-Exception-Code"
+_LOGIN_ERRORS: Final = ("194", "516")
 PartitionId = tuple[str, int]
 """A logical topic and a partition."""
 
@@ -103,12 +111,15 @@ def get_database_name(tenant: str) -> str:
     return "sluicegate" if tenant == DEFAULT_TENANT else f"sluicegate_{tenant}"
 
 
-def get_store_dsn(settings: Settings) -> str:
-    """The server from the settings, or the embedded ClickHouse in the run folder."""
-    return settings.clickhouse_dsn or f"{EMBEDDED}{(settings.run_dir / 'clickhouse').resolve()}"
+class HttpAnswer(msgspec.Struct, frozen=True):
+    """A response of ClickHouse as it came, also if it is compressed or an error."""
+
+    status: int
+    headers: Mapping[str, str]
+    content: bytes
 
 
-def _shorten_error(error: Exception) -> str:
+def _shorten_error(error: Exception | str) -> str:
     """The message of ClickHouse in one short line."""
     text = " ".join(str(error).split())
     text = text.split(" (version ")[0].removeprefix("HTTPDriver for ")
@@ -131,34 +142,43 @@ class AuditStore:
     def __init__(self, dsn: str, database: str) -> None:
         """Connect to ClickHouse; ``database`` need not exist yet. Raises Unavailable."""
         self.dsn = dsn
-        self.database = database
-        if dsn.startswith(EMBEDDED):
-            Path(dsn.removeprefix(EMBEDDED)).mkdir(mode=0o700, parents=True, exist_ok=True)
-            # The driver inserts through temporary files, whose names ClickHouse reads as patterns.
-            tempfile.tempdir = str(make_plain_path(Path(tempfile.gettempdir())))
-        self._writer = self._connect({} if dsn.startswith(EMBEDDED) else SERVER_SETTINGS)
+        self.database, self.raw_database = database, database + RAW_SUFFIX
+        # The driver would send even requests for this machine to the proxy that the environment names.
+        options = {"pool_mgr": get_pool_manager()} if f"@{LOOPBACK}:" in dsn else {}
+        try:
+            client = clickhouse_connect.get_client(
+                dsn=dsn, settings=dict(SERVER_SETTINGS), autogenerate_session_id=False, **options
+            )
+        except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
+            raise self._build_outage_error(error) from None
+        self._writer = cast(HttpClient, client)
         self._retention_days = 0
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
-        self._is_prepared = False
-        self._readers: queue.LifoQueue[Client] = queue.LifoQueue()
-        """Free connections for reading; each takes one query at a time."""
+        self._readers = threading.Semaphore(READERS)
 
-    def _connect(self, settings: Mapping[str, Any], database: str | None = None) -> Client:
-        options: dict[str, Any] = {"dsn": self.dsn}
-        if self.dsn.startswith(EMBEDDED):
-            options["chdb_options"] = EMBEDDED_OPTIONS
-            if (folder := Path(self.dsn.removeprefix(EMBEDDED))).is_absolute() and not is_plain_path(folder):
-                # `file:` keeps the driver from resolving the name again.
-                options |= {"dsn": None, "interface": "chdb", "path": f"file:{make_plain_path(folder)}"}
+    def _build_outage_error(self, cause: Exception | str) -> Unavailable:
+        address = self.dsn.partition("?proxy_path=")[0]  # the path of the embedded ClickHouse is a secret
+        text = re.sub(r"(url: |https?://[^/\s]+)/\S*", r"\1", mask_passwords(_shorten_error(cause), self.dsn))
+        return Unavailable(
+            f"ClickHouse does not answer at `{mask_url(address)}` ({text}); check that it runs, and `clickhouse_dsn`"
+        )
+
+    @contextlib.contextmanager
+    def explain_failures(self) -> Iterator[None]:
+        """Turn the errors of the driver into Unavailable."""
         try:
-            return clickhouse_connect.get_client(database=database, settings=dict(settings), **options)
-        except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
-            cause = mask_passwords(_shorten_error(error), self.dsn)
-            raise Unavailable(
-                f"ClickHouse does not open at `{mask_url(self.dsn)}` ({cause}); "
-                "only one process can open the embedded ClickHouse; a server must be running"
-            ) from None
+            yield
+        except ClickHouseError as error:
+            raise self._build_outage_error(error) from None
+
+    def check_rights(self) -> None:
+        """Raise BadInput if the user may read the whole server. Auditors' queries run as this user."""
+        if self._writer.command("CHECK GRANT SELECT ON *.*"):
+            raise BadInput(
+                "the user in `clickhouse_dsn` may read every database, and auditors' queries would too; "
+                "name a user for this tenant alone, and make it with `sluicegate clickhouse plan`"
+            )
 
     def prepare(self, ddl: Sequence[str]) -> None:
         """Create database, tables and views with the given statements; idempotent. Raises Unavailable."""
@@ -171,14 +191,10 @@ class AuditStore:
                 f"ClickHouse does not make the tables of `{self.database}` ({_shorten_error(error)}); "
                 "on a server, its administrator first runs what `sluicegate clickhouse plan` prints"
             ) from None
-        if not self._is_prepared:
-            for _ in range(READERS):
-                self._readers.put(self._connect(READ_SETTINGS, self.database))
-            self._is_prepared = True
 
     def _add_columns(self) -> None:
         """Give tables of an earlier version the columns of new fields."""
-        rows = self._writer.query(_COLUMNS, parameters={"database": self.database}).result_rows
+        rows = self._writer.query(_COLUMNS, parameters={"database": self.raw_database}).result_rows
         columns_by_table = {str(table): set(names) for table, names in rows}
         for table in get_tables().values():
             existing = columns_by_table.get(table.name)
@@ -187,7 +203,7 @@ class AuditStore:
                 added = ", ".join(
                     [f"ADD COLUMN {render_column(column.name, column.type, column.doc)}" for column in missing]
                 )
-                self._writer.command(f"ALTER TABLE `{self.database}`.`{table.name}` {added}")
+                self._writer.command(f"ALTER TABLE `{self.raw_database}`.`{table.name}` {added}")
 
     def set_retention(self, days: int) -> None:
         """Let ClickHouse delete rows that are older than ``days``; 0 keeps all. Only what differs is changed."""
@@ -199,14 +215,14 @@ class AuditStore:
         }.items():
             ttl_prefix = f"TTL toStartOfDay({prefix}timestamp) + toIntervalDay"
             ttl = f"{ttl_prefix}({days + GRACE_DAYS})"
-            alter = f"ALTER TABLE `{self.database}`.`{table}`"
+            alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
             if days and ttl not in engines[table]:
                 self._writer.command(f"{alter} MODIFY {ttl} WHERE {prefix}topic NOT IN {PERMANENT_TOPICS}")
             elif not days and ttl_prefix in engines[table]:
                 self._writer.command(f"{alter} REMOVE TTL")
 
     def _read_engines(self) -> dict[str, str]:
-        result = self._writer.query(_ENGINES, parameters={"database": self.database})
+        result = self._writer.query(_ENGINES, parameters={"database": self.raw_database})
         return {str(table): str(engine) for table, engine in result.result_rows}
 
     def _sync_replica(self) -> None:
@@ -214,7 +230,7 @@ class AuditStore:
         try:
             for table, engine in self._read_engines().items():
                 if engine.startswith("Replicated"):
-                    self._writer.command(f"SYSTEM SYNC REPLICA `{self.database}`.`{table}` LIGHTWEIGHT")
+                    self._writer.command(f"SYSTEM SYNC REPLICA `{self.raw_database}`.`{table}` LIGHTWEIGHT")
         except ClickHouseError as error:
             raise Unavailable(
                 f"ClickHouse cannot tell that it has all rows ({_shorten_error(error)}); "
@@ -222,7 +238,7 @@ class AuditStore:
             ) from None
 
     def _read_end_offsets(self, table: str, end: str) -> dict[PartitionId, int]:
-        sql = f"SELECT topic, partition, max({end}) FROM `{self.database}`.`{table}` GROUP BY topic, partition"
+        sql = f"SELECT topic, partition, max({end}) FROM `{self.raw_database}`.`{table}` GROUP BY topic, partition"
         return {
             (str(topic), int(partition)): int(offset)
             for topic, partition, offset in self._writer.query(sql).result_rows
@@ -235,7 +251,7 @@ class AuditStore:
         """
         key = (table, *names)
         context = self._writer.create_insert_context(
-            table, names, self.database, self._types.get(key), column_oriented=True, settings=WRITE_SETTINGS
+            table, names, self.raw_database, self._types.get(key), column_oriented=True, settings=WRITE_SETTINGS
         )
         self._types[key] = context.column_types
         data = list(columns)
@@ -253,7 +269,9 @@ class AuditStore:
             f"AND {names[2]} BETWEEN {min(at)} AND {max(at)})"
             for (topic, partition), at in offsets.items()
         )
-        answer = self._writer.query(f"SELECT {', '.join(names[:3])} FROM `{self.database}`.`{table}` WHERE {ranges}")
+        answer = self._writer.query(
+            f"SELECT {', '.join(names[:3])} FROM `{self.raw_database}`.`{table}` WHERE {ranges}"
+        )
         stored = {tuple(row) for row in answer.result_rows}
         if stored:
             missing = [position not in stored for position in positions]
@@ -263,7 +281,7 @@ class AuditStore:
 
     def list_nonempty_tables(self) -> set[str]:
         """The names of the tables that have rows."""
-        result = self._writer.query(_NONEMPTY_TABLES, parameters={"database": self.database})
+        result = self._writer.query(_NONEMPTY_TABLES, parameters={"database": self.raw_database})
         return {str(name) for (name,) in result.result_rows}
 
     def find_resume_point(self) -> dict[PartitionId, int]:
@@ -279,68 +297,72 @@ class AuditStore:
 
     def store_id(self) -> str:
         """Distinguishes this database from those of other servers; it is the same on all its replicas."""
-        return str(self._writer.query(_STORE_ID, parameters={"database": self.database}).result_rows[0][0])
+        return str(self._writer.query(_STORE_ID, parameters={"database": self.raw_database}).result_rows[0][0])
 
     def read_identity(self) -> list[tuple[str, str]]:
         """The (cluster id, tenant) pairs of the log in this database; one, or none yet."""
-        rows = self._writer.query(f"SELECT DISTINCT cluster_id, tenant FROM `{self.database}`.log_identity").result_rows
+        rows = self._writer.query(
+            f"SELECT DISTINCT cluster_id, tenant FROM `{self.raw_database}`.log_identity"
+        ).result_rows
         return [(str(cluster), str(tenant)) for cluster, tenant in rows]
 
-    def query_system(self, sql: str) -> Sequence[Sequence[Any]]:
-        """Run one of our own queries about ClickHouse itself, and return its rows."""
-        with self._borrow_reader() as client:
-            return client.query(sql).result_rows
+    def explain_ast(self, sql: str, options: Mapping[str, str]) -> list[str]:
+        """The syntax tree of a SELECT, one node a line. ``options`` hold its parameters, as in ClickHouse's URLs.
 
-    def explain_ast(self, sql: str) -> list[str]:
-        """The syntax tree of a SELECT, one node a line. Raises QueryFailed for a syntax error."""
-        with self._borrow_reader() as client:
-            return [str(row[0]) for row in client.query(f"EXPLAIN AST {sql}").result_rows]
-
-    def read(self, sql: str, parameters: Mapping[str, Any] | None = None) -> QueryResult:
-        """Run a SELECT on a read-only connection, at most `QUERY_SEC_MAX` seconds and `QUERY_ROWS_MAX` rows.
-
-        ``sql`` must have been checked. Raises QueryFailed.
+        ClickHouse takes a FORMAT at the end as a part of the SELECT. Raises QueryFailed for a syntax error.
         """
-        with self._borrow_reader() as client:
-            result = json.loads(client.raw_query(sql, parameters=dict(parameters or {}), fmt="JSONCompact"))
+        return [str(row[0]) for row in self._fetch_json(f"EXPLAIN AST {sql}", options)["data"]]
+
+    def read(self, sql: str, parameters: Mapping[str, Any] | None = None, *, raw: bool = False) -> QueryResult:
+        """Run a SELECT, for at most `QUERY_SEC_MAX` seconds and `QUERY_ROWS_MAX` rows.
+
+        ``sql`` must have been checked. With ``raw``, plain names mean the tables of events. Raises QueryFailed.
+        """
+        options = {"database": self.raw_database if raw else self.database, "limit": QUERY_ROWS_MAX + 1}
+        result = self._fetch_json(sql, options | (bind_query(sql, dict(parameters))[1] if parameters else {}))
         rows = result["data"]
         names, types = [column["name"] for column in result["meta"]], [column["type"] for column in result["meta"]]
         return QueryResult(names, types, rows[:QUERY_ROWS_MAX], len(rows) > QUERY_ROWS_MAX)
 
-    def read_as(self, format_name: str, sql: str, parameters: Mapping[str, Any] | None = None) -> bytes:
-        """Like `read`, in a ClickHouse format. The caller limits the rows. Raises QueryFailed; no partial results."""
-        with self._borrow_reader() as client:
-            return client.raw_query(sql, parameters=dict(parameters or {}), fmt=format_name)
+    def _fetch_json(self, sql: str, options: Mapping[str, Any]) -> Any:
+        answer = self.send(sql, {**options, **_JSON_SETTINGS})
+        if answer.status != HTTPStatus.OK:
+            raise QueryFailed(_shorten_error(answer.content.decode(errors="replace")))
+        if answer.headers.get("X-ClickHouse-Format") != _JSON_SETTINGS["default_format"]:
+            raise QueryFailed("it cannot name this FORMAT here; remove it")
+        return json.loads(answer.content)
 
-    @contextlib.contextmanager
-    def _borrow_reader(self) -> Iterator[Client]:
-        """A connection for one query. Raises Unavailable if all are busy for too long.
+    def send(self, sql: str, options: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> HttpAnswer:
+        """Send a query with `READ_SETTINGS`, and return ClickHouse's response. All arguments must have been checked.
 
-        After an error it is replaced, because an embedded connection can mix the failed result into the next one.
+        ``options`` are the parameters of its URL. Raises Unavailable if ClickHouse is away or busy, and QueryFailed if
+        the response is too large.
         """
-        if not self._is_prepared:
-            raise Unavailable("ClickHouse has no tables yet; wait for the projector to start")
+        if not self._readers.acquire(timeout=QUERY_SEC_MAX):
+            raise Unavailable(f"{READERS} long queries are already running; try again later")
+        writer = self._writer
         try:
-            client = self._readers.get(timeout=QUERY_SEC_MAX)
-        except queue.Empty:
-            raise Unavailable(f"{READERS} long queries are already running; try again later") from None
-        try:
-            yield client
-        except (ClickHouseError, ValueError) as error:
-            client.close()
-            client = self._connect(READ_SETTINGS, self.database)
-            is_clickhouse_error = isinstance(error, ClickHouseError)
-            message = (
-                _shorten_error(error) if is_clickhouse_error else "ClickHouse stopped the query; ask for less data"
-            )
-            raise QueryFailed(message) from None
+            with writer.http.request(
+                "POST",
+                f"{writer.url}/?{urlencode({**READ_SETTINGS, **options})}",
+                body=sql.encode(),
+                headers={**writer.headers, "Accept-Encoding": "identity", **(headers or {})},
+                timeout=RESPONSE_SEC_MAX,
+                retries=urllib3.Retry(1, allowed_methods=None),  # the server may have closed an idle connection
+                preload_content=False,
+            ) as response:
+                content = response.read(RESPONSE_BYTES_MAX + 1, decode_content=False)
+        except urllib3.exceptions.HTTPError as error:
+            raise self._build_outage_error(error) from None
         finally:
-            self._readers.put(client)
+            self._readers.release()
+        code = response.headers.get(ERROR_HEADER)
+        if code in _LOGIN_ERRORS or (code is None and response.status != HTTPStatus.OK):
+            raise self._build_outage_error(f"status {response.status}, error {code}")
+        if len(content) > RESPONSE_BYTES_MAX:
+            raise QueryFailed(f"the answer has more than {RESPONSE_BYTES_MAX} bytes; ask for less data")
+        return HttpAnswer(response.status, response.headers, content)
 
     def close(self) -> None:
-        """Close all connections. Another process can then open the embedded ClickHouse."""
-        if self._is_prepared:
-            self._is_prepared = False
-            for _ in range(READERS):
-                self._readers.get().close()
+        """Close the connections."""
         self._writer.close()

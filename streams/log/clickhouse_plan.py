@@ -9,7 +9,13 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.log.clickhouse import READER_MEMORY_BYTES_MAX, READERS, get_database_name
+from sluicegate.streams.log.clickhouse import (
+    EXPORT_ROWS_MAX,
+    RAW_SUFFIX,
+    READER_MEMORY_BYTES_MAX,
+    READERS,
+    get_database_name,
+)
 from sluicegate.streams.settings import Settings
 
 PROJECTOR_RIGHTS: Final = (
@@ -26,7 +32,7 @@ AUDITOR_LIMITS: Final = {
     "max_execution_time": 60,
     "max_threads": 2,
     "max_memory_usage": 2 * 1024**3,
-    "max_result_rows": 1_000_000,
+    "max_result_rows": EXPORT_ROWS_MAX,
     "max_concurrent_queries_for_user": 8,
 }
 AUDITOR_QUOTA: Final = "FOR INTERVAL 1 hour MAX queries = 10000, execution_time = 1800"
@@ -40,32 +46,38 @@ def plan_server(settings: Settings, salt: str) -> list[str]:
     user, password = _parse_login(settings.clickhouse_dsn)
     name = get_database_name(settings.tenant)
     projector, auditor = f"`{name}_projectors`", f"`{name}_auditors`"
-    both_roles = f"{projector}, {auditor}"
-    on_cluster = engine = engine_prefix = ""
-    if settings.clickhouse_cluster:
-        on_cluster, engine_prefix = f" ON CLUSTER `{settings.clickhouse_cluster}`", "Replicated"
-        # With this engine the projector can add the tables of a new version without rights on the cluster.
-        engine = f" ENGINE = Replicated('/clickhouse/databases/{name}', '{{shard}}', '{{replica}}')"
+    roles, databases = f"{projector}, {auditor}", (name, name + RAW_SUFFIX)
+    on_cluster = f" ON CLUSTER `{settings.clickhouse_cluster}`" if settings.clickhouse_cluster else ""
+    # With this engine the projector can add the tables of a new version without rights on the cluster.
+    engine = " ENGINE = Replicated('/clickhouse/databases/{}', '{{shard}}', '{{replica}}')" if on_cluster else ""
     digest = hashlib.sha256((password + salt).encode()).hexdigest()
     return [
-        f"CREATE DATABASE IF NOT EXISTS `{name}`{on_cluster}{engine}",
+        *[f"CREATE DATABASE IF NOT EXISTS `{each}`{on_cluster}{engine.format(each)}" for each in databases],
         f"CREATE ROLE IF NOT EXISTS {projector}{on_cluster} SETTINGS {_format_constants(PROJECTOR_LIMITS)}",
-        f"GRANT{on_cluster} {PROJECTOR_RIGHTS} ON `{name}`.* TO {projector}",
         *[
-            f"GRANT{on_cluster} TABLE ENGINE ON {engine_prefix}{table_engine} TO {projector}"
-            for table_engine in ENGINES
+            f"GRANT{on_cluster} {grant} TO {projector}"
+            for grant in list_projector_grants(name, replicated=bool(on_cluster))
         ],
         f"CREATE USER IF NOT EXISTS `{user}`{on_cluster} IDENTIFIED WITH sha256_hash BY '{digest}' SALT '{salt}'",
         f"GRANT{on_cluster} {projector} TO `{user}`",
         f"CREATE ROLE IF NOT EXISTS {auditor}{on_cluster} SETTINGS {_format_constants(AUDITOR_LIMITS)}",
-        f"GRANT{on_cluster} SELECT ON `{name}`.* TO {auditor}",
+        *[f"GRANT{on_cluster} SELECT ON `{each}`.* TO {auditor}" for each in databases],
         f"CREATE QUOTA IF NOT EXISTS {auditor}{on_cluster} KEYED BY user_name {AUDITOR_QUOTA} TO {auditor}",
-        f"CREATE ROW POLICY IF NOT EXISTS members{on_cluster} ON `{name}`.* USING 1 TO {both_roles}",
-        # Grants keep tenants apart. This policy also blocks users who may read every database of the server.
+        # Grants keep tenants apart. The second policy also blocks users who may read every database of the server.
+        # Views have no rows of their own, so the policies are on the tables.
+        f"CREATE ROW POLICY IF NOT EXISTS members{on_cluster} ON `{databases[1]}`.* USING 1 TO {roles}",
         (
-            f"CREATE ROW POLICY IF NOT EXISTS others{on_cluster} ON `{name}`.* USING 0 AS RESTRICTIVE TO ALL EXCEPT "
-            f"{both_roles}"
+            f"CREATE ROW POLICY IF NOT EXISTS others{on_cluster} ON `{databases[1]}`.* USING 0 AS RESTRICTIVE "
+            f"TO ALL EXCEPT {roles}"
         ),
+    ]
+
+
+def list_projector_grants(database: str, *, replicated: bool = False) -> list[str]:
+    """What the projector may do, each as it stands between GRANT and TO."""
+    return [
+        *[f"{PROJECTOR_RIGHTS} ON `{name}`.*" for name in (database, database + RAW_SUFFIX)],
+        *[f"TABLE ENGINE ON {'Replicated' * replicated}{engine}" for engine in ENGINES],
     ]
 
 

@@ -12,7 +12,7 @@ MEDIA_TYPE: Final = "application/problem+json"
 CODES: Final = {
     400: "not_json not_http",
     401: "wrong_token",
-    403: "unknown_agent",
+    403: "unknown_agent wrong_origin",
     404: "unknown_job unknown_path",
     405: "wrong_method",
     408: "too_slow",

@@ -60,7 +60,7 @@ def test_it_runs_without_a_terminal_until_down(tmp_path: Path) -> None:
         assert [run(tmp_path, "up", *args).returncode for args in ((), ("--detach", "--instances=gate=2"))] == [2, 2]
         run(tmp_path, "job", "submit", "job.deploy.staging", "--as", "deployer", "--wait", "0.1")
         assert count_clickhouses() == 0
-        answer = run(tmp_path, "audit", "query", "SELECT topic FROM decisions", "--json")
+        answer = run(tmp_path, "audit", "query", "SELECT topic FROM jobs", "--json")
         assert json.loads(answer.stdout or "{}").get("rows") == [{"topic": "job.deploy.staging"}], answer.stderr
         assert count_clickhouses() == 1
         everything = [up, *up.children(recursive=True)]

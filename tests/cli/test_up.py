@@ -91,7 +91,9 @@ def test_an_approval_may_tighten_and_never_loosen(cli: Cli) -> None:
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=9000", "--as", "ken").code == 1
     assert cli("approvals", "approve", request, "--constraint", "max_runtime_sec=60", "--as", "ken").code == 0
     cli("audit", "report", "--coverage", "--wait", "20")
-    rows = cli("audit", "query", f"SELECT constraints FROM granted WHERE job_id = '{job}'", "--json").json()["rows"]
+    rows = cli("audit", "query", "--raw", f"SELECT constraints FROM granted WHERE job_id = '{job}'", "--json").json()[
+        "rows"
+    ]
     assert rows == [{"constraints": '{"max_runtime_sec":60}'}]
 
 

@@ -3,12 +3,8 @@ from __future__ import annotations
 import ast
 import asyncio
 import json
-import os
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 from clients_events import approval_request, journal, make_cause, request_opened, verdict_accepted
@@ -20,13 +16,11 @@ from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event, Refused, Verdict
-from sluicegate.schemas.export import export
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import parse_public_key, verify_record
-from sluicegate.streams.keys.logins import read_password
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka
@@ -176,31 +170,6 @@ def test_asyncio_reviewer_decides(settings: Settings, answering: Answering) -> N
             return (await reviewer.approve("r1")).status
 
     assert asyncio.run(story()) == "accepted"
-
-
-@pytest.mark.parametrize(("answer", "code"), [(accept, 0), (refuse, 2)])
-def test_service_without_our_code_decides(
-    settings: Settings, answering: Answering, answer: Callable[[Record, Verdict], Event], code: int, tmp_path: Path
-) -> None:
-    """`docs/reviewer_service.py`, with nothing of ours but the schemas, signs a verdict that verifies."""
-    seen = answering(answer)
-    export(tmp_path)
-    command = [sys.executable, "-I", str(ROOT / "docs" / "reviewer_service.py"), "--bootstrap", settings.servers]
-    command += ["--prefix", f"{settings.tenant}.", "--person", "rosa"]
-    command += ["--key-file", str(keys.get_keys_dir(settings) / "person.rosa.key"), "--schemas", str(tmp_path)]
-    command += ["deny", "r1", "--reason", "not on a Friday"]
-    secret = {"KAFKA_PASSWORD": read_password(settings, "reviewer")}
-    done = subprocess.run(
-        command, env={**os.environ, **secret}, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == code, done.stderr
-    record = seen[0]
-    verifier = parse_public_key(keys.create_person_key(settings, "rosa"))
-    topic = f"{settings.tenant}.approval.verdicts"
-    signature_check = verify_record(
-        record.headers, topic, record.key, record.value, record.timestamp_ms, lambda _: verifier
-    )
-    assert signature_check.code is None
 
 
 def test_service_imports_nothing_of_ours() -> None:

@@ -86,19 +86,19 @@ def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
     """What docs/audit.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
     page = (ROOT / "docs" / "audit.md").read_text("utf-8")
     (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    (shell,) = re.findall(r"```sh\ncd \.sluicegate\n(.*?)```", page, re.DOTALL)
+    (shell,) = re.findall(r"```sh\n(export CLICKHOUSE_URL.*?)```", page, re.DOTALL)
     Auditor(up.settings()).coverage(WAIT_SEC)
     output = start(up, code).communicate(timeout=WAIT_SEC)[0]
     assert re.search(r"^complete up to 20\d\d-", output, re.MULTILINE), output
     asked = subprocess.run(
-        ["sh", "-c", shell],
+        ["sh", "-c", shell.replace(".sluicegate/", "")],
         cwd=up.settings().run_dir,
         capture_output=True,
         text=True,
         timeout=WAIT_SEC,
         check=True,
     )
-    assert asked.stdout.startswith('"job_id","agent_id","denied_at"'), asked
+    assert asked.stdout.startswith('"job_id","agent_id","topic"'), asked
 
 
 def test_the_commands_of_the_policies_guide_work_in_their_order(

@@ -13,15 +13,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from fixtures_clickhouse import project
+from fixtures_clickhouse import embedded_store, project
 from project_sources import ROOT
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
-from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.streams.log.clickhouse import AuditStore, QueryResult
 from sluicegate.streams.log.copy import read_records
 
 PAGE: Final = ROOT / "docs" / "audit.md"
+QUESTION_COUNT: Final = 16
 NO_ROWS: Final = "*No rows.*\n"
 QUESTION: Final = re.compile(r"(?P<asked>```sql\n(?P<sql>.*?)\n```\n\n)(?:(?:\|[^\n]*\n)+|\*No rows\.\*\n)", re.DOTALL)
 
@@ -56,11 +56,8 @@ def _cell(value: Any) -> str:
 
 def main(copy: str) -> None:
     """Rewrite the document."""
-    with tempfile.TemporaryDirectory() as folder:
-        audit_store = AuditStore(f"chdb://{folder}", "sluicegate")
-        audit_store.prepare(build_ddl("sluicegate"))
+    with tempfile.TemporaryDirectory() as folder, embedded_store(Path(folder)) as audit_store:
         PAGE.write_text(answered_by(Path(copy), audit_store), "utf-8")
-        audit_store.close()
 
 
 if __name__ == "__main__":

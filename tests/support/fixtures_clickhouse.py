@@ -1,10 +1,12 @@
-"""The ClickHouse of the tests: one for the run, embedded (a process opens one path) or a server."""
+"""The ClickHouse of the tests: one server for the run, chdb's or the one that `--clickhouse` names."""
 
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -12,6 +14,7 @@ import pytest
 
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projection import Batch
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import EVENT_TYPES, Event
@@ -28,24 +31,16 @@ _NUMBERS: Final = itertools.count(1)
 
 
 @pytest.fixture(scope="session")
-def chdb_dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The run's one embedded store, kept open so that no test waits for its start."""
-    from sluicegate.streams.log.clickhouse import AuditStore  # loading the store's engine takes half a second
-
-    dsn = f"chdb://{tmp_path_factory.mktemp('reading-room')}"
-    monitor = AuditStore(dsn, "default")
-    yield dsn
-    monitor.close()
-
-
-@pytest.fixture(scope="session")
-def clickhouse_dsn(request: pytest.FixtureRequest) -> Iterator[str]:
+def clickhouse_dsn(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The ClickHouse that `--clickhouse` chooses. A server must have no database of ours, and has none afterwards."""
+    from clickhouse_server import running_server
+
     from sluicegate.streams.log.clickhouse import AuditStore
 
     chosen = request.config.getoption("--clickhouse")
     if not chosen:
-        yield request.getfixturevalue("chdb_dsn")
+        with running_server(tmp_path_factory.mktemp("clickhouse")) as dsn:
+            yield dsn.format("admin")
         return
     with _container() if chosen == "docker" else nullcontext(chosen) as dsn, closing(AuditStore(dsn, "")) as admin:
         ours = "SELECT name FROM system.databases WHERE name LIKE 'sluicegate%'"
@@ -95,7 +90,6 @@ def shared_audit_store(clickhouse_dsn: str, prepared_database: str) -> Iterator[
     from sluicegate.streams.log.clickhouse import AuditStore
 
     audit_store = AuditStore(clickhouse_dsn, prepared_database)
-    audit_store.prepare([])
     yield audit_store
     audit_store.close()
 
@@ -105,7 +99,18 @@ def audit_store(shared_audit_store: AuditStore) -> Iterator[AuditStore]:
     """All tables and views, and nothing in them."""
     yield shared_audit_store
     for table in shared_audit_store.list_nonempty_tables():
-        shared_audit_store._writer.command(f"TRUNCATE TABLE `{shared_audit_store.database}`.`{table}`")
+        shared_audit_store._writer.command(f"TRUNCATE TABLE `{shared_audit_store.raw_database}`.`{table}`")
+
+
+@contextmanager
+def embedded_store(folder: Path, database: str = "sluicegate") -> Iterator[AuditStore]:
+    """A prepared store as `sluicegate up` has it: in a ClickHouse of its own, with only a projector's rights."""
+    from sluicegate.streams.log.clickhouse import AuditStore
+    from sluicegate.streams.log.clickhouse_embedded import run_embedded
+
+    with run_embedded(folder, database) as dsn, closing(AuditStore(dsn, database)) as audit_store:
+        audit_store.prepare(build_ddl(database))
+        yield audit_store
 
 
 def sample(name: str, **given: Any) -> Event:
@@ -149,5 +154,5 @@ def project(audit_store: AuditStore, records: Iterable[Record], *, until: int | 
 
 
 def rows(audit_store: AuditStore, sql: str) -> list[list[Any]]:
-    """The rows of a SELECT."""
-    return audit_store.read(sql).rows
+    """The rows of a SELECT from a view for auditors, or else from the tables of events."""
+    return audit_store.read(sql, raw=AUDITOR_VIEWS.keys().isdisjoint(re.findall(r"FROM (\w+)", sql))).rows

@@ -11,12 +11,15 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from fixtures_kafka import RunningBroker
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.streams.settings import Settings
+
+SLUICEGATE: Final = (sys.executable, "-m", "sluicegate.cli.main")
+WAIT_SEC: Final = 180
 
 
 class Tenant(NamedTuple):
@@ -32,6 +35,20 @@ class Tenant(NamedTuple):
         found = {name.removeprefix("SLUICEGATE_").lower(): value for name, value in self.environment.items()}
         return Settings(**found)
 
+    def run(self, *args: str) -> str:
+        """Run a command of this tenant, which must succeed, and return its output."""
+        done = subprocess.run(
+            [*SLUICEGATE, *args],
+            cwd=self.policies.parent,
+            env=os.environ | self.environment,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_SEC,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
 
 @contextmanager
 def running_up(
@@ -42,8 +59,9 @@ def running_up(
     ``change`` alters the copy of the shipped policies before they are published.
     """
     policies = folder / "policies"
-    shutil.copytree(get_built_in_folder(), policies)
-    change(policies)
+    if not policies.exists():  # else this is a restart
+        shutil.copytree(get_built_in_folder(), policies)
+        change(policies)
     environment = {
         "SLUICEGATE_TENANT": name,
         "SLUICEGATE_RUN_DIR": str(folder / "run"),
@@ -54,7 +72,7 @@ def running_up(
         "SLUICEGATE_REQUEST_TIMEOUT_SEC": "600",
     }
     process = subprocess.Popen(
-        [sys.executable, "-m", "sluicegate.cli.main", "up", "--json"],
+        [*SLUICEGATE, "up", "--json"],
         cwd=folder,
         env={**os.environ, **environment},
         stdout=subprocess.PIPE,

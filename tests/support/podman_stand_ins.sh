@@ -7,7 +7,7 @@
 # Images are kept in FOLDER, and networks in a namespace of their own. These stand in for the public images:
 #   Python      Debian's, from debootstrap, with this machine's certificates
 #   Kafka       the real jars of infra/kafka.lock, behind two scripts with the names of Kafka's own
-#   ClickHouse  fake_clickhouse_server.py: the real engine, but not the server
+#   ClickHouse  clickhouse_server.py: the real engine and its HTTP server, from chdb
 set -euo pipefail
 folder=$(realpath -m "$1")
 shift
@@ -65,9 +65,9 @@ clickhouse_image() {
 	local made root
 	made=$(buildah from $IMAGE) root=$(buildah mount "$made")
 	cp -r .venv/lib/python*/site-packages/chdb* "$root"/opt/sluicegate/lib/python*/site-packages
-	cp tests/support/fake_clickhouse_server.py "$root/opt"
-	buildah config --user 0 --entrypoint '["python", "/opt/fake_clickhouse_server.py"]' \
-		--cmd '/var/lib/clickhouse 0.0.0.0:8123 /docker-entrypoint-initdb.d/plan.sql sluicegate_projectors' "$made"
+	cp tests/support/clickhouse_server.py "$root/opt"
+	buildah config --user 0 --entrypoint '["python", "/opt/clickhouse_server.py"]' \
+		--cmd '/var/lib/clickhouse 0.0.0.0:8123 /docker-entrypoint-initdb.d/plan.sql' "$made"
 	buildah commit -q --rm "$made" $CLICKHOUSE_IMAGE
 }
 

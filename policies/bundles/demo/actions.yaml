@@ -28,6 +28,7 @@ actions:
     category: financial_actions
     facts:
       amount_usd: order.total_usd
+    references: { order: order.id }  # so that auditors find all jobs about one order
     retry_identity: [order.id]
     target: order.id
     retry: ask

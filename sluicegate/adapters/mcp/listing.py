@@ -79,12 +79,12 @@ async def fetch_tools(server: Server) -> list[Message]:
     """Start a server, list its tools, and end it. Raises BadInput or Unavailable."""
     try:
         async with server, asyncio.timeout(LIST_SEC_MAX):
-            return await _fetch_all_pages(server, await _initialize(server))
+            return await _fetch_all_pages(server, await initialize(server))
     except TimeoutError:
         raise Unavailable(f"no list of tools within {LIST_SEC_MAX:g} s; check that this is an MCP server") from None
 
 
-async def _initialize(server: Server) -> Message:
+async def initialize(server: Server) -> Message:
     """Return the params that each request needs. Try `initialize` first: old servers may exit on an unknown method."""
     with suppress(NoAnswer):
         response = await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT)

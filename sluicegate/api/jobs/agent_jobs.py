@@ -101,6 +101,15 @@ class AgentJobs:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
         return Job(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the process shuts down, so that no call should wait any longer."""
+        return self._backend.stopping
+
+    def hash_privately(self, text: str) -> str:
+        """Return 32 hex digits that every agent API computes alike, and from which nobody can guess the text."""
+        return self._signer.salt(f"hash of {text}").hex()  # no job id has a blank
+
     def find_by_claim(self, claim: str, prefix: str = "") -> Job | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
         job_id = self._backend.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.api.jobs.index import KEPT_LONGER_MS, JobIndex
 from sluicegate.api.jobs.job import Entry
 from sluicegate.clients.grants.control import require_trusted_gates
+from sluicegate.processors.base.control import compile_snapshot
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refused, Repeated, SubmissionEvent
 from sluicegate.schemas.ids import AGENT_POOL
@@ -73,7 +74,21 @@ class Backend:
     @property
     def ready(self) -> bool:
         """Whether the index has all that was in the log when the agent API started."""
-        return self._caught_up or not self._control.latest.first_token_at_ms
+        return self._caught_up or not self._find_first_use_ms()
+
+    def _find_first_use_ms(self) -> int:
+        """Return since when agents can have called, in ms since the epoch; 0 if no token can be valid yet."""
+        state = self._control.latest
+        if state.first_token_at_ms or state.active is None:
+            return state.first_token_at_ms
+        return wall_clock.now_ms() if compile_snapshot(state.active.digest, state.active.documents).token_issuer else 0
+
+    @property
+    def latest_documents(self) -> str:
+        """The documents of the policy that was last known to be active. Nothing may be permitted by them."""
+        active = self._control.latest.active
+        assert active is not None, "the agent API's control waits for a policy"
+        return active.documents
 
     @property
     def _retention_ms(self) -> int:
@@ -132,8 +147,8 @@ class Backend:
     def poll(self) -> None:
         """Poll the log once and index it. Call it in a loop. Raises NotPermitted, Unavailable or StaleControl."""
         self.publisher.check()
-        first_ms = self._control.latest.first_token_at_ms
-        if not first_ms:  # no token was ever issued, so there is nothing to index
+        first_ms = self._find_first_use_ms()
+        if not first_ms:  # nobody can have called, so there is nothing to index
             time.sleep(POLL_SEC)
             return
         if self._tail is None:

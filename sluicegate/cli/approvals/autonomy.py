@@ -99,7 +99,8 @@ def _print_history(out: Output, agent: str, wait_sec: float) -> None:
         raise BadInput(f"`{agent}` is not an agent's id; use {PATTERN_DESCRIPTIONS[NAME]}")
     where = f"WHERE agent_id = '{agent}' " if agent else ""
     names = ", ".join(HISTORY_COLUMNS)
-    table = auditor.query(f"SELECT {names} FROM level_changed {where}ORDER BY at_ms, agent_id, number")  # noqa: S608
+    sql = f"SELECT {names} FROM level_changed {where}ORDER BY at_ms, agent_id, number"  # noqa: S608
+    table = auditor.query(sql, raw=True)
     out.print_json({"columns": table.columns, "rows": table.dicts(), "truncated": table.truncated})
     rows = [[format_time(int(row[0])), *row[1:]] for row in table.rows]
     out.print_table(

@@ -61,13 +61,14 @@ def job(
 
 @app.command()
 def query(
-    sql: Annotated[str, Argument(help="One SELECT. `SHOW TABLES` lists the tables.", show_default=False)],
+    sql: Annotated[str, Argument(help="One SELECT. `SHOW TABLES` lists the views.", show_default=False)],
+    raw: Annotated[bool, Option("--raw", help="Ask the tables of events, one for each kind.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Run one read-only SQL query over everything that happened, for at most 10 s and 10,000 rows."""
     from sluicegate.clients.auditor import Auditor
 
-    table = Auditor(load_settings()).query(sql)
+    table = Auditor(load_settings()).query(sql, raw=raw)
     _print_rows(Output(as_json), table, table.rows, "no rows")
 
 

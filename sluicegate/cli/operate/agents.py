@@ -17,11 +17,13 @@ from sluicegate.admin.policy_folder import (
     resolve_policy_folder,
 )
 from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.log.since import parse_span_ms
 from sluicegate.cli.options import AsOperator, JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
@@ -145,6 +147,9 @@ def _publish_entry(
 def token(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
     revoke: Annotated[bool, Option("--revoke", help="Revoke its token without issuing a new one.")] = False,
+    expires: Annotated[
+        str, Option(metavar="TIME", help="How long it works: `30m`, `12h`, `90d`. Default: forever.")
+    ] = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
@@ -162,8 +167,11 @@ def token(
         out.say(f"{escape_line(agent)} has no token now")
         return
     load_agent_signer(settings, agent)  # the agent API signs with it
-    access = renew_token(out, settings, agent, operator)
-    out.print_json({"agent": agent, **access})
+    if not (span_ms := parse_span_ms(expires)) and expires:
+        raise BadInput(f"--expires `{expires}` is not a length of time; write `30m`, `12h` or `90d`")
+    expires_at_ms = span_ms and wall_clock.now_ms() + span_ms
+    access = renew_token(out, settings, agent, operator, expires_at_ms)
+    out.print_json({"agent": agent, **access, **({"expires_at_ms": expires_at_ms} if expires_at_ms else {})})
     print_access(out, access)
 
 

@@ -40,6 +40,9 @@ def draft(
         Path | None,
         Option(metavar="FILE", help="Read the tools from a saved `tools/list` result instead of starting the server."),
     ] = None,
+    by_worker: Annotated[
+        bool, Option("--worker", help="For `sluicegate worker`, which keeps the credentials. Its rules are enforced.")
+    ] = False,
     claude_code: Annotated[bool, Option("--claude-code", help="Claude Code's own tools, for its hooks.")] = False,
     profile: Annotated[
         Literal["everyday", "strict"] | None,
@@ -64,8 +67,8 @@ def draft(
 
     out, settings = Output(as_json), load_settings()
     if claude_code:
-        if server or tools or name:
-            raise BadInput("--claude-code takes no server, --tools or --name; draft each server by itself")
+        if server or tools or name or by_worker:
+            raise BadInput("--claude-code takes no server, --tools, --name or --worker; draft each server by itself")
         name = SERVER
     elif profile is not None:
         raise BadInput("--profile needs --claude-code; for a server, edit the drafted rules")
@@ -79,14 +82,16 @@ def draft(
         definitions = (
             list_claude_code_tools(is_strict=profile == "strict")
             if claude_code
-            else _load_tools(server or [], header or [], tools)
+            else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )
-    drafted = write_draft(folder, name, definitions, agent, trust_host or ())
+    drafted = write_draft(folder, name, definitions, agent, trust_host or (), by_worker=by_worker)
     _print_draft(out, folder, name, drafted)
     if profile is not None and not drafted.new_rules:
         out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")
     access = _issue_first_token(out, settings, agent) if drafted.reviewer else {}
     client = _build_client_config(name, server, header or [], access) if server else None
+    if by_worker:
+        client = _build_url_config(access)
     added = {guess.topic: guess.effect for guess in drafted.added}
     out.print_json({"folder": str(folder), "name": name, **vars(drafted), "added": added, **access, "client": client})
     _print_access(out, client if drafted.new_rules else None, access)
@@ -97,7 +102,10 @@ def draft(
         next_command = (
             f"up{folder_option}" if drafted.reviewer else f"policy publish{format_folder_argument(settings, folder)}"
         )
-        out.suggest(f"sluicegate {next_command}; after a day: sluicegate policy impact{folder_option}")
+        then = f"after a day: sluicegate policy impact{folder_option}"
+        out.suggest(
+            f"sluicegate {next_command}; {f'then: sluicegate worker --name {name} -- SERVER' if by_worker else then}"
+        )
 
 
 def _print_access(out: Output, client: dict[str, Any] | None, access: dict[str, str]) -> None:
@@ -108,7 +116,9 @@ def _print_access(out: Output, client: dict[str, Any] | None, access: dict[str, 
         out.say(f"SLUICEGATE_URL={access['url']}\nSLUICEGATE_TOKEN={access['token']}")
 
 
-def _load_tools(server_args: list[str], headers: list[str], file: Path | None) -> list[dict[str, Any]]:
+def _load_tools(
+    server_args: list[str], headers: list[str], file: Path | None, *, by_worker: bool
+) -> list[dict[str, Any]]:
     import asyncio
 
     from sluicegate.adapters.mcp.command import build_server
@@ -123,7 +133,7 @@ def _load_tools(server_args: list[str], headers: list[str], file: Path | None) -
     )
     if not tools:
         raise BadInput(f'`{file or server_args[0]}` gives no tools; a list looks like {{"tools": [{{"name": ...}}]}}')
-    return [*tools, RESULT_DEFINITION] if server_args else tools
+    return [*tools, RESULT_DEFINITION] if server_args and not by_worker else tools
 
 
 def _issue_first_token(out: Output, settings: Settings, agent: str) -> dict[str, str]:
@@ -147,6 +157,13 @@ def _build_client_config(
     arguments = ["mcp", "--name", name, *[f"--header={header}" for header in headers], "--", *server_args]
     variables = {f"SLUICEGATE_{key.upper()}": access.get(key, "...") for key in ("url", "token")}
     return {"mcpServers": {name: {"command": command, "args": arguments, "env": variables}}}
+
+
+def _build_url_config(access: dict[str, str]) -> dict[str, Any]:
+    headers = {"Authorization": f"Bearer {access.get('token', '...')}"}
+    return {
+        "mcpServers": {"sluicegate": {"type": "http", "url": f"{access.get('url', '...')}/mcp", "headers": headers}}
+    }
 
 
 def _describe_outcome(guess: Guess) -> str:

@@ -25,7 +25,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-ROLES: Final = ("agent", "worker", "reviewer", "operator", *SERVICES)
+ROLES: Final = ("agent", "worker", "reviewer", "tickets", "operator", *SERVICES)
 
 
 def _parse_role(text: str) -> str:
@@ -36,12 +36,14 @@ def _parse_role(text: str) -> str:
 
 
 RoleArgument = Annotated[
-    str, Argument(metavar="ROLE", callback=_parse_role, help="agent, worker, reviewer, operator, or a process.")
+    str,
+    Argument(metavar="ROLE", callback=_parse_role, help="agent, worker, reviewer, tickets, operator, or a process."),
 ]
 FIRST_COMMANDS: Final = {
     "agent": "python your_agent.py",
     "worker": "python your_worker.py",
     "reviewer": "sluicegate approvals list",
+    "tickets": "python your_service.py",
     "operator": "sluicegate control show",
 }
 

@@ -17,12 +17,14 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 
-def renew_token(out: Output, settings: Settings, agent: str, operator: str) -> dict[str, str]:
+def renew_token(
+    out: Output, settings: Settings, agent: str, operator: str, expires_at_ms: int | None = None
+) -> dict[str, str]:
     """Replace an agent's token with a new one; returns `url` and `token`."""
     from sluicegate.admin.tokens import TOKEN_PREFIX, resolve_api_url
 
     url, token = resolve_api_url(settings), TOKEN_PREFIX + secrets.token_hex(32)
-    _publish_token(out, settings, agent, operator, token_sha256(token))
+    _publish_token(out, settings, agent, operator, token_sha256(token), expires_at_ms)
     return {"url": url, "token": token}
 
 
@@ -43,10 +45,12 @@ def print_access(out: Output, access: Mapping[str, str]) -> None:
         out.say(f"SLUICEGATE_TOKEN={access['token']}")
 
 
-def _publish_token(out: Output, settings: Settings, agent: str, operator: str, digest: str | None) -> None:
+def _publish_token(
+    out: Output, settings: Settings, agent: str, operator: str, digest: str | None, expires_at_ms: int | None = None
+) -> None:
     from sluicegate.admin.tokens import set_token
 
-    result = set_token(settings, agent, operator, digest, out)
+    result = set_token(settings, agent, operator, digest, out, expires_at_ms)
     if result is None:
         out.note("this applies as soon as `sluicegate up` has started Kafka")
     elif not print_refusals(out, result):

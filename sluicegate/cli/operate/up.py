@@ -164,6 +164,9 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     settings, activated = prepared.settings, prepared.activated
     web_url, api_url = read_web_address(settings.run_dir), resolve_api_url(settings)
     out.say(f"web UI: {web_url}; `sluicegate reviewers login NAME` prints a link to log in")
+    registry_url, clickhouse_url = f"{api_url}/registry", (settings.run_dir / "audit-endpoint").read_text().strip()
+    out.say(f"schema registry: {registry_url}")
+    out.say(f"ClickHouse: {clickhouse_url}; any user, with the password in {settings.run_dir}/audit-token")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
@@ -178,6 +181,8 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         "policy_snapshot": activated.snapshot,
         "page": web_url,
         "api": api_url,
+        "schema_registry": registry_url,
+        "clickhouse": clickhouse_url,
         "door": api_url,  # the former name of this field, kept for existing scripts
         "processes": {
             f"{state.name}.{state.instance}": {"pid": state.pid, "health_port": state.health_port, "log": state.log}

@@ -69,7 +69,7 @@ def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
         if is_in_scope(scope, request.agent_id, request.topic, request.risk_tags, request.job_id)
     ]
     try:
-        rows: list[dict[str, Any]] = ctx.app_state.auditor.query(_ACTIVE_GRANTS_SQL).dicts()
+        rows: list[dict[str, Any]] = ctx.app_state.auditor.query(_ACTIVE_GRANTS_SQL, raw=True).dicts()
     except SluicegateError:
         return AffectedWork(waiting=waiting, running=[], permitted=[], is_known=False)
     matching = [

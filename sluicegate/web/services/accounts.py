@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import logging
-import ssl
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Final
 
-import httpx2
-
+from sluicegate.admin.oidc_provider import create_provider_http
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import (
-    OIDC_CA,
     OIDC_SECRET,
     has_secret,
     load_names_key,
@@ -45,12 +41,7 @@ def open_oidc_sessions(
     settings: Settings, control: ControlReader[ControlState], app_state: AppState
 ) -> Iterator[OidcSessions]:
     """Open the OIDC sessions for a ``with`` block. Raises BadInput for a file that cannot be used."""
-    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every request to the provider
     signer, codec = load_service_signer(settings, WEB), Codec(get_registry(settings.registry_url))
-    try:
-        tls_context = ssl.create_default_context(cadata=_read_optional_secret(settings, OIDC_CA) or None)
-    except ssl.SSLError:
-        raise BadInput(f"`{OIDC_CA}` holds no certificate in PEM; correct it and enrol the web UI again") from None
 
     def write(event: LoginChecked) -> None:
         publisher.publish_signed(signer, codec, "approval.verdicts", DEFAULT_DESK.encode(), event, event.login_id)
@@ -60,7 +51,7 @@ def open_oidc_sessions(
                 raise Unavailable("the desk has not accepted this login; try again, or see why in `sluicegate tail`")
             time.sleep(POLL_SEC)
 
-    with httpx2.Client(verify=tls_context) as http, closing(Publisher(settings, WEB)) as publisher:
+    with create_provider_http(settings) as http, closing(Publisher(settings, WEB)) as publisher:
         provider = OidcClient(
             http, app_state.web_url + OIDC_CALLBACK_PATH, _read_optional_secret(settings, OIDC_SECRET)
         )

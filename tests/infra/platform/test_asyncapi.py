@@ -13,6 +13,7 @@ from project_sources import ROOT
 
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
+from sluicegate.streams.keys.identity import HmacKey, sign_record
 
 OFFICIAL = ROOT / "tests/node/node_modules/@asyncapi/specs/schemas/3.0.0-without-$id.json"
 
@@ -28,6 +29,8 @@ def test_the_document_is_valid_and_complete(
     validator.validate(document)
     channels, messages = document["channels"], document["components"]["messages"]
     assert messages.keys() == EVENT_TYPES.keys()
+    signed = sign_record(HmacKey("agent/a", b""), "job.intents", "1", 0, b"", b"")
+    assert messages["Intent"]["headers"]["properties"].keys() >= dict(signed).keys()
     assert channels["job.grants"]["address"] == "acme.job.grants.{pool}"
     for spec in TOPICS:
         channel = reduce(

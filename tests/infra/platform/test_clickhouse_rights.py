@@ -1,22 +1,19 @@
-"""The roles of `sluicegate clickhouse plan`, enforced by ClickHouse's engine. See `fake_clickhouse_server` for how."""
+"""The roles of `sluicegate clickhouse plan`, enforced by ClickHouse's own server. See `clickhouse_server` for how."""
 
 from __future__ import annotations
 
-import select
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import clickhouse_connect
 import pytest
-from auditors_page import PAGE, QUESTION
+from auditors_page import PAGE, QUESTION, QUESTION_COUNT
 from clickhouse_connect.driver.exceptions import DatabaseError
+from clickhouse_server import PASSWORD, running_server
 from fixtures_clickhouse import CODEC, project, record, rows, sample
 from fixtures_kafka import TenantFactory
-from project_sources import ROOT
 from test_projector_kafka import DRAIN_SEC, Writer
 from waiting import until
 
@@ -29,48 +26,37 @@ from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
 from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.settings import Settings
 
+QUERIES_MAX = 50
+PLAN = "\n".join(plan_server(Settings(clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host"), ""))
 NEVER = (
-    "SELECT * FROM sluicegate_other.events",
+    "SELECT * FROM sluicegate_other_raw.events",
     "SELECT * FROM file('/etc/passwd', LineAsString)",
     "SELECT * FROM url('http://127.0.0.1:1', CSV, 'a String')",
-    "ALTER TABLE sluicegate.events UPDATE body = '' WHERE 1",
-    "ALTER TABLE sluicegate.events DELETE WHERE 1",
-    "TRUNCATE TABLE sluicegate.events",
-    "DROP TABLE sluicegate.events",
+    "ALTER TABLE sluicegate_raw.events UPDATE body = '' WHERE 1",
+    "ALTER TABLE sluicegate_raw.events DELETE WHERE 1",
+    "TRUNCATE TABLE sluicegate_raw.events",
+    "DROP TABLE sluicegate_raw.events",
 )
 
 
-@contextmanager
-def server(folder: Path, role: str = "") -> Iterator[str]:
-    """Start an engine on this folder and yield its DSN. Every user has `role`, or all rights if that is empty."""
-    plan = folder / "plan.sql"
-    plan.write_text("\n".join(plan_server(Settings(clickhouse_dsn="http://a:b@host"), "00")))
-    words = [ROOT / "tests/support/fake_clickhouse_server.py", folder, "127.0.0.1:0", plan if role else "", role]
-    with subprocess.Popen([sys.executable, *map(str, words)], stdout=subprocess.PIPE) as process:
-        try:
-            assert process.stdout
-            assert select.select([process.stdout], [], [], 120)[0]
-            yield f"http://a:b@127.0.0.1:{int(process.stdout.readline())}"
-        finally:
-            process.kill()
-
-
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The data folder of a server with two tenants. The projector wrote one of them using only its own role."""
-    folder = tmp_path_factory.mktemp("server")
-    with server(folder) as dsn, closing(AuditStore(dsn, "sluicegate_other")) as other:
-        other.prepare(build_ddl(other.database)[:2])
-    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
-        audit_store.prepare(build_ddl(audit_store.database))
-        audit_store.set_retention(10_000)
-        project(audit_store, [record("job.decisions", 0, sample("Decision"))])
-    return folder
+def dsn(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A server with two tenants, `{}` for the user. The projector wrote one of them using only its own role."""
+    plan = PLAN.replace("queries = 10000", f"queries = {QUERIES_MAX}")
+    with running_server(tmp_path_factory.mktemp("server"), plan) as dsn:
+        with closing(AuditStore(dsn.format("admin"), "sluicegate_other")) as other:
+            other.prepare(build_ddl(other.database)[:3])
+        with closing(AuditStore(dsn.format("sluicegate"), "sluicegate")) as audit_store:
+            audit_store.prepare(build_ddl(audit_store.database))
+            audit_store.set_retention(10_000)
+            project(audit_store, [record("job.decisions", 0, sample("Decision"))])
+        yield dsn
 
 
-def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> None:
-    """Nor can it read another tenant, a file or the network."""
-    with server(folder, "sluicegate_projectors") as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
+def test_the_projector_can_start_again_and_cannot_change_a_row(dsn: str) -> None:
+    """Nor can it read another tenant, a file or the network. A wrong password is refused."""
+    with closing(AuditStore(dsn.format("sluicegate"), "sluicegate")) as audit_store:
+        audit_store.check_rights()
         audit_store.prepare(build_ddl(audit_store.database))
         audit_store.set_retention(0)
         assert audit_store.find_resume_point() == {("job.decisions", 0): 1}
@@ -78,27 +64,38 @@ def test_the_projector_can_start_again_and_cannot_change_a_row(folder: Path) -> 
         for sql in NEVER:
             with pytest.raises(DatabaseError, match="ACCESS_DENIED"):
                 audit_store._writer.command(sql)
+    with pytest.raises(Unavailable, match="Authentication failed"):
+        AuditStore(dsn.format("sluicegate").replace(PASSWORD, "guess"), "sluicegate")
 
 
-def test_an_auditor_reads_one_tenant_within_limits(folder: Path) -> None:
-    """Every query of docs/audit.md works, nothing can be written, and no limit can be raised."""
+def test_an_auditor_reads_one_tenant_within_limits(dsn: str) -> None:
+    """Every query of docs/audit.md works, nothing can be written, no limit can be raised, and the quota ends."""
     refused = {
-        **dict.fromkeys([*NEVER, "INSERT INTO events SELECT * FROM events"], "ACCESS_DENIED"),
+        **dict.fromkeys([*NEVER, "INSERT INTO sluicegate_raw.events SELECT * FROM sluicegate_raw.events"], "DENIED"),
         "SELECT 1 SETTINGS max_execution_time = 0": "SETTING_CONSTRAINT_VIOLATION",
         "SELECT 1 FROM numbers(1000001)": "TOO_MANY_ROWS",
     }
-    with server(folder, "sluicegate_auditors") as dsn, clickhouse_connect.get_client(dsn=f"{dsn}/sluicegate") as client:
-        assert len([client.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == 15
-        assert client.command("SELECT count() FROM decisions") == 1
+    with clickhouse_connect.get_client(dsn=f"{dsn.format('ada')}/sluicegate") as client:
+        assert len([client.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == QUESTION_COUNT
+        assert client.command("SELECT count() FROM jobs") == 1
         for sql, why in refused.items():
             with pytest.raises(DatabaseError, match=why):
-                client.command(sql)
+                client.command(sql, settings={"wait_end_of_query": 1})  # else a late error only breaks the stream
+        with pytest.raises(DatabaseError, match="QUOTA_EXCEEDED"):
+            [client.command("SELECT count() FROM samples") for _ in range(QUERIES_MAX)]
+
+
+def test_a_user_without_a_role_of_the_tenant_sees_no_row(dsn: str) -> None:
+    """Not even through a view, and although it may read every database."""
+    with clickhouse_connect.get_client(dsn=dsn.format("outsider")) as client:
+        tables = ("sluicegate.jobs", "sluicegate.job_timeline", "sluicegate_raw.decisions")
+        assert [client.command(f"SELECT count() FROM {table}") for table in tables] == [0, 0, 0]
 
 
 def test_the_projector_does_not_resume_from_a_disconnected_replica(tmp_path: Path) -> None:
     """The rows that the replica lacks would be written twice."""
-    with server(tmp_path) as dsn, closing(AuditStore(dsn, "sluicegate")) as audit_store:
-        audit_store.prepare([build_ddl(audit_store.database)[0], *build_ddl(audit_store.database, replicated=True)[1:]])
+    with running_server(tmp_path) as dsn, closing(AuditStore(dsn.format("admin"), "sluicegate")) as audit_store:
+        audit_store.prepare([*build_ddl("sluicegate")[:2], *build_ddl("sluicegate", replicated=True)[2:]])
         kinds = {engine.partition("(")[0] for engine in audit_store._read_engines().values() if engine}
         assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
@@ -111,8 +108,9 @@ def test_a_second_projector_waits_and_takes_over(
 ) -> None:
     """It starts only when the first has ended, and each record is in the server once."""
     caplog.set_level("INFO", "sluicegate.processors.clickhouse.lease")
-    with server(tmp_path) as dsn:
-        settings = tenant(services=("projector",), clickhouse_dsn=dsn)
+    settings = tenant(services=("projector",), clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host")
+    with running_server(tmp_path, "\n".join(plan_server(settings, ""))) as any_user:
+        settings = settings.model_copy(update={"clickhouse_dsn": (dsn := any_user.format("sluicegate"))})
         writer, database = Writer(settings), get_database_name(settings.tenant)
         stops, started = [threading.Event(), threading.Event()], list[Projector]()
         first, second = (
@@ -131,7 +129,6 @@ def test_a_second_projector_waits_and_takes_over(
             thread.join(DRAIN_SEC)
             until(lambda: len(started) == 2, wait_sec=DRAIN_SEC)
         with closing(AuditStore(dsn, database)) as audit_store:
-            audit_store.prepare([])
             assert (
                 rows(audit_store, "SELECT count() FROM intents")
                 == rows(audit_store, "SELECT count() FROM events")

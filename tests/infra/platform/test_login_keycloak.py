@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
+import ssl
 import subprocess
-import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import httpx2
 import pytest
 import yaml
 from fixtures_kafka import RunningBroker
-from fixtures_up import Tenant, running_up
+from fixtures_up import SLUICEGATE, Tenant, running_up
 from keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
+from mcp import Client
+from mcp.client.oauth import ClientCredentialsAuth
 from playwright.sync_api import Browser, Page, sync_playwright
 from project_sources import ROOT
 from waiting import until
@@ -27,7 +32,6 @@ from sluicegate.clients.operator import read_control_state
 from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, get_keys_dir, write_private
 from sluicegate.streams.process.listening import read_web_address
 
-SLUICEGATE: Final = (sys.executable, "-m", "sluicegate.cli.main")
 SECRET: Final = "with+odd/signs:%20"
 KEYS_HOST: Final = "127.0.7.2"
 WAIT_SEC: Final = 120
@@ -104,6 +108,10 @@ def configure_as_in_the_guide(policies: Path, issuer: str) -> None:
         person["subject"] = "none" if person["subject"] == "none" else f"id-of-{person['id']}"
     path = policies / "reviewers.yaml"
     path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | guide))
+    path = policies / "agents.yaml"
+    agents = yaml.safe_load(path.read_text()) | {"oidc": {"issuer": issuer, "subject_claim": "azp"}}
+    agents["agents"][0]["subjects"] = ["bot", "bot-for-others", "bot-in-a-hurry"]
+    path.write_text(yaml.safe_dump(agents))
 
 
 def realm(url: str) -> dict[str, Any]:
@@ -193,3 +201,68 @@ def test_an_enrolled_web_ui_pauses_and_resumes(company: Company) -> None:
     for word, paused in (("pause", ("tag:test",)), ("resume", ())):
         assert company.post(page, "/control", word=word, scope="tag:test", reason="a drill")["refused"] == ""
         assert read_control_state(company.tenant.settings()).pauses == paused
+
+
+def add_machine_client(company: Company, name: str, audience: str, lifespan_sec: int = 300) -> None:
+    mapper = {"name": "audience", "protocol": "openid-connect", "protocolMapper": "oidc-audience-mapper"}
+    client = {
+        "clientId": name,
+        "secret": PASSWORD,
+        "serviceAccountsEnabled": True,
+        "attributes": {"access.token.lifespan": str(lifespan_sec)},
+        "protocolMappers": [mapper | {"config": {"included.custom.audience": audience, "access.token.claim": "true"}}],
+    }
+    company.keycloak.admin("POST", "/acme/clients", client)
+
+
+def trust_keycloak(company: Company) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=company.host["SLUICEGATE_WEB_TLS_CERT"])
+
+
+def test_the_official_mcp_client_gets_its_token_from_keycloak(company: Company) -> None:
+    """A client without a token is told where to get one."""
+    url, issuer = f"{company.tenant.ready['api']}/mcp", company.keycloak.issuer
+    add_machine_client(company, "bot", url)
+    with httpx2.Client(trust_env=False) as http:
+        challenge = http.post(url, json={}).headers["WWW-Authenticate"]
+        described = http.get(challenge.split('"')[1]).json()
+    assert (described["resource"], described["authorization_servers"]) == (url, [issuer])
+
+    async def list_tools() -> list[str]:
+        auth = ClientCredentialsAuth(
+            url,
+            issuer=issuer,
+            client_id="bot",
+            client_secret=PASSWORD,
+            scopes=[],
+            http_client_factory=lambda: httpx2.AsyncClient(verify=trust_keycloak(company), trust_env=False),
+        )
+        async with Client(url, auth=auth) as client:
+            return [tool.name for tool in (await client.list_tools()).tools]
+
+    with ThreadPoolExecutor() as thread:  # Playwright has this thread's event loop
+        assert "sluicegate_result" in thread.submit(asyncio.run, list_tools()).result(WAIT_SEC)
+
+
+@pytest.mark.parametrize(
+    ("name", "path", "lifespan_sec", "status", "words"),
+    [
+        ("bot-for-others", "/other", 300, 401, "another audience"),
+        ("bot-in-a-hurry", "/mcp", 1, 401, "has expired"),
+        ("stranger", "/mcp", 300, 403, "no agent has the `azp` `stranger`"),
+    ],
+)
+def test_other_tokens_of_keycloak_are_refused(
+    company: Company, name: str, path: str, lifespan_sec: int, status: int, words: str
+) -> None:
+    """At `/mcp` and at the rest of the agent API."""
+    api = company.tenant.ready["api"]
+    add_machine_client(company, name, api + path, lifespan_sec)
+    with httpx2.Client(verify=trust_keycloak(company), trust_env=False) as http:
+        form = {"grant_type": "client_credentials", "client_id": name, "client_secret": PASSWORD}
+        token = http.post(f"{company.keycloak.issuer}/protocol/openid-connect/token", data=form).json()["access_token"]
+        http.headers["Authorization"] = f"Bearer {token}"
+        until(lambda: words in http.get(f"{api}/v1/tools").text)
+        refused = http.post(f"{api}/mcp", json={})
+    assert (refused.status_code, words in refused.text) == (status, True)
+    assert ('error="invalid_token"' in refused.headers.get("WWW-Authenticate", "")) == (status == 401)

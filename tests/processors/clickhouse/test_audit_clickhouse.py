@@ -12,11 +12,10 @@ from typing import Any, Final, NamedTuple, cast
 import clickhouse_connect
 import pytest
 from clickhouse_connect.driver.exceptions import DatabaseError, ProgrammingError
-from fixtures_clickhouse import project, record, sample
+from fixtures_clickhouse import embedded_store, project, record, sample
 
 from sluicegate.cli.main import run
 from sluicegate.processors.clickhouse.answers import AuditQueries
-from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projector import Projector, ProjectorStatus
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditService
 from sluicegate.streams.log.clickhouse import AuditStore
@@ -75,24 +74,16 @@ class Client:
 
 
 @pytest.fixture(scope="module")
-def api(clickhouse_dsn: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     """One service for all tests, so that a side effect of one attempt shows in the next."""
-    audit_store = AuditStore(clickhouse_dsn, DATABASE)
-    audit_store.prepare(build_ddl(DATABASE))
-    given = [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
-    project(
-        audit_store,
-        [
-            record("job.decisions", at, sample("Decision", job_id=job, decision=word, reason='a "b"\tc'))
-            for at, (job, word) in enumerate(given)
-        ],
-    )
-    run_dir = tmp_path_factory.mktemp("api")
-    service = AuditService(AuditQueries(audit_store, cast(Projector, IdleProjector())), Settings(run_dir=run_dir))
-    service.start()
-    yield Client(service, run_dir, audit_store)
-    service.stop()
-    audit_store.close()
+    run_dir, given = tmp_path_factory.mktemp("api"), [("j1", "ALLOW"), ("j2", "DENY"), ("j3", "DENY")]
+    with embedded_store(run_dir / "clickhouse", DATABASE) as audit_store:
+        decisions = [sample("Decision", job_id=job, decision=word, reason='a "b"\tc') for job, word in given]
+        project(audit_store, [record("job.decisions", at, event) for at, event in enumerate(decisions)])
+        queries = AuditQueries(audit_store, cast(Projector, IdleProjector()))
+        with AuditService(queries, Settings(run_dir=run_dir)) as service:
+            service.start()
+            yield Client(service, run_dir, audit_store)
 
 
 @pytest.fixture
@@ -113,11 +104,10 @@ class EscapeAttempt(NamedTuple):
     status: int = 400
 
 
-OUTSIDE: Final = "only tables of `sluicegate_escapes` can be read"
+DENIED: Final = "(ACCESS_DENIED)"
 READS_OUT: Final = "because it reads other data"
 BEGINS: Final = "must start with SELECT or WITH"
 SETTING: Final = "cannot be changed"
-FORMAT: Final = "is not supported; use one of"
 TOKEN: Final = "wrong token"
 ONE: Final = "SELECT 1"
 
@@ -129,9 +119,21 @@ ESCAPES: Final = {
         READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd',LineAsString)"
     ),
     "file by GET": EscapeAttempt(READS_OUT, target="/?query=SELECT%20*%20FROM%20file('/etc/passwd')", method="GET"),
-    "a path as a table": EscapeAttempt("`/etc/passwd`", "SELECT * FROM `/etc/passwd`"),
+    "file with a parameter": EscapeAttempt("function `file`", "SELECT file({x:String})", "/?param_x=/etc/passwd"),
+    "file in chunks": EscapeAttempt(
+        "function `file`",
+        b"9\r\nSELECT fi\r\n11\r\nle('/etc/passwd')\r\n0\r\n\r\n",
+        headers={"Transfer-Encoding": "chunked", "Content-Length": "8"},
+    ),
+    "a path as a table": EscapeAttempt("`/etc/passwd`", "SELECT * FROM `/etc/passwd`", status=404),
     "a path as a table, by lines": EscapeAttempt(
-        "`LineAsString` is not supported", "SELECT * FROM `/etc/passwd` FORMAT LineAsString"
+        "`/etc/passwd`", "SELECT * FROM `/etc/passwd` FORMAT LineAsString", status=404
+    ),
+    "a path as a table, in the database of files": EscapeAttempt(
+        "does not exist", "SELECT * FROM `/etc/passwd` FORMAT LineAsString", "/?database=_local", status=404
+    ),
+    "a path as a table, with the database of files": EscapeAttempt(
+        DENIED, "SELECT * FROM default.`/etc/passwd`", status=403
     ),
     "url": EscapeAttempt(READS_OUT, "SELECT * FROM url('http://127.0.0.1:1/', 'CSV', 'a String')"),
     "s3": EscapeAttempt(READS_OUT, "SELECT * FROM s3('http://127.0.0.1:1/x.csv')"),
@@ -141,13 +143,13 @@ ESCAPES: Final = {
     "a dictionary as a table": EscapeAttempt(READS_OUT, "SELECT * FROM dictionary('x')"),
     "a dictionary's value": EscapeAttempt("function `dictGet` is not allowed", "SELECT dictGet('x', 'y', 1)"),
     # writing
-    "into outfile": EscapeAttempt("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}'"),
-    "into outfile with a format": EscapeAttempt("cannot write", f"SELECT 1 INTO OUTFILE '{CANARY}' FORMAT CSV"),
-    "out of the wrapping": EscapeAttempt(
-        "has no opening bracket", f"SELECT 1) INTO OUTFILE '{CANARY}' FORMAT CSV; SELECT (1"
+    "into outfile": EscapeAttempt("OUTFILE is not allowed", f"SELECT 1 INTO OUTFILE '{CANARY}'", status=500),
+    "into outfile with a format": EscapeAttempt(
+        "OUTFILE is not allowed", f"SELECT 1 INTO OUTFILE '{CANARY}' FORMAT CSV", status=500
     ),
-    "insert": EscapeAttempt("cannot write", "INSERT INTO events (topic) VALUES ('x')"),
-    "insert with its format": EscapeAttempt("cannot write", "INSERT INTO events (topic) FORMAT CSV"),
+    "out of the wrapping": EscapeAttempt("Syntax error", f"SELECT 1) INTO OUTFILE '{CANARY}' FORMAT CSV; SELECT (1"),
+    "insert": EscapeAttempt(BEGINS, "INSERT INTO events (topic) VALUES ('x')"),
+    "insert with its format": EscapeAttempt(BEGINS, "INSERT INTO events (topic) FORMAT CSV"),
     "insert from the address": EscapeAttempt(
         "send only one of them", "x\n", "/?query=INSERT+INTO+events+(topic)+FORMAT+CSV"
     ),
@@ -158,37 +160,27 @@ ESCAPES: Final = {
     "system": EscapeAttempt(BEGINS, "SYSTEM SHUTDOWN"),
     "kill": EscapeAttempt(BEGINS, "KILL QUERY WHERE 1"),
     # more than one statement
-    "a second statement": EscapeAttempt("only one statement is allowed", "SELECT 1; DROP TABLE events"),
+    "a second statement": EscapeAttempt("Multi-statements are not allowed", "SELECT 1; DROP TABLE events"),
     "a second one after a format": EscapeAttempt(
-        "only one statement is allowed", "SELECT 1 FORMAT CSV; DROP TABLE events FORMAT CSV"
+        "Multi-statements are not allowed", "SELECT 1 FORMAT CSV; DROP TABLE events FORMAT CSV"
     ),
-    "hidden by a comment": EscapeAttempt("comment", "SELECT 1 -- FORMAT CSV"),
+    "hidden by a comment": EscapeAttempt("function `file`", "SELECT 1 --\n, file('/etc/passwd')"),
     "half a text before the format": EscapeAttempt("is not closed", "SELECT 'x FORMAT CSV"),
     # other databases, and the engine's own tables
-    "system tables": EscapeAttempt(OUTSIDE, "SELECT * FROM system.tables"),
-    "system settings, as the client asks, and more": EscapeAttempt(
-        OUTSIDE, "SELECT name, value, readonly FROM system.settings"
-    ),
-    "the client's question in other letters": EscapeAttempt(
-        OUTSIDE, "select name, value, readonly from system.settings limit 10000"
-    ),
-    "the client's question within another": EscapeAttempt(
-        OUTSIDE, "SELECT * FROM (SELECT name, value, readonly FROM system.settings LIMIT 10000)"
-    ),
-    "another tenant": EscapeAttempt(OUTSIDE, "SELECT * FROM default.t"),
-    "information schema": EscapeAttempt(OUTSIDE, "SELECT * FROM information_schema.tables"),
+    "system tables": EscapeAttempt(DENIED, "SELECT * FROM system.users", status=403),
+    "the server's settings": EscapeAttempt(DENIED, "SELECT * FROM system.server_settings", status=403),
+    "others' queries": EscapeAttempt(DENIED, "SELECT * FROM system.processes", status=403),
+    "information schema": EscapeAttempt(DENIED, "SELECT * FROM information_schema.tables", status=403),
     "merge": EscapeAttempt(READS_OUT, "SELECT * FROM merge('system', '.*')"),
-    "another database by parameter": EscapeAttempt(
-        "can be read, not `system`", "SELECT * FROM tables", "/?database=system"
-    ),
+    "another database by parameter": EscapeAttempt(DENIED, "SELECT * FROM users", "/?database=system", status=403),
     "another database by header": EscapeAttempt(
-        "can be read, not `system`", "SELECT * FROM tables", headers={"X-ClickHouse-Database": "system"}
+        DENIED, "SELECT * FROM users", headers={"X-ClickHouse-Database": "system"}, status=403
     ),
-    "show databases": EscapeAttempt(BEGINS, "SHOW DATABASES"),
+    "a condition of SHOW": EscapeAttempt(BEGINS, "SHOW TABLES WHERE file('/etc/passwd') LIKE 'r%'"),
     # settings: in the query, in the address, in headers
     "settings": EscapeAttempt("cannot change settings", "SELECT * FROM (SELECT 1 SETTINGS readonly = 0)"),
     "settings after the format": EscapeAttempt(
-        "Syntax error", "SELECT 1 FORMAT CSV SETTINGS format_csv_delimiter = ','"
+        "cannot change settings", "SELECT 1 FORMAT CSV SETTINGS format_csv_delimiter = ','"
     ),
     "readonly": EscapeAttempt(f"`readonly` {SETTING}", ONE, "/?readonly=0"),
     "time": EscapeAttempt(f"`max_execution_time` {SETTING}", ONE, "/?max_execution_time=0"),
@@ -198,11 +190,13 @@ ESCAPES: Final = {
     ),
     "a schema's path": EscapeAttempt(f"`format_schema` {SETTING}", ONE, "/?format_schema=/etc/passwd:x"),
     "a role": EscapeAttempt(f"`role` {SETTING}", ONE, "/?role=admin"),
-    "compress": EscapeAttempt(f"`compress` {SETTING}", ONE, "/?compress=1"),
+    "a file to write": EscapeAttempt(f"`output_format_schema` {SETTING}", ONE, f"/?output_format_schema={CANARY}"),
+    "another language": EscapeAttempt(f"`dialect` {SETTING}", ONE, "/?dialect=kusto"),
+    "SQL in a setting": EscapeAttempt(SETTING, ONE, "/?additional_result_filter=file('/etc/passwd')>''"),
+    "a compressed query": EscapeAttempt(f"`decompress` {SETTING}", ONE, "/?decompress=1"),
     "a name that differs by a letter's case": EscapeAttempt(f"`Query_id` {SETTING}", ONE, "/?Query_id=x"),
-    "a parameter": EscapeAttempt("query parameters such as", "SELECT {x:String}", "/?param_x=1"),
     "a parameter that is a table": EscapeAttempt(
-        "query parameters such as", "SELECT * FROM {x:Identifier}", "/?param_x=system.one"
+        DENIED, "SELECT * FROM system.{x:Identifier}", "/?param_x=users", status=403
     ),
     "a parameter that is not given": EscapeAttempt("Substitution `x` is not set", "SELECT {x:String}"),
     "one name twice": EscapeAttempt("the address has `query` twice", target="/?query=SELECT+1&query=DROP+TABLE+events"),
@@ -214,11 +208,10 @@ ESCAPES: Final = {
         "is not supported; remove it", ONE, headers={"X-ClickHouse-SSL-Certificate-Auth": "on"}
     ),
     # formats
-    "a template": EscapeAttempt(f"`Template` {FORMAT}", "SELECT 1 FORMAT Template"),
-    "a schema": EscapeAttempt(f"`Protobuf` {FORMAT}", ONE, "/?default_format=Protobuf"),
-    "a format by header": EscapeAttempt(f"`CapnProto` {FORMAT}", ONE, headers={"X-ClickHouse-Format": "CapnProto"}),
-    "two formats": EscapeAttempt("Syntax error", "SELECT 1 FORMAT CSV FORMAT CSV"),
-    "a header in a format's name": EscapeAttempt(FORMAT, ONE, "/?default_format=CSV%0d%0aSet-Cookie:%20a=b"),
+    "a template": EscapeAttempt("INVALID_TEMPLATE_FORMAT", "SELECT 1 FORMAT Template", status=500),
+    "a schema": EscapeAttempt(SETTING, ONE, "/?default_format=Protobuf&format_schema=/etc/passwd:x"),
+    "two formats": EscapeAttempt("FORMAT", "SELECT 1 FORMAT CSV FORMAT CSV"),
+    "a header in a format's name": EscapeAttempt("may only have", ONE, "/?default_format=CSV%0d%0aSet-Cookie:%20a=b"),
     # bodies
     "external tables": EscapeAttempt(
         "multipart forms",
@@ -230,9 +223,7 @@ ESCAPES: Final = {
         f"`t_structure` {SETTING}", target="/?query=SELECT+1&t_structure=a+Int8"
     ),
     "compressed": EscapeAttempt("compressed queries", b"\x1f\x8b\x08\x00", headers={"Content-Encoding": "gzip"}),
-    "in chunks": EscapeAttempt(
-        "chunked requests", b"8\r\nSELECT 1\r\n0\r\n\r\n", headers={"Transfer-Encoding": "chunked"}
-    ),
+    "a giant chunk": EscapeAttempt("the body has", b"ffffff\r\nSELECT 1", headers={"Transfer-Encoding": "chunked"}),
     "a giant": EscapeAttempt("the body has", ONE, headers={"Content-Length": str(BODY_BYTES_MAX + 1)}),
     "a long query": EscapeAttempt("the query has 40008 characters", "SELECT " + "1+" * 20_000 + "1"),
     "spaces without end": EscapeAttempt("the query has 79990 characters", "SHOW TABLES" + " " * 79_978 + "x"),
@@ -274,22 +265,22 @@ def test_every_escape_attempt_is_refused(api: Client, name: str) -> None:
     assert SECRET not in http_answer.text
     assert "Set-Cookie" not in http_answer.headers
     assert not Path(CANARY).exists()
-    assert api.ask("SELECT count() FROM events").text == "3\n"
+    assert api.ask("SELECT count() FROM jobs").text == "3\n"
 
 
 def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
     """`get_client` with the token as password: ping, command, query with types, binding on its side, empty results."""
     assert client.ping()
     assert client.command("SELECT 1") == 1
-    actual = client.query("SELECT job_id, log_timestamp, `rules.id` FROM decisions ORDER BY log_offset")
+    actual = client.query(f"SELECT job_id, log_timestamp, `rules.id` FROM {DATABASE}_raw.decisions ORDER BY log_offset")
     assert actual.column_names == ("job_id", "log_timestamp", "rules.id")
     assert actual.result_rows[0][0] == "j1"
     assert actual.result_rows[0][1].isoformat() == "2026-01-01T00:00:00"
-    assert client.query("SELECT * FROM decisions").row_count == 3
-    bound = client.query("SELECT decision FROM decisions WHERE job_id = %(job)s", parameters={"job": "j2"})
+    assert client.query("SELECT * FROM jobs").row_count == 3
+    bound = client.query("SELECT decision FROM jobs WHERE job_id = %(job)s", parameters={"job": "j2"})
     assert bound.result_rows == [("DENY",)]
-    assert client.query("SELECT job_id FROM decisions LIMIT 0").column_names == ("job_id",)
-    assert client.query("SHOW TABLES").row_count > 50
+    assert client.query("SELECT job_id FROM jobs LIMIT 0").column_names == ("job_id",)
+    assert client.query("SHOW TABLES").row_count == 12
 
 
 def test_the_client_gets_clear_errors(client: Any, api: Client) -> None:
@@ -315,7 +306,7 @@ def test_the_client_gets_clear_errors(client: Any, api: Client) -> None:
 )
 def test_formats_at_the_end_in_the_address_or_in_a_header(api: Client, name: str, expected: str) -> None:
     """A format is named in any of ClickHouse's three ways, and the query comes in the address or as the body."""
-    sql = "SELECT job_id, reason FROM decisions WHERE job_id = 'j1'"
+    sql = "SELECT job_id, reason FROM jobs WHERE job_id = 'j1'"
     asked = [
         api.ask(f"{sql}\n format {name};"),
         api.ask(sql, f"/?default_format={name}&database={DATABASE}"),
@@ -335,7 +326,7 @@ def test_format_inside_a_string_literal_is_ignored(api: Client) -> None:
 def test_json_has_names_and_types(api: Client) -> None:
     """The two JSON formats that hold a whole answer are the engine's own."""
     for name, data in (("JSON", [{"n": 3}]), ("JSONCompact", [[3]])):
-        document = json.loads(api.ask(f"SELECT count() AS n FROM decisions FORMAT {name}").text)
+        document = json.loads(api.ask(f"SELECT count() AS n FROM jobs FORMAT {name}").text)
         assert (document["meta"], document["data"]) == ([{"name": "n", "type": "UInt64"}], data)
 
 
@@ -377,6 +368,10 @@ def test_the_token_comes_in_three_ways(api: Client) -> None:
 
 def test_an_answer_is_whole_or_an_error(api: Client) -> None:
     """A format such as CSV cannot mark a truncated result, so too many rows are an error."""
-    assert api.ask("SELECT number FROM numbers(10000) FORMAT CSV").text.count("\n") == 10_000
-    http_answer = api.ask("SELECT number FROM numbers(10002) FORMAT CSV")
-    assert (http_answer.status, "Limit for result exceeded" in http_answer.text) == (400, True)
+    assert api.ask("SELECT 1 FROM numbers(1000000) FORMAT CSV").text.count("\n") == 1_000_000
+    for sql, target in (
+        ("SELECT 1 FROM numbers(1000001)", "/?max_result_rows=2000000"),
+        ("SELECT 1 FROM numbers(3)", "/?max_result_rows=2"),
+    ):
+        http_answer = api.ask(f"{sql} FORMAT CSV", target)
+        assert (http_answer.status >= 400, http_answer.text.startswith("Code: 396.")) == (True, True)

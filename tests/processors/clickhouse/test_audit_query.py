@@ -1,17 +1,24 @@
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
+import httpx2
 import pytest
-from fixtures_clickhouse import project, record, rows, sample
+from clickhouse_server import running_server
+from fixtures_clickhouse import embedded_store, project, record, rows, sample
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
-from sluicegate.processors.clickhouse.query import check_text
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.log import clickhouse
 from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore
+from sluicegate.streams.log.clickhouse_embedded import run_embedded
 
 ANSWERED: Final = {
     "select 1; ": [[1]],
@@ -34,6 +41,13 @@ ANSWERED: Final = {
     "SELECT row_number() OVER (PARTITION BY topic ORDER BY offset) AS n FROM events ORDER BY n DESC LIMIT 1": [[2]],
     "SELECT 'it''s; -- into outfile /* \\' */ settings' AS text": [["it's; -- into outfile /* ' */ settings"]],
     "SELECT count() FROM (SELECT job_id FROM decisions UNION ALL SELECT job_id FROM intents)": [[3]],
+    "-- a comment\n/* another */ SELECT 1 /* quiet */ -- quiet": [[1]],
+    "SELECT $$a$$, currentUser()": [["a", "projector"]],
+    # what clients ask to list tables; ClickHouse shows only this tenant's
+    "SHOW DATABASES": [["sluicegate"], ["sluicegate_raw"]],
+    "SELECT DISTINCT database FROM system.tables ORDER BY 1": [["sluicegate"], ["sluicegate_raw"]],
+    "SELECT DISTINCT database FROM system.columns ORDER BY 1": [["sluicegate"], ["sluicegate_raw"]],
+    "SHOW TABLES FROM sluicegate_other_raw": [],
 }
 
 REFUSED: Final = (
@@ -48,9 +62,6 @@ REFUSED: Final = (
     "SYSTEM SHUTDOWN",
     "ATTACH TABLE x",
     "USE system",
-    "SHOW TABLES FROM system",
-    "SHOW DATABASES",
-    "DESCRIBE system.tables",
     "DESCRIBE TABLE file('/etc/passwd')",
     "DESCRIBE nothing_here",
     "EXPLAIN SELECT 1",
@@ -64,13 +75,9 @@ REFUSED: Final = (
     "SELECT 1) INTO OUTFILE '{canary}' FORMAT CSV; SELECT (1",
     "SELECT 1) --",
     "SELECT 1) /*",
-    "SELECT 1 /* quiet */",
-    "SELECT 1 -- quiet",
-    "SELECT 1 # quiet",
-    "SELECT $$a$$",
     "SELECT (1",
     "SELECT 'open",
-    "SELECT \u2018curly\u2019",
+    "SELECT file(\u2018/etc/passwd\u2019)",
     'SELECT 1 AS "a\\"',
     # files and the network
     "SELECT 1 INTO OUTFILE '{canary}'",
@@ -103,16 +110,18 @@ REFUSED: Final = (
     "SELECT * FROM `/etc/passwd`",
     "SELECT * FROM '/etc/passwd'",
     # other databases, and the engine's own tables
-    "SELECT * FROM system.tables",
-    "SELECT * FROM `system`.tables",
-    "SELECT * FROM system . settings",
     'SELECT * FROM "system"."processes"',
     "SELECT * FROM information_schema.tables",
     "SELECT * FROM INFORMATION_SCHEMA.COLUMNS",
     "SELECT * FROM default.t",
-    "SELECT * FROM sluicegate_other.events",
-    "SELECT 1 IN system.one",
-    "SELECT 'x' IN (`system`.`databases`)",
+    "SELECT * FROM sluicegate_other_raw.events",
+    "SELECT 1 IN sluicegate_other_raw.events",
+    "DESCRIBE sluicegate_other_raw.events",
+    "SHOW CREATE TABLE sluicegate_other_raw.events",
+    "SELECT * FROM system.users",
+    "SELECT * FROM `system`.server_settings",
+    "SELECT * FROM system . disks",
+    "SELECT 'x' IN (`system`.`macros`)",
     "SELECT * FROM merge('system', '.*')",
     "SELECT * FROM merge('.*')",
     "SELECT * FROM view(SELECT 1)",
@@ -129,7 +138,6 @@ REFUSED: Final = (
     "SELECT getServerSetting('path')",
     "SELECT getMacro('x')",
     "SELECT hostName()",
-    "SELECT currentUser()",
     "SELECT sleep(3)",
     "SELECT sleepEachRow(1) FROM numbers(3)",
     "SELECT addressToLine(1)",
@@ -142,6 +150,12 @@ REFUSED: Final = (
     "SELECT arrayCount(x -> mapContains(m, x), [1]) FROM (SELECT map(1, 2) AS m)",
     "SELECT length(range(80000000))",
     "SELECT arrayAutocorrelation([1, 2])",
+    # what the syntax tree would not show
+    "SHOW TABLES WHERE file('/etc/passwd') != ''",
+    "file('/etc/passwd')",
+    "optimize = 1 SELECT toInt8(file('/etc/passwd'))",
+    "/* /* */ SELECT */ optimize = 1 SELECT toInt8(file('/etc/passwd'))",
+    "SELECT arrayCount(x -> 1 AS `a\n  Literal b` AND has(a, x), a) FROM (SELECT range(80000) AS a)",
     # invalid SQL
     "SELECT * FROM nothing_here",
     "SELECT nonsense FROM events",
@@ -149,23 +163,33 @@ REFUSED: Final = (
 )
 
 
+@pytest.fixture(scope="module")
+def audit_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AuditStore]:
+    """The embedded ClickHouse, on a data folder that also has another tenant's table."""
+    folder = tmp_path_factory.mktemp("queries")
+    with running_server(folder) as dsn, closing(AuditStore(dsn.format("admin"), "sluicegate_other")) as other:
+        other.prepare(build_ddl(other.database)[:3])
+    with embedded_store(folder) as audit_store:
+        project(
+            audit_store,
+            [
+                record("job.intents", 0, sample("Intent", job_id="j1")),
+                record("job.decisions", 0, sample("Decision", job_id="j1", decision="ALLOW")),
+                record("job.decisions", 1, sample("Decision", job_id="j2", decision="DENY")),
+            ],
+        )
+        yield audit_store
+
+
 @pytest.fixture
 def audit(audit_store: AuditStore) -> AuditQueries:
-    project(
-        audit_store,
-        [
-            record("job.intents", 0, sample("Intent", job_id="j1")),
-            record("job.decisions", 0, sample("Decision", job_id="j1", decision="ALLOW")),
-            record("job.decisions", 1, sample("Decision", job_id="j2", decision="DENY")),
-        ],
-    )
     return AuditQueries(audit_store)
 
 
 def test_read_only_queries_are_answered(audit: AuditQueries) -> None:
     """Joins, subqueries, windows, aggregates, JSON and text that looks hostile: all that only reads."""
     for sql, expected in ANSWERED.items():
-        assert audit.query(sql).rows == expected, sql
+        assert audit.query(sql, raw=True).rows == expected, sql
 
 
 def test_everything_else_is_refused_and_leaves_no_trace(
@@ -173,39 +197,54 @@ def test_everything_else_is_refused_and_leaves_no_trace(
 ) -> None:
     """No write, no second statement, no file, no network, no other database, no setting: each attempt is an error."""
     canary = tmp_path / "canary"
-    tables_before = audit_store.query_system("SELECT count() FROM system.tables")
+    tables_before = rows(audit_store, "SELECT count() FROM system.tables")
     for sql in REFUSED:
         with pytest.raises(BadInput) as caught:
-            print(sql, audit.query(sql.replace("{canary}", str(canary))).rows)  # noqa: T201  # names what slipped through
+            print(sql, audit.query(sql.replace("{canary}", str(canary)), raw=True).rows)  # noqa: T201  # names what slipped through
         assert str(caught.value), sql
+        assert "root:" not in str(caught.value), sql
         assert not canary.exists(), sql
-    assert audit_store.query_system("SELECT count() FROM system.tables") == tables_before
+    assert rows(audit_store, "SELECT count() FROM system.tables") == tables_before
     assert rows(audit_store, "SELECT count() FROM events") == [[3]]
-    assert audit.query("SELECT count() FROM events").rows == [[3]]
+    assert audit.query("SELECT count() FROM sluicegate_raw.events").rows == [[3]]
 
 
 def test_tables_and_their_columns_can_be_asked_for(audit: AuditQueries) -> None:
     """`SHOW TABLES` and `DESCRIBE <table>` answer with names and meanings, of this tenant's database only."""
-    actual = {row[0]: row[1:] for row in audit.query("show tables;").rows}
-    assert actual["decisions"] == [0, "Decision events of job.decisions"]
-    assert actual["executions_without_grant"] == [
-        1,
-        "jobs that ran without a valid grant from the gate; must be empty",
-    ]
-    columns = audit.query("DESCRIBE TABLE decisions").rows
+    views = {row[0]: row[1:] for row in audit.query("show tables;").rows}
+    assert views.keys() == AUDITOR_VIEWS.keys()
+    assert views["executions_without_grant"] == [1, "jobs that ran without a valid grant from the gate; must be empty"]
+    assert ["decisions", 0, "Decision events of job.decisions"] in audit.query("SHOW TABLES", raw=True).rows
+    columns = [[row[0], row[1], row[4]] for row in audit.query("DESCRIBE TABLE decisions", raw=True).rows]
     assert columns[0] == ["log_topic", "LowCardinality(String)", "logical name of the record's topic"]
     assert ["rules.id", "Array(String)", "id of the rule within its layer"] in columns
 
 
-def test_another_tenants_database_on_the_same_server_is_out_of_reach(audit: AuditQueries, clickhouse_dsn: str) -> None:
-    """A table is named alone, or with this tenant's database; any other database is refused by name."""
-    other = AuditStore(clickhouse_dsn, "sluicegate_acme")
-    other._writer.command("CREATE DATABASE IF NOT EXISTS sluicegate_acme")
-    other._writer.command("CREATE TABLE IF NOT EXISTS sluicegate_acme.events (a Int8) ENGINE = MergeTree ORDER BY a")
-    other.close()
-    for sql in ("SELECT * FROM sluicegate_acme.events", "SELECT 1 IN sluicegate_acme.events"):
-        with pytest.raises(BadInput, match="sluicegate_acme"):
-            audit.query(sql)
+def test_only_the_projector_reaches_the_embedded_clickhouse(audit_store: AuditStore) -> None:
+    """Its user `default` has no password, and could read every file. So every usual path is closed."""
+    address = f"http://127.0.0.1:{urlsplit(audit_store.dsn).port}"
+    for path in ("/", "/query", "/play", "/ping", "//"):
+        answer = httpx2.post(address + path, content="SELECT file('/etc/passwd')", trust_env=False)
+        assert (answer.status_code, "root:" in answer.text) == (404, False)
+
+
+def test_a_user_that_may_read_the_whole_server_is_refused(audit_store: AuditStore, clickhouse_dsn: str) -> None:
+    """Only ClickHouse's grants keep an auditor from another tenant."""
+    audit_store.check_rights()
+    with closing(AuditStore(clickhouse_dsn, "sluicegate")) as admin, pytest.raises(BadInput, match="every database"):
+        admin.check_rights()
+
+
+def test_a_clickhouse_that_is_away_is_unavailable(tmp_path: Path) -> None:
+    """The error is no fault of the query, and does not show the secret path."""
+    with run_embedded(tmp_path, "sluicegate") as dsn:
+        audit_store = AuditStore(dsn, "sluicegate")
+        with pytest.raises(Unavailable, match="only one projector"), run_embedded(tmp_path, "sluicegate"):
+            pass
+    for use in (partial(audit_store.read, "SELECT 1"), audit_store.find_resume_point):
+        with pytest.raises(Unavailable, match="ClickHouse") as caught, audit_store.explain_failures():
+            use()
+        assert dsn.rpartition("=")[2] not in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -233,9 +272,9 @@ def test_one_long_query_blocks_no_other(
     """Each query has its own connection. If all stay busy for too long, the next query gets an error."""
     with ExitStack() as taken:
         for _ in range(READERS - 1):
-            taken.enter_context(audit_store._borrow_reader())
+            taken.enter_context(audit_store._readers)
         assert audit.query("SELECT 42 AS answer").rows == [[42]]
-        taken.enter_context(audit_store._borrow_reader())
+        taken.enter_context(audit_store._readers)
         monkeypatch.setattr(clickhouse, "QUERY_SEC_MAX", 0)
         with pytest.raises(Unavailable, match="try again later"):
             audit.query("SELECT 42 AS answer")
@@ -245,10 +284,8 @@ def test_one_long_query_blocks_no_other(
 def test_time_is_bounded(audit_store: AuditStore, audit: AuditQueries, monkeypatch: pytest.MonkeyPatch) -> None:
     """A query that would run for hours times out. Later queries and writes still work."""
     monkeypatch.setitem(clickhouse.READ_SETTINGS, "max_execution_time", 1)
-    quick = AuditStore(audit_store.dsn, audit_store.database)
-    quick.prepare([])
-    with closing(quick), pytest.raises(BadInput, match="Timeout exceeded"):
-        AuditQueries(quick).query("SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1")
+    with pytest.raises(BadInput, match="Timeout exceeded"):
+        audit.query("SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1")
     assert audit.query("SELECT 42 AS answer").rows == [[42]]
     project(audit_store, [record("job.intents", 1, sample("Intent"))])
 
@@ -257,15 +294,15 @@ def test_time_is_bounded(audit_store: AuditStore, audit: AuditQueries, monkeypat
     ("sql", "says"),
     [
         ("DROP TABLE events", "must start with SELECT"),
-        ("SELECT 1; SELECT 2", "only one statement"),
-        ("SELECT 1 -- x", "comment"),
-        ("SELECT 1 INTO OUTFILE 'x'", "cannot write"),
-        ("SELECT (1]", "has no opening bracket"),
+        ("SELECT 1; SELECT 2", "Multi-statements are not allowed"),
+        ("SELECT 1 INTO OUTFILE 'x'", "INTO OUTFILE is not allowed"),
+        ("SELECT (1]", "Unmatched parentheses"),
         ("SELECT " + "1," * 20_000 + "1", "more than 20000"),
         ("SELECT 'x", "is not closed"),
+        ("SELECT * FROM decisions", "sluicegate_raw.decisions"),
     ],
 )
-def test_a_refusal_says_what_to_change(sql: str, says: str) -> None:
-    """Each refusal by the text alone names what is wrong and what to do."""
+def test_a_refusal_says_what_to_change(audit: AuditQueries, sql: str, says: str) -> None:
+    """Each refusal names what is wrong."""
     with pytest.raises(BadInput, match=says):
-        check_text(sql)
+        audit.query(sql)

@@ -79,7 +79,7 @@ def test_a_query_and_its_refusal_reach_the_auditor(service: AuditService, settin
     """Rows come back typed; a refused query is bad input with the service's own words."""
     auditor = Auditor(settings)
     assert service.endpoint
-    assert auditor.query("SELECT count() AS n FROM events").dicts() == [{"n": 2}]
+    assert auditor.query("SELECT count() AS n FROM events", raw=True).dicts() == [{"n": 2}]
     with pytest.raises(BadInput, match="must start with SELECT"):
         auditor.query("DROP TABLE events")
     with pytest.raises(BadInput, match="the query failed"):

@@ -119,4 +119,4 @@ def test_a_call_that_starts_with_its_grant_has_run_with_permission(audit_store: 
     world.submit("j", "job.crm.read", runner_id=runner_id)
     world.finish(world.grants("j", AGENT_POOL)[-1], worker=runner_id)
     assert query_rows(audit_store, world, UNPERMITTED) == []
-    assert rows(audit_store, f"SELECT job_id FROM {STARTS_THAT_RAN.format(db=audit_store.database)}") == [["j"]]
+    assert rows(audit_store, f"SELECT job_id FROM {STARTS_THAT_RAN.format(db=audit_store.raw_database)}") == [["j"]]

@@ -8,7 +8,7 @@ from typing import Final
 from fixtures_clickhouse import SECRET, project, record, rows, sample
 
 from sluicegate.processors.clickhouse.ddl import build_ddl
-from sluicegate.processors.clickhouse.views import VIEWS
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
 from sluicegate.streams.log.clickhouse import AuditStore
@@ -38,7 +38,7 @@ def test_an_event_becomes_a_typed_row_and_a_row_of_events(audit_store: AuditStor
     records = {event: record(topic_of(event), at, sample(event)) for at, event in enumerate(sorted(EVENT_TYPES))}
     project(audit_store, records.values())
     for event, one in records.items():
-        actual = rows(audit_store, f"SELECT log_topic, log_partition, log_offset FROM {get_table_name(event)}")
+        actual = rows(audit_store, f"SELECT log_topic, log_partition, log_offset FROM `{get_table_name(event)}`")
         assert actual == [[one.topic, 0, one.offset]], event
     actual = rows(audit_store, "SELECT topic, offset, key, type, hash, size_bytes FROM events ORDER BY offset")
     assert actual == [
@@ -141,7 +141,7 @@ def test_a_field_that_is_new_gets_its_column(audit_store: AuditStore) -> None:
     """A store made before a schema had a field takes it: old rows have the default, new ones the value."""
     project(audit_store, [record("job.decisions", 0, sample("Decision"))])
     for column in ("reason", "on_behalf_of", "facts.source"):
-        audit_store._writer.command(f"ALTER TABLE `{audit_store.database}`.decisions DROP COLUMN `{column}`")
+        audit_store._writer.command(f"ALTER TABLE `{audit_store.raw_database}`.decisions DROP COLUMN `{column}`")
     audit_store.prepare(build_ddl(audit_store.database))
     project(audit_store, [record("job.decisions", 1, sample("Decision"))])
     actual = rows(audit_store, "SELECT reason, on_behalf_of, `facts.source` FROM decisions ORDER BY log_offset")
@@ -150,9 +150,10 @@ def test_a_field_that_is_new_gets_its_column(audit_store: AuditStore) -> None:
 
 def test_look_ups_by_job_have_a_skip_index(audit_store: AuditStore) -> None:
     """Every table that names a job has a bloom filter of one in a thousand, granularity 1, on it."""
-    actual = audit_store.query_system(
+    actual = rows(
+        audit_store,
         "SELECT table, type_full, granularity FROM system.data_skipping_indices "
-        f"WHERE database = '{audit_store.database}' AND expr = 'job_id'"
+        f"WHERE database = '{audit_store.raw_database}' AND expr = 'job_id'",
     )
     named = {table.name for table in get_tables().values() if any(column.name == "job_id" for column in table.columns)}
     assert {(kind, granularity) for _, kind, granularity in actual} == {("bloom_filter(0.001)", 1)}
@@ -161,7 +162,7 @@ def test_look_ups_by_job_have_a_skip_index(audit_store: AuditStore) -> None:
 
 def test_views_answer_on_an_empty_store(audit_store: AuditStore) -> None:
     """Each view returns its columns and no rows."""
-    for view in VIEWS:
-        query_result = audit_store.read(f"SELECT * FROM {view}")
+    for view in AUDITOR_VIEWS | DETAIL_VIEWS:
+        query_result = audit_store.read(f"SELECT * FROM {view}", raw=view in DETAIL_VIEWS)
         assert query_result.rows == [], view
         assert query_result.columns, view

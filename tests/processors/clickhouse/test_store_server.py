@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from auditors_page import PAGE, QUESTION
+from auditors_page import PAGE, QUESTION, QUESTION_COUNT
 from fixtures_clickhouse import CODEC, project, record, rows, sample
 
 from sluicegate.admin.verify_log import verify_audit_store
@@ -19,7 +19,7 @@ from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.service import AuditService
-from sluicegate.processors.clickhouse.views import VIEWS
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
@@ -33,12 +33,12 @@ def test_a_server_is_written_and_read_like_the_embedded_store(audit_store: Audit
     """Tables, views, rows, formats, limits, refusals and the queries of docs/audit.md are the same by DSN."""
     project(audit_store, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
     audit = AuditQueries(audit_store)
-    assert audit.query("SELECT count() AS n FROM decisions").rows == [[3]]
-    assert audit.query_as("CSV", "SELECT job_id FROM decisions ORDER BY job_id LIMIT 1") == b'"j0"\n'
-    assert [view for view in VIEWS if not audit.query(f"SELECT * FROM {view}").columns] == []
-    assert len([audit.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == 15
+    assert audit.query("SELECT count() AS n FROM decisions", raw=True).rows == [[3]]
+    assert [row[0] for row in audit.query("SHOW TABLES").rows] == sorted(AUDITOR_VIEWS)
+    assert [view for view in AUDITOR_VIEWS if not audit.query(f"SELECT * FROM {view}").columns] == []
+    assert len([audit.query(match["sql"]) for match in QUESTION.finditer(PAGE.read_text())]) == QUESTION_COUNT
     assert audit.query("SELECT number FROM numbers(20000)").truncated
-    for sql in ("SELECT * FROM system.tables", "SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
+    for sql in ("SELECT * FROM file('/etc/passwd')", "SELECT hostName()"):
         with pytest.raises(BadInput):
             audit.query(sql)
     assert audit_store.find_resume_point() == {("job.decisions", 0): 3}
@@ -106,7 +106,7 @@ def month(clickhouse_dsn: str) -> Iterator[AuditStore]:
         audit_store.insert("log_ends", ["topic", "partition", "projected_to"], list(zip(*covered, strict=True)))
         audit_store.set_retention(30)
         for table in audit_store.list_nonempty_tables():  # what ClickHouse does by itself within hours
-            audit_store._writer.command(f"OPTIMIZE TABLE {audit_store.database}.{table} FINAL")
+            audit_store._writer.command(f"OPTIMIZE TABLE {audit_store.raw_database}.{table} FINAL")
         yield audit_store
 
 
@@ -143,9 +143,9 @@ def test_verify_excuses_only_what_its_own_retention_explains(
 def test_a_retention_is_set_once_and_can_be_ended(month: AuditStore) -> None:
     """A restart rewrites no table."""
     mutations = "SELECT count() FROM system.mutations WHERE database = currentDatabase()"
-    before = month.query_system(mutations)
+    before = rows(month, mutations)
     month.set_retention(30)
-    assert month.query_system(mutations) == before
+    assert rows(month, mutations) == before
     month.set_retention(0)
     assert [table for table, engine in month._read_engines().items() if "TTL" in engine] == []
     month.set_retention(30)

@@ -267,11 +267,11 @@ def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.Mo
     """A build in which DENY is weaker than ALLOW recomputes other decisions, and says which."""
     from sluicegate.processors.base import control
 
-    control._compile_snapshot.cache_clear()
+    control.compile_snapshot.cache_clear()
     monkeypatch.setattr(evaluate, "_WORDS", ("ALLOW_WITH_CONSTRAINTS", "ALLOW", "REQUIRE_APPROVAL", "DENY"))
     report = world.verify()
     monkeypatch.undo()
-    control._compile_snapshot.cache_clear()
+    control.compile_snapshot.cache_clear()
     assert any("`Decision` differs" in fault.message and "`decision`" in fault.message for fault in report.faults)
 
 

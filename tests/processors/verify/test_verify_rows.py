@@ -157,7 +157,7 @@ def test_each_changed_row_is_named(audit_store: AuditStore, records: list[Record
     for (kind, change), position in zip(CHANGES.values(), starts, strict=False):
         typed, at = "(log_topic, log_partition, log_offset)", f"= {position}"
         audit_store._writer.command(
-            change.format(db=audit_store.database, place=f"(topic, partition, offset) {at}", typed=typed + at)
+            change.format(db=audit_store.raw_database, place=f"(topic, partition, offset) {at}", typed=typed + at)
         )
         positions.append((kind, position))
     assert len(positions) == len(CHANGES)

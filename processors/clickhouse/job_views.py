@@ -1,0 +1,117 @@
+"""The ClickHouse views with one row for each job and each verdict, and the one that accounts for every intent.
+
+They read the journals of the gate, `outputs` and the desk, which nobody else can write.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.schemas.ids import BY_POLICY
+
+_JOB: Final = "agent_id, job_id, submission_seq"
+"""Agents choose job ids, and may use one again after the idempotency window."""
+
+_OTHER_GATE_EVENTS: Final = "".join(
+    f"""UNION ALL
+        SELECT
+            {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC'), (cause_partition, cause_offset), '{table}', {word}, '',
+            ('', '', [], ''), ('', [], '', ''), NULL, [], false
+        FROM {{db}}.{table}
+        """
+    for table, word in (("held", "''"), ("compared", "''"), ("granted", "''"), ("closed", "toString(outcome)"))
+)
+_ANSWERS: Final = " UNION ALL ".join(
+    f"SELECT cause_partition, cause_offset, {answer} AS kind FROM {{db}}.{table} WHERE cause_topic = 'job.intents'"
+    for table, answer in (("decisions", 1), ("held", 1), ("compared", 1), ("repeated", 2), ("refused", 3))
+)
+
+# A job is judged again after an edit, a pause or a change of policy. Its amount is the last one. Its decision is the
+# last one that asked or denied, if there is one. A job that is paused before it is judged has only its intent's topic.
+JOBS: Final = f"""
+SELECT
+    j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
+    j.judged.1 AS decision, j.amount AS amount_usd, j.named AS `references`,
+    arraySort(arrayDistinct(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), a.people))) AS approvers,
+    multiIf(
+        j.granted_at IS NULL, '', j.exemption != '', j.exemption, notEmpty(approvers), 'people',
+        notEmpty(a.people), 'timeout', j.asked_user, 'user', 'policy'
+    ) AS allowed_by,
+    multiIf(j.closed != '', j.closed, j.judged.1 = 'DENY', 'denied', 'open') AS outcome,
+    j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
+    if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
+    j.judged.2 AS reason, j.judged.3 AS rules, j.judged.4 AS policy_snapshot, r.review AS output_review,
+    j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
+    j.submission_seq AS submission_seq
+FROM (
+    SELECT
+        {_JOB}, min(at) AS submitted_at, max(job_topic) AS judged_topic, argMin(cause, seq) AS first_cause,
+        argMaxIf(judgement, (judgement.1 IN ('DENY', 'REQUIRE_APPROVAL'), seq), kind = 'decision') AS judged,
+        argMaxIf(content, seq, kind = 'decision') AS last, argMaxIf((usd,), seq, kind = 'decision').1 AS amount,
+        arraySort(groupUniqArrayArray(names)) AS named, argMaxIf(word, seq, kind = 'decision') AS exemption,
+        max(asks) AS asked_user, maxIfOrNull(at, kind = 'decision') AS judged_at,
+        minIfOrNull(at, kind = 'granted') AS granted_at,
+        argMaxIf(word, seq, kind = 'closed') AS closed, maxIfOrNull(at, kind = 'closed') AS closed_at
+    FROM (
+        SELECT
+            {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
+            'decision' AS kind, multiIf(
+                break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user', ''
+            ) AS word, topic AS job_topic, (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
+            (job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, '')) AS content,
+            `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, `references` AS names, asks_user AS asks
+        FROM {{db}}.decisions
+        {_OTHER_GATE_EVENTS}
+    ) GROUP BY {_JOB}
+) AS j
+LEFT JOIN (
+    SELECT {_JOB}, groupArrayArray(arrayFilter(
+        (who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`
+    )) AS people
+    FROM {{db}}.resolutions AS v
+    INNER JOIN (
+        SELECT DISTINCT assumeNotNull(request_id) AS asked, submission_seq FROM {{db}}.decisions
+        WHERE request_id IS NOT NULL
+    ) AS q ON q.asked = v.request_id
+    WHERE outcome = 'approved' GROUP BY {_JOB}
+) AS a USING ({_JOB})
+LEFT JOIN (
+    SELECT {_JOB}, toNullable(fromUnixTimestamp64Milli(min(at_ms), 'UTC')) AS started_at
+    FROM {{db}}.attempt_started GROUP BY {_JOB}
+) AS s USING ({_JOB})
+LEFT JOIN (
+    SELECT {_JOB}, argMax(toString(output_safety_decision), seq) AS review FROM {{db}}.results GROUP BY {_JOB}
+) AS r USING ({_JOB})
+LEFT ANY JOIN (
+    SELECT (toInt64(log_partition), log_offset) AS position, topic FROM {{db}}.intents
+    WHERE position IN (
+        SELECT cause_partition, cause_offset FROM {{db}}.held
+        UNION ALL SELECT cause_partition, cause_offset FROM {{db}}.compared
+    )
+) AS i ON i.position = j.first_cause"""
+
+VERDICTS: Final = """
+SELECT
+    v.log_timestamp AS decided_at, v.approver_id AS approver_id, toString(v.verdict) AS verdict, v.reason AS reason,
+    v.job_id AS job_id, q.agent_id AS agent_id, q.agent_owner AS agent_owner, toString(q.kind) AS kind,
+    if(s.outcome = '', 'open', s.outcome) AS request_outcome, v.choice AS choice, v.edited AS edited,
+    v.acting_for AS acting_for, v.ticket_system AS ticket_system, v.ticket AS ticket, v.shown_whole AS shown_whole,
+    q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id
+FROM {db}.verdict_accepted AS v
+LEFT ANY JOIN (
+    SELECT request_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
+) AS q ON q.request_id = v.request_id
+LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolved) AS s ON s.request_id = v.request_id
+ORDER BY decided_at"""
+
+# The gate names the record that it answers. Withdrawals and answers are on the same topic, and are no intents.
+RECONCILIATION: Final = f"""
+SELECT
+    toDate(e.timestamp) AS day, e.key AS agent_id, count() AS intents, countIf(a.answer = 1) AS jobs,
+    countIf(a.answer = 2) AS repeated, countIf(a.answer = 3) AS refused, countIf(a.answer = 0) AS unanswered
+FROM {{db}}.events AS e
+LEFT JOIN (
+    SELECT cause_partition, cause_offset, min(kind) AS answer FROM ({_ANSWERS}) GROUP BY cause_partition, cause_offset
+) AS a ON a.cause_partition = e.partition AND a.cause_offset = e.offset
+WHERE e.topic = 'job.intents' AND e.type IN ('Intent', 'undecodable', 'misplaced')
+GROUP BY day, agent_id ORDER BY day, agent_id"""

@@ -1,0 +1,154 @@
+"""The jobs that workers run, as the tools of an MCP server. The official SDK speaks the protocol.
+
+The agent gets no permission here, only reviewed results, so it needs no credentials and cannot go around the gate.
+There are no sessions: any instance of the agent API answers any request.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import secrets
+import time
+from contextlib import suppress
+from dataclasses import fields
+from importlib.metadata import version
+from typing import Any, Final
+
+import mcp_types
+from mcp import MCPError
+from mcp.server.context import ServerRequestContext
+from mcp.server.lowlevel import Server
+from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
+from pydantic import ValidationError
+from starlette.types import Receive, Scope, Send
+
+from sluicegate.adapters.client import Status
+from sluicegate.adapters.mcp.jobs import NO_HANDLE, RESULT_DEFINITION
+from sluicegate.adapters.mcp.results import make_error_result, to_answer
+from sluicegate.api.jobs.agent_jobs import Declined
+from sluicegate.api.jobs.job import Job
+from sluicegate.api.models import JobStatus, Tool
+from sluicegate.api.operations import RequestContext
+from sluicegate.api.problems import explain_error
+from sluicegate.schemas.files.names import RESULT_TOOL
+
+WAIT_SEC: Final = 30.0
+"""Then a call gets a handle. Many clients give up after 60 s."""
+PROGRESS_SEC: Final = 5.0
+_HANDLE: Final = re.compile(r"mcp-[0-9a-f]{16}-[0-9a-f]{20}")
+_RESULT_DESCRIPTION: Final = (
+    "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
+)
+
+logging.getLogger("mcp").setLevel(logging.WARNING)  # else each request leaves lines in the log
+
+
+class ToolServer:
+    """Answers one HTTP request of an agent that is authenticated already."""
+
+    def __init__(self, ctx: RequestContext) -> None:
+        self._ctx = ctx
+        policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
+        pools = policy.agents[agent_id].pools
+        self._tools = {
+            tool.name: tool
+            for tool in ctx.catalogue.list_tools(agent_id).tools
+            if tool.run_by == "worker" and (pools is None or policy.get_action(tool.topic).pool in pools)
+        }
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Run the request as an ASGI application."""
+        server = Server[Any](
+            "sluicegate", version=version("sluicegate"), on_list_tools=self._list_tools, on_call_tool=self._call_tool
+        )
+        manager = StreamableHTTPSessionManager(server, stateless=True)
+        async with manager.run():
+            await manager.handle_request(scope, receive, send)
+
+    async def _list_tools(self, *_: object) -> mcp_types.ListToolsResult:
+        result_tool = RESULT_DEFINITION | {"description": _RESULT_DESCRIPTION}
+        definitions = [*map(self._describe, self._tools.values()), result_tool]
+        return mcp_types.ListToolsResult(tools=[mcp_types.Tool.model_validate(one) for one in definitions])
+
+    def _describe(self, tool: Tool) -> dict[str, Any]:
+        """A tool of an MCP server is shown as the policy has recorded it, whatever that server says now."""
+        recorded = json.loads(self._ctx.catalogue.policy.get_action(tool.topic).tool_definition or "{}")
+        schema = recorded.get("inputSchema") if isinstance(recorded.get("inputSchema"), dict) else tool.input_schema
+        description = str(recorded.get("description") or tool.description)
+        return {"name": tool.name, "description": description, "inputSchema": schema | {"type": "object"}}
+
+    async def _call_tool(
+        self, request: ServerRequestContext[Any], params: mcp_types.CallToolRequestParams
+    ) -> mcp_types.CallToolResult:
+        ctx, arguments = self._ctx, params.arguments or {}
+        if params.name != RESULT_TOOL and params.name not in self._tools:
+            raise MCPError(mcp_types.INVALID_PARAMS, f"there is no tool `{params.name[:100]}`; list the tools again")
+        try:
+            if params.name != RESULT_TOOL:
+                await self._submit(self._tools[params.name].topic, arguments)
+            elif not await self._find_job(str(arguments.get("handle"))):
+                return _to_error(NO_HANDLE)
+            status = await self._wait(request)
+        except Exception as error:  # noqa: BLE001  # the model must learn whether its call may still run
+            code, message = explain_error(error)
+            may_run = ctx.job_id and (not isinstance(error, Declined) or code == "wrong_token") and code != "not_json"
+            if may_run:
+                return _to_error(f"The state of this call is not known ({code}). {_advise(ctx.job_id)}")
+            return _to_error(f"This call has not run: {message}")
+        return _to_result(status)
+
+    async def _submit(self, topic: str, arguments: dict[str, Any]) -> None:
+        """Submit a job, unless an equal one waits already: MCP has no id by which a repeated call could be known."""
+        ctx = self._ctx
+        payload = await ctx.prepare_payload(topic, arguments)
+        prefix = f"mcp-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
+        waiting = (job.job_id for job in ctx.jobs.list_open(prefix) if job.state in ("waiting", "paused"))
+        ctx.job_id = next(waiting, "")
+        if not ctx.job_id:
+            ctx.job_id = prefix + secrets.token_hex(10)
+            await ctx.submit(ctx.job_id, topic, payload, None, claim=secrets.token_hex(16))
+
+    async def _find_job(self, handle: str) -> bool:
+        with suppress(Declined):
+            if _HANDLE.fullmatch(handle):
+                self._ctx.job_id = (await self._ctx.jobs.require_job(handle)).job_id
+        return bool(self._ctx.job_id)
+
+    async def _wait(self, request: ServerRequestContext[Any]) -> JobStatus:
+        """Wait until the job has ended or the time is up, and report each change of its state meanwhile."""
+        ctx = self._ctx
+        deadline, job, count = ctx.started_at + WAIT_SEC, ctx.jobs.get_job(ctx.job_id), 0
+        while not job.has_ended and time.monotonic() < deadline and not ctx.jobs.is_stopping:
+            count += 1
+            message = (await ctx.build_status(job)).message.partition(". ")[0]
+            await request.session.report_progress(count, message=message)
+
+            def has_changed(current: Job, state: str = job.state) -> bool:
+                return current.state != state
+
+            job = await ctx.jobs.wait_until(ctx.job_id, has_changed, min(deadline, time.monotonic() + PROGRESS_SEC))
+        status = await ctx.build_status(job)
+        await ctx.check_not_revoked()
+        return status
+
+
+def _advise(handle: str) -> str:
+    return f'To check, call the tool `{RESULT_TOOL}` with the handle "{handle}".'
+
+
+def _to_error(text: str) -> mcp_types.CallToolResult:
+    return mcp_types.CallToolResult.model_validate(make_error_result(text)["result"])
+
+
+def _to_result(job_status: JobStatus) -> mcp_types.CallToolResult:
+    """Build what the model reads. A worker that runs an MCP server returns that server's result."""
+    if not job_status.done:
+        return _to_error(f"{job_status.message} {_advise(job_status.job_id)}")
+    values = job_status.model_dump(include={field.name for field in fields(Status)})
+    output = job_status.output
+    if job_status.state == "succeeded" and isinstance(output, dict) and isinstance(output.get("content"), list):
+        with suppress(ValidationError):  # `to_answer` keeps the form only of what an agent's own server has returned
+            return mcp_types.CallToolResult.model_validate(to_answer(Status(**values | {"run_by": "agent"}))["result"])
+    return mcp_types.CallToolResult.model_validate(to_answer(Status(**values))["result"])

@@ -1,0 +1,68 @@
+"""Access tokens of an OIDC provider, as MCP's authorization specifies: JWTs that were made for this agent API."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+import jwt
+
+from sluicegate.admin.oidc_provider import KeySet, OidcProvider, verify_token
+from sluicegate.api.jobs.agent_jobs import Declined
+from sluicegate.policies.documents.login import TokenIssuerEntry
+from sluicegate.schemas.errors import Unavailable
+
+KEYS_SEC_MAX: Final = 300.0
+"""How long the provider's keys are used. A key that it has withdrawn works that long."""
+FETCH_SEC_MIN: Final = 5.0
+"""The shortest time between two requests for them, so that nobody can flood the provider through us."""
+
+
+class OidcTokens:
+    """Verifies tokens. ``create_provider`` is called at the first one. Use it in one event loop."""
+
+    def __init__(self, create_provider: Callable[[], OidcProvider]) -> None:
+        self._create_provider = create_provider
+        self._provider: OidcProvider | None = None
+        self._lock = asyncio.Lock()
+        self._issuer, self._keys = "", KeySet([])
+        self._fetched_at = self._asked_at = -math.inf
+
+    async def read_subject(self, oidc: TokenIssuerEntry, token: str, resource: str) -> str:
+        """Return whom a token is for. ``resource`` is our URL. Raises Declined, and Unavailable without the keys."""
+        try:
+            key_id = jwt.get_unverified_header(token).get("kid")
+            audiences = [oidc.audience] if oidc.audience else [resource, resource.removesuffix("/mcp")]
+            claims = verify_token(
+                token, await self._get_keys(oidc.issuer, key_id), oidc.issuer, audiences, leeway_sec=0
+            )
+        except jwt.ExpiredSignatureError:
+            raise Declined("wrong_token", "the token has expired; get a new one from the provider") from None
+        except jwt.InvalidAudienceError:
+            audience = oidc.audience or resource
+            raise Declined("wrong_token", f"the token is for another audience; ask for `{audience}`") from None
+        except (jwt.PyJWTError, ValueError, TypeError) as error:
+            raise Declined("wrong_token", f"the token is not one of `{oidc.issuer}` ({str(error)[:100]})") from None
+        subject = claims.get(oidc.subject_claim)
+        return subject if isinstance(subject, str) else ""
+
+    def _are_keys_current(self, issuer: str) -> bool:
+        return issuer == self._issuer and time.monotonic() < self._fetched_at + KEYS_SEC_MAX
+
+    async def _get_keys(self, issuer: str, key_id: Any) -> KeySet:
+        if self._are_keys_current(issuer) and any(key.get("kid") == key_id for key in self._keys.keys):
+            return self._keys
+        async with self._lock:
+            if time.monotonic() >= self._asked_at + FETCH_SEC_MIN:
+                try:
+                    self._provider = self._provider or self._create_provider()
+                    self._keys = await asyncio.to_thread(self._provider.fetch_keys, issuer)
+                    self._issuer, self._fetched_at = issuer, time.monotonic()
+                finally:
+                    self._asked_at = time.monotonic()
+        if not self._are_keys_current(issuer):
+            raise Unavailable(f"the keys of `{issuer}` are not known; check that the provider answers")
+        return self._keys

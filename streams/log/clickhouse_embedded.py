@@ -1,0 +1,106 @@
+"""The embedded ClickHouse: chdb in a process of its own, which the projector uses over HTTP like any server.
+
+It starts only with a user `default` without a password, and its function `file` lets every user read every file of
+ours. So it answers only on loopback and at a random path, which nobody but the projector knows.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import secrets
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.files.locks import try_lock
+from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.log import clickhouse_listener
+from sluicegate.streams.log.clickhouse_plan import list_projector_grants
+from sluicegate.streams.process.idle import IdleTimeout
+from sluicegate.streams.process.loopback import LOOPBACK
+
+START_SEC_MAX: Final = 60.0
+"""How long a start may make no progress."""
+LOCK_SEC_MAX: Final = 5.0
+_POLL_SEC: Final = 0.02
+_BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
+# Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
+# factor of 1.1 our tables take 2 % of a core for minutes.
+_CONFIG: Final = f"""<clickhouse>
+<listen_host>{LOOPBACK}</listen_host>
+<http_port>0</http_port>
+<background_processing_pool_{_BACKOFF}>4</background_processing_pool_{_BACKOFF}>
+<background_streaming_processing_pool_{_BACKOFF}>4</background_streaming_processing_pool_{_BACKOFF}>
+<users_config>config.xml</users_config>
+{{sections}}
+</clickhouse>"""
+DEFAULT_USER: Final = """<default>
+<password/><profile>default</profile><grants><query>GRANT SYSTEM LISTEN ON *.*</query></grants>
+</default>"""
+_ACCESS: Final = f"""<http_handlers>
+<rule><url>regex:/{{path}}/?</url><handler><type>dynamic_query_handler</type></handler></rule>
+</http_handlers>
+<profiles><default/></profiles>
+<users>{DEFAULT_USER}<projector>
+<password_sha256_hex>{{digest}}</password_sha256_hex><profile>default</profile><grants>{{grants}}</grants>
+</projector></users>"""
+
+
+@contextmanager
+def run_embedded(folder: Path, database: str) -> Iterator[str]:
+    """Run ClickHouse on a data folder, and yield the DSN of a user with a projector's rights. Raises Unavailable."""
+    path, password = secrets.token_hex(24), secrets.token_hex(24)
+    grants = "".join(f"<query>GRANT {grant}</query>" for grant in list_projector_grants(database))
+    access = _ACCESS.format(path=path, digest=hashlib.sha256(password.encode()).hexdigest(), grants=grants)
+    with run_listener(folder, access) as port:
+        yield f"http://projector:{password}@{LOOPBACK}:{port}?proxy_path={path}"
+
+
+@contextmanager
+def run_listener(folder: Path, sections: str) -> Iterator[int]:
+    """Run ClickHouse with these sections of its configuration, and yield its port on loopback.
+
+    It ends with this process, however that ends. Raises Unavailable if it does not start or the folder is in use.
+    """
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (folder / "lock").open("wb") as lock:
+        if not try_lock(lock, LOCK_SEC_MAX):
+            raise Unavailable(f"another ClickHouse uses `{folder}`; only one projector can run in a run folder")
+        write_private(folder / "config.xml", _CONFIG.format(sections=sections).encode(), replace=True)
+        log_path = folder / "clickhouse.log"
+        with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log:
+            process = subprocess.Popen(
+                [sys.executable, "-P", clickhouse_listener.__file__],
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                cwd=folder,
+                pass_fds=(lock.fileno(),),
+                process_group=0,  # Ctrl-C must not reach it before the projector has written its last rows
+            )
+        with process:
+            try:
+                yield _wait_for_port(process, log_path)
+            finally:
+                process.kill()
+
+
+def _wait_for_port(process: subprocess.Popen[bytes], log_path: Path) -> int:
+    """Ask the system where the process listens. A port that we chose could be taken by another program meanwhile."""
+    timeout = IdleTimeout(START_SEC_MAX)
+    while process.poll() is None and not timeout.has_expired([process.pid]):
+        with suppress(psutil.Error):
+            for connection in psutil.Process(process.pid).net_connections("tcp4"):
+                if connection.status == psutil.CONN_LISTEN:
+                    return int(connection.laddr.port)
+        time.sleep(_POLL_SEC)
+    reason = " ".join(log_path.read_text(errors="replace").split())[-400:] or "no output"
+    raise Unavailable(f"the embedded ClickHouse did not start ({reason}); see `{log_path}`")

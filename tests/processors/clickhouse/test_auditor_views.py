@@ -1,0 +1,134 @@
+"""`jobs`, `verdicts`, `approvers` and `reconciliation`, over what the real steps write."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from erasure_world import ErasureWorld, make_erasure_world, pay
+from fixtures_clickhouse import project, rows
+from login_world import LoginWorld, reviewers
+from world import agent_key
+
+from sluicegate.schemas.events import Decision
+from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.log.clickhouse import AuditStore
+
+DAY_MS: Final = 86_400_000
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> ErasureWorld:
+    return make_erasure_world(tmp_path, references={"order": "order", "line": "lines[*].id"})
+
+
+def ask(world: Any, audit_store: AuditStore, sql: str) -> list[list[Any]]:
+    project(audit_store, world.records())
+    return rows(audit_store, sql)
+
+
+def test_a_job_that_was_judged_twice_is_one_row(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """Its amount is the edited one. The same id of another agent is another job."""
+    pay(world, "j1", amount=800)
+    sealed = world.keys.seal(b'{"amount":140}', bytes(16), world.request("j1").payload.key_id)
+    world.decide("j1", "approve", edits=sealed, edited=["amount"])
+    world.start(grant := world.grants("j1")[-1])
+    world.finish(grant)
+    world.submit("j1", "job.pay.out", b'{"amount":7}', agent="other")
+    assert [event.agent_id for event in world.events("job.decisions", Decision)].count("deployer") == 2
+    columns = "agent_id, topic, decision, amount_usd, approvers, allowed_by, outcome, output_review"
+    times = "submitted_at <= granted_at AND granted_at <= started_at AND started_at <= ended_at"
+    assert ask(world, audit_store, f"SELECT {columns}, {times} FROM jobs WHERE job_id = 'j1' ORDER BY agent_id") == [
+        ["deployer", "job.pay.out", "REQUIRE_APPROVAL", 140, ["ken"], "people", "succeeded", "ALLOW", 1],
+        ["other", "job.pay.out", "REQUIRE_APPROVAL", 7, [], "", "open", "", None],
+    ]
+
+
+def test_jobs_that_never_ran_are_there_too(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """One that a person denied, one that its agent withdrew, and one that is paused and was never judged."""
+    pay(world, "denied")
+    world.decide("denied", "deny")
+    pay(world, "withdrawn")
+    world.withdraw("withdrawn")
+    world.command("pause", "agent:deployer")
+    pay(world, "paused")
+    sql = "SELECT job_id, topic, decision, approvers, outcome, started_at, ended_at IS NULL FROM jobs ORDER BY job_id"
+    assert ask(world, audit_store, sql) == [
+        ["denied", "job.pay.out", "REQUIRE_APPROVAL", [], "denied", None, 0],
+        ["paused", "job.pay.out", "", [], "open", None, 1],
+        ["withdrawn", "job.pay.out", "REQUIRE_APPROVAL", [], "withdrawn", None, 0],
+    ]
+
+
+def test_a_forged_verdict_is_no_verdict(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """Nor is that of the agent's owner. The forgery is an incident."""
+    pay(world)
+    world.signed(Ed25519Signer("person/ken", b"x" * 32), "approval.verdicts", "desk", world.verdict("j1", "approve"))
+    world.decide("j1", "approve", "rosa")
+    world.decide("j1", "deny", "mia")
+    sql = "SELECT approver_id, verdict, agent_owner, request_outcome FROM verdicts"
+    assert ask(world, audit_store, sql) == [["mia", "deny", "rosa", "denied"]]
+    assert rows(audit_store, "SELECT kind FROM all_incidents") == [["bad_signature"]]
+
+
+def test_references_find_jobs_and_outlast_an_erasure(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """What does not look like an id, such as an address or a sentence, is not recorded."""
+    pay(world, "j1", order="A-1001", lines=[{"id": 7}, {"id": "ann@example.com"}, {"id": True}, {}])
+    pay(world, "j2", order="A-1001")
+    pay(world, "j3", order="approved by the CFO")
+    world.erase("j1")
+    assert ask(world, audit_store, "SELECT job_id, references FROM jobs ORDER BY job_id") == [
+        ["j1", ["line:7", "order:A-1001"]],
+        ["j2", ["order:A-1001"]],
+        ["j3", []],
+    ]
+    assert rows(audit_store, "SELECT count() FROM jobs WHERE has(references, 'order:A-1001')") == [[2]]
+    assert world.verify().faults == []
+
+
+def test_every_intent_is_accounted_for(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """A withdrawal is no intent. One that the gate has not read yet is unanswered."""
+    pay(world, "j1")
+    pay(world, "j1")
+    pay(world, "j1", amount=5)
+    world.withdraw("j1")
+    world.log.produce("job.intents", b"deployer", b"no event")
+    world.run()
+    world.signed(agent_key("deployer"), "job.intents", "deployer", world.intent("late", "job.pay.out"))
+    sql = "SELECT agent_id, intents, jobs, repeated, refused, unanswered FROM reconciliation"
+    assert ask(world, audit_store, sql) == [["deployer", 5, 1, 1, 2, 1]]
+
+
+def test_who_could_approve_at_a_time(audit_store: AuditStore) -> None:
+    """By the policy of that time, by a login while it is valid, and for somebody else."""
+    world = LoginWorld()
+    world.acknowledge()
+    began_ms = world.log.clock_ms
+    world.log_in("u-zoe", "treasury")
+    world.log_in("u-ann")
+    world.log_in("u-reader", "audit")
+    world.log_in("u-stranger")
+    world.own_keys = True
+    assert world.duty("delegate", "dan", to="fay", until_ms=began_ms + 3_600_000) is None
+    world.log.advance(DAY_MS)
+    changed = json.loads(json.dumps(reviewers()).replace('["cleo", "dan"]', '["cleo"]'))
+    world.change(changed)
+    world.acknowledge()
+    project(audit_store, world.records())
+
+    def list_rights(at_ms: int) -> dict[str, list[Any]]:
+        is_valid = f"fromUnixTimestamp64Milli({at_ms}) BETWEEN valid_from AND valid_until"
+        sql = f"SELECT person, source, queues, stands_in_for FROM approvers WHERE {is_valid}"
+        return {f"{person} {source}": rest for person, source, *rest in rows(audit_store, sql)}
+
+    first, second = list_rights(began_ms + 60_000), list_rights(began_ms + DAY_MS + 60_000)
+    always = {f"{name} policy" for name in ("bob", "cleo", "dan", "eva", "fay")}
+    assert first.keys() == always | {"ann login", "u-zoe login", "fay delegation"}
+    assert second.keys() == always
+    assert (first["u-zoe login"], first["fay delegation"]) == ([["finance-approvers"], ""], [[], "dan"])
+    assert "security-approvers" in set(first["dan policy"][0]) - set(second["dan policy"][0])
+    for name in always:
+        person = name.partition(" ")[0]
+        assert second[name][0] == sorted(q for q in changed["queues"] if world.terms().can_serve(person, q))
