@@ -247,6 +247,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	rm -rf $(BUILT) && mkdir -p $(BUILT)/source $(DIST)
 	git archive HEAD | tar -x -C $(BUILT)/source
 	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(BIN)/python -m build --quiet --no-isolation -o $(BUILT)/out $(BUILT)/source
+	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(BIN)/python -m build --quiet --no-isolation --wheel -o $(BUILT)/out $(BUILT)/source/light
 	$(BIN)/uv venv --quiet --python $(BIN)/python $(BUILT)/venv
 	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
 	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock
@@ -256,7 +257,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
 	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \
 		-o $(BUILT)/out/sluicegate-$(VERSION).cdx.json
-	cd $(BUILT)/out && $(SHA256SUM) sluicegate-* > SHA256SUMS
+	cd $(BUILT)/out && $(SHA256SUM) sluicegate* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
 LOCKED := clickhouse embedded engine kafka kms web

@@ -12,4 +12,4 @@ def is_light_install() -> bool:
 
 def format_missing_extra(feature: str, extra: str = "kafka") -> str:
     """Return the message for something that a light install cannot do."""
-    return f"`{feature}` is not part of the light install; run `pip install 'sluicegate[{extra}]'`"
+    return f"`{feature}` is not part of the light install; run `pip install 'sluicegate[{extra}]'` in its place"

@@ -334,6 +334,7 @@ class Grant(Event, kw_only=True):
     correlation_id: CorrelationId | None = None
     submitted_hash: SubmittedHash | None = None
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
+    tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
 
 
 class Started(Event, kw_only=True):

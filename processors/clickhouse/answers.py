@@ -51,7 +51,7 @@ class AuditQueries:
         self._store = store
         self._projector = projector
         self._allowlist = FunctionAllowlist.from_rows(
-            [(str(name), bool(is_aggregate)) for name, is_aggregate in store.read(FUNCTIONS_SQL).rows],
+            store.read(FUNCTIONS_SQL).rows,
             [str(row[0]) for row in store.read(COMBINATORS_SQL).rows],
         )
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.schemas.ids import BY_POLICY
+from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
 
 _JOB: Final = "agent_id, job_id, submission_seq"
 """Agents choose job ids, and may use one again after the idempotency window."""
@@ -16,7 +16,7 @@ _OTHER_GATE_EVENTS: Final = "".join(
     f"""UNION ALL
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC'), (cause_partition, cause_offset), '{table}', {word}, '',
-            ('', '', [], ''), ('', [], '', ''), NULL, [], false
+            ('', '', [], ''), ('', [], '', '', '', false), NULL, [], false
         FROM {{db}}.{table}
         """
     for table, word in (("held", "''"), ("compared", "''"), ("granted", "''"), ("closed", "toString(outcome)"))
@@ -31,7 +31,8 @@ _ANSWERS: Final = " UNION ALL ".join(
 JOBS: Final = f"""
 SELECT
     j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
-    j.judged.1 AS decision, j.amount AS amount_usd, j.named AS `references`,
+    j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
+    j.named AS `references`,
     arraySort(arrayDistinct(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), a.people))) AS approvers,
     multiIf(
         j.granted_at IS NULL, '', j.exemption != '', j.exemption, notEmpty(approvers), 'people',
@@ -41,6 +42,7 @@ SELECT
     j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
     if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
     j.judged.2 AS reason, j.judged.3 AS rules, j.judged.4 AS policy_snapshot, r.review AS output_review,
+    multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
     j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
     j.submission_seq AS submission_seq
 FROM (
@@ -56,9 +58,13 @@ FROM (
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
             'decision' AS kind, multiIf(
-                break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user', ''
+                break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user',
+                toString(observed_decision) IN ('DENY', 'REQUIRE_APPROVAL') AND decision != 'REQUIRE_APPROVAL'
+                    AND again_after IS NULL, 'observe', ''
             ) AS word, topic AS job_topic, (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
-            (job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, '')) AS content,
+            (
+                job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, ''), pool, submitted_hash IS NOT NULL
+            ) AS content,
             `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, `references` AS names, asks_user AS asks
         FROM {{db}}.decisions
         {_OTHER_GATE_EVENTS}
@@ -80,7 +86,10 @@ LEFT JOIN (
     FROM {{db}}.attempt_started GROUP BY {_JOB}
 ) AS s USING ({_JOB})
 LEFT JOIN (
-    SELECT {_JOB}, argMax(toString(output_safety_decision), seq) AS review FROM {{db}}.results GROUP BY {_JOB}
+    SELECT {_JOB}, argMax(said, seq) AS review FROM (
+        SELECT {_JOB}, seq, toString(output_safety_decision) AS said FROM {{db}}.results
+        UNION ALL SELECT {_JOB}, seq, 'QUARANTINE' FROM {{db}}.quarantined
+    ) GROUP BY {_JOB}
 ) AS r USING ({_JOB})
 LEFT ANY JOIN (
     SELECT (toInt64(log_partition), log_offset) AS position, topic FROM {{db}}.intents

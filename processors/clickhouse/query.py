@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -18,11 +18,12 @@ from sluicegate.processors.clickhouse.service import QUERY_CHARS_MAX
 from sluicegate.schemas.errors import BadInput
 
 _LEADING_COMMENTS: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
-_SELECT: Final = re.compile(r"[(\s]*+(select|with)\b", re.IGNORECASE)
+_SELECT: Final = re.compile(r"(desc(ribe)?(\s+table)?\s*\()?[(\s]*+(select|with)\b", re.IGNORECASE)
 _NAME: Final = r"""(\w+|`[\w-]+`|"[\w-]+")"""
 # These must fit whole: the syntax tree of SHOW leaves out its WHERE, which could call any function.
 _LISTING: Final = re.compile(
-    rf"(show (databases|tables( (from|in) {_NAME})?)( like '[\w%-]*')?"
+    rf"(show (databases|(full )?(temporary )?(tables|columns from {_NAME}(\.{_NAME})?)( (from|in) {_NAME})?)"
+    rf"( like '([\w%-]|\\\\)*')?"
     rf"|(desc|describe|exists|show create)( table| view)? {_NAME}(\.{_NAME})?)( format \w+)?",
     re.IGNORECASE | re.ASCII,
 )
@@ -31,7 +32,8 @@ _ALLOWED_NODES: Final = frozenset(
     """SelectWithUnionQuery SelectIntersectExceptQuery SelectQuery ExpressionList TablesInSelectQuery
     TablesInSelectQueryElement TableExpression TableIdentifier TableJoin ArrayJoin Subquery WithElement Function
     Identifier Literal Asterisk QualifiedAsterisk ColumnsListMatcher ColumnsExceptTransformer OrderByElement
-    WindowDefinition WindowListElement SampleRatio ColumnsTransformerList ColumnsReplaceTransformer DataType""".split()
+    WindowDefinition WindowListElement SampleRatio ColumnsTransformerList ColumnsReplaceTransformer DataType
+    DescribeQuery""".split()
 )
 _LAMBDA: Final = "lambda"
 _TABLE_FUNCTIONS: Final = frozenset(("numbers", "zeros", "values", "generate_series", "generateseries"))
@@ -67,7 +69,7 @@ _EXTRA_FUNCTIONS: Final = frozenset(
     """in notin globalin globalnotin nullin notnullin lambda exists casewithexpression caseWithoutExpression tuple array
     toTypeName transform identity materialize formatReadableSize formatReadableQuantity formatReadableTimeDelta bar
     rowNumberInAllBlocks countDigits finalizeAggregation untuple grouping interval
-    version currentDatabase currentUser""".lower().split()
+    version currentDatabase database currentUser user _cast""".lower().split()
 )
 _DENIED_FUNCTIONS: Final = frozenset(
     """chdb formatrow formatrownonewline groupformat servertimezone aggthrow flamegraph isprime isprobableprime
@@ -79,12 +81,11 @@ _SEARCH_FUNCTIONS: Final = re.compile("has|indexof|countequal|mapcontains.*")
 """These search an array or map in place. Others copy it per element of a lambda, so the memory limit stops them."""
 
 FUNCTIONS_SQL: Final = (
-    "SELECT lower(f.name) AS name, f.is_aggregate OR o.is_aggregate AS is_aggregate FROM system.functions AS f "
-    "LEFT ANY JOIN system.functions AS o ON f.alias_to = o.name AND f.alias_to != '' "
-    f"WHERE if(f.alias_to = '', f.categories, o.categories) IN ({', '.join(repr(name) for name in _CATEGORIES)}) "
-    "AND f.origin = 'System'"
+    "SELECT lower(f.name) AS name, f.is_aggregate OR o.is_aggregate AS is_aggregate, f.origin = 'System' AND "
+    f"if(f.alias_to = '', f.categories, o.categories) IN ({', '.join(repr(name) for name in _CATEGORIES)}) AS computes "
+    "FROM system.functions AS f LEFT ANY JOIN system.functions AS o ON f.alias_to = o.name AND f.alias_to != ''"
 )
-"""Asks the engine for its functions of the allowed kinds: what a newer engine adds elsewhere stays forbidden."""
+"""Asks the engine for its functions, and which are of an allowed kind: what a newer engine adds elsewhere is not."""
 COMBINATORS_SQL: Final = "SELECT lower(name) FROM system.aggregate_function_combinators"
 
 
@@ -93,20 +94,23 @@ def _is_denied(name: str) -> bool:
 
 
 class FunctionAllowlist(msgspec.Struct, frozen=True):
-    """The allowed functions of an engine (lower case), the aggregates among them, and its combinators."""
+    """The allowed functions of an engine (lower case), the aggregates among them, its combinators, and all others."""
 
     functions: frozenset[str]
     aggregates: frozenset[str]
     combinators: tuple[str, ...]
+    forbidden: frozenset[str]
 
     @classmethod
-    def from_rows(cls, functions: Iterable[tuple[str, bool]], combinators: Iterable[str]) -> FunctionAllowlist:
+    def from_rows(cls, functions: Sequence[Sequence[Any]], combinators: Iterable[str]) -> FunctionAllowlist:
         """Build it from the results of `FUNCTIONS_SQL` and `COMBINATORS_SQL`."""
-        rows = [(name, is_aggregate) for name, is_aggregate in functions if not _is_denied(name)]
+        rows = [(name, is_aggregate) for name, is_aggregate, computes in functions if computes and not _is_denied(name)]
+        allowed = frozenset(name for name, _ in rows) | _EXTRA_FUNCTIONS
         return cls(
-            frozenset(name for name, _ in rows) | _EXTRA_FUNCTIONS,
+            allowed,
             frozenset(name for name, is_aggregate in rows if is_aggregate),
             tuple(combinators),
+            frozenset(row[0] for row in functions) - allowed,
         )
 
     def allows(self, function: str) -> bool:
@@ -139,7 +143,7 @@ def check_text(sql: str) -> tuple[str, bool]:
         return listing, False
     raise BadInput(
         f"a query must start with SELECT or WITH, not `{sql.split()[0][:40]}`; "
-        "`SHOW TABLES` and `DESCRIBE <table>` also work"
+        "of other statements only `SHOW TABLES`, `SHOW COLUMNS FROM <table>` and `DESCRIBE <table>` work"
     )
 
 
@@ -166,6 +170,8 @@ def check_tree(lines: Sequence[str], allowlist: FunctionAllowlist) -> None:
                 raise BadInput(f"table function `{name}` is not allowed, because it reads other data")
         elif node == "Function" and not allowlist.allows(name):
             raise BadInput(f"function `{name}` is not allowed")
+        elif node == "Identifier" and name.lower() in allowlist.forbidden:  # `arrayMap(file, paths)` would call it
+            raise BadInput(f"function `{name}` is not allowed; if this is an alias of yours, rename it")
         elif node == "Function" and _LAMBDA in path and _is_unbounded_search(name, lines[index + 1 : index + 3]):
             reason = "would search an array for each element, which can take too long"
             raise BadInput(f"`{name}` within a lambda {reason}; use IN, arrayIntersect or a join")

@@ -135,7 +135,7 @@ def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHan
             try:
                 return _read_body(self.headers, self.rfile).decode("utf-8")
             except UnicodeDecodeError:
-                raise BadInput("the SQL is not valid UTF-8") from None
+                raise BadInput("the SQL is not valid UTF-8; send plain text, and no rows: this is read-only") from None
 
     return AuditHandler
 

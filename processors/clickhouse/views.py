@@ -22,7 +22,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 
 _TIMELINE_COLUMNS: Final = """
     e.timestamp AS timestamp, e.topic AS topic, e.partition AS partition, e.offset AS offset,
-    e.type AS type, e.agent_id AS agent_id, e.request_id AS request_id,
+    e.type AS type, {agent} AS agent_id, e.request_id AS request_id,
     multiIf(
         e.type = 'Decision', JSONExtractString(e.body, 'decision'),
         e.type IN ('Refused', 'GrantRefused'), JSONExtractString(e.body, 'code'),
@@ -47,16 +47,21 @@ _TIMELINE_COLUMNS: Final = """
     e.body AS body, e.hash AS hash"""
 
 # A verdict names a request and no job; the request's job is found among the requests. Two halves, so that the
-# first is a look-up by the skip index and the second reads two topics only.
+# first is a look-up by the skip index and the second reads three topics only.
+_IS_ABOUT_REQUEST: Final = """e.request_id != '' AND (
+        (e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '') OR e.type = 'VerdictAccepted'
+    )"""
 _JOB_TIMELINE: Final = f"""
 SELECT * FROM (
-    SELECT e.job_id AS job_id, {_TIMELINE_COLUMNS}
-    FROM {{db}}.events AS e WHERE e.job_id != '' AND e.topic != 'workflow.replies'
+    SELECT e.job_id AS job_id, {_TIMELINE_COLUMNS.format(agent="e.agent_id")}
+    FROM {{db}}.events AS e WHERE e.job_id != '' AND e.topic != 'workflow.replies' AND NOT ({_IS_ABOUT_REQUEST})
     UNION ALL
-    SELECT r.job_id AS job_id, {_TIMELINE_COLUMNS}
+    SELECT r.job_id AS job_id, {_TIMELINE_COLUMNS.format(agent="r.agent_id")}
     FROM {{db}}.events AS e
-    INNER JOIN (SELECT DISTINCT request_id, job_id FROM {{db}}.approval_requests) AS r ON e.request_id = r.request_id
-    WHERE e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '' AND e.request_id != ''
+    INNER JOIN (
+        SELECT DISTINCT request_id, job_id, agent_id FROM {{db}}.approval_requests
+    ) AS r ON e.request_id = r.request_id
+    WHERE e.topic IN ('approval.requests', 'approval.verdicts', 'approval.events') AND {_IS_ABOUT_REQUEST}
 )
 ORDER BY job_id, timestamp, topic, partition, offset"""
 
@@ -431,7 +436,10 @@ GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
 AUDITOR_VIEWS: Final[dict[str, tuple[str, str]]] = {
     "jobs": ("one row for each job: what was decided, who approved it, and how it ended", JOBS),
     "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
-    "verdicts": ("each verdict that counted; refused ones are in all_incidents and among the raw events", VERDICTS),
+    "verdicts": (
+        "each verdict that counted; refused ones are in job_timeline, and forged ones in all_incidents",
+        VERDICTS,
+    ),
     "approvers": ("who could approve from when until when, with their roles and queues", _APPROVERS),
     "reconciliation": ("for each day and agent, what became of all intents", RECONCILIATION),
     "executions_without_grant": (

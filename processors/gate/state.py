@@ -33,6 +33,7 @@ from sluicegate.schemas.events import (
     SameAction,
     Sealed,
 )
+from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
 
@@ -376,6 +377,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         control_offset=ctx.control.offset,
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if job.by_agent else None,
+        tool_hash=action.tool_definition and definition_hash(action.tool_definition),
     )
     ctx.send(GRANTS_PREFIX + action.pool, intent.job_id, grant_event, job.grant_id)
 

@@ -6,6 +6,7 @@ There are no sessions: any instance of the agent API answers any request.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import re
@@ -15,6 +16,7 @@ from contextlib import suppress
 from dataclasses import fields
 from importlib.metadata import version
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 import mcp_types
 from mcp import MCPError
@@ -26,6 +28,7 @@ from starlette.types import Receive, Scope, Send
 
 from sluicegate.adapters.client import Status
 from sluicegate.adapters.mcp.jobs import NO_HANDLE, RESULT_DEFINITION
+from sluicegate.adapters.mcp.messages import get_object
 from sluicegate.adapters.mcp.results import make_error_result, to_answer
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.job import Job
@@ -33,6 +36,7 @@ from sluicegate.api.models import JobStatus, Tool
 from sluicegate.api.operations import RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.schemas.files.names import RESULT_TOOL
+from sluicegate.streams.contract import wall_clock
 
 WAIT_SEC: Final = 30.0
 """Then a call gets a handle. Many clients give up after 60 s."""
@@ -41,6 +45,7 @@ _HANDLE: Final = re.compile(r"mcp-[0-9a-f]{16}-[0-9a-f]{20}")
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
 )
+_SUBMITTING: Final = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
 
 logging.getLogger("mcp").setLevel(logging.WARNING)  # else each request leaves lines in the log
 
@@ -50,13 +55,8 @@ class ToolServer:
 
     def __init__(self, ctx: RequestContext) -> None:
         self._ctx = ctx
-        policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
-        pools = policy.agents[agent_id].pools
-        self._tools = {
-            tool.name: tool
-            for tool in ctx.catalogue.list_tools(agent_id).tools
-            if tool.run_by == "worker" and (pools is None or policy.get_action(tool.topic).pool in pools)
-        }
+        tools = ctx.catalogue.list_tools(ctx.jobs.agent_id).tools
+        self._tools = {tool.name: tool for tool in tools if tool.run_by == "worker"}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the request as an ASGI application."""
@@ -93,9 +93,9 @@ class ToolServer:
             status = await self._wait(request)
         except Exception as error:  # noqa: BLE001  # the model must learn whether its call may still run
             code, message = explain_error(error)
-            may_run = ctx.job_id and (not isinstance(error, Declined) or code == "wrong_token") and code != "not_json"
-            if may_run:
-                return _to_error(f"The state of this call is not known ({code}). {_advise(ctx.job_id)}")
+            if ctx.job_id and code in ("unavailable", "internal", "wrong_token", "unknown_agent"):
+                why = message if isinstance(error, Declined) and code != "unavailable" else "Sluicegate does not answer"
+                return _to_error(f"The state of this call is not known: {why}. {_advise(ctx.job_id)}")
             return _to_error(f"This call has not run: {message}")
         return _to_result(status)
 
@@ -104,11 +104,11 @@ class ToolServer:
         ctx = self._ctx
         payload = await ctx.prepare_payload(topic, arguments)
         prefix = f"mcp-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
-        waiting = (job.job_id for job in ctx.jobs.list_open(prefix) if job.state in ("waiting", "paused"))
-        ctx.job_id = next(waiting, "")
-        if not ctx.job_id:
-            ctx.job_id = prefix + secrets.token_hex(10)
-            await ctx.submit(ctx.job_id, topic, payload, None, claim=secrets.token_hex(16))
+        async with _SUBMITTING.setdefault((ctx.jobs.agent_id, prefix), asyncio.Lock()):
+            ctx.job_id = next((job.job_id for job in ctx.jobs.list_open(prefix) if _can_join(job)), "")
+            if not ctx.job_id:
+                ctx.job_id = prefix + secrets.token_hex(10)
+                await ctx.submit(ctx.job_id, topic, payload, None, claim=secrets.token_hex(16))
 
     async def _find_job(self, handle: str) -> bool:
         with suppress(Declined):
@@ -121,6 +121,7 @@ class ToolServer:
         ctx = self._ctx
         deadline, job, count = ctx.started_at + WAIT_SEC, ctx.jobs.get_job(ctx.job_id), 0
         while not job.has_ended and time.monotonic() < deadline and not ctx.jobs.is_stopping:
+            await ctx.check_not_revoked()
             count += 1
             message = (await ctx.build_status(job)).message.partition(". ")[0]
             await request.session.report_progress(count, message=message)
@@ -132,6 +133,12 @@ class ToolServer:
         status = await ctx.build_status(job)
         await ctx.check_not_revoked()
         return status
+
+
+def _can_join(job: Job) -> bool:
+    """Whether an equal call is taken for a retry. Equal calls that are answered at once may well be meant as two."""
+    is_slow = job.decision is not None and wall_clock.now_ms() - job.decision.at_ms >= (WAIT_SEC - PROGRESS_SEC) * 1000
+    return is_slow or job.state in ("waiting", "paused")
 
 
 def _advise(handle: str) -> str:
@@ -148,6 +155,8 @@ def _to_result(job_status: JobStatus) -> mcp_types.CallToolResult:
         return _to_error(f"{job_status.message} {_advise(job_status.job_id)}")
     values = job_status.model_dump(include={field.name for field in fields(Status)})
     output = job_status.output
+    if job_status.state == "failed" and get_object(output, "error").get("type") == "ToolFailed":
+        return _to_error(str(get_object(output, "error").get("message")))
     if job_status.state == "succeeded" and isinstance(output, dict) and isinstance(output.get("content"), list):
         with suppress(ValidationError):  # `to_answer` keeps the form only of what an agent's own server has returned
             return mcp_types.CallToolResult.model_validate(to_answer(Status(**values | {"run_by": "agent"}))["result"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import time
 from collections.abc import Callable
@@ -19,6 +20,7 @@ KEYS_SEC_MAX: Final = 300.0
 """How long the provider's keys are used. A key that it has withdrawn works that long."""
 FETCH_SEC_MIN: Final = 5.0
 """The shortest time between two requests for them, so that nobody can flood the provider through us."""
+_LOGGER: Final = logging.getLogger("sluicegate.api")
 
 
 class OidcTokens:
@@ -32,7 +34,7 @@ class OidcTokens:
         self._fetched_at = self._asked_at = -math.inf
 
     async def read_subject(self, oidc: TokenIssuerEntry, token: str, resource: str) -> str:
-        """Return whom a token is for. ``resource`` is our URL. Raises Declined, and Unavailable without the keys."""
+        """Return whom a token is for. ``resource`` is our URL. Raises Declined."""
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
             audiences = [oidc.audience] if oidc.audience else [resource, resource.removesuffix("/mcp")]
@@ -45,7 +47,7 @@ class OidcTokens:
             audience = oidc.audience or resource
             raise Declined("wrong_token", f"the token is for another audience; ask for `{audience}`") from None
         except (jwt.PyJWTError, ValueError, TypeError) as error:
-            raise Declined("wrong_token", f"the token is not one of `{oidc.issuer}` ({str(error)[:100]})") from None
+            raise Declined("wrong_token", f"this is no valid token of `{oidc.issuer}`: {str(error)[:100]}") from None
         subject = claims.get(oidc.subject_claim)
         return subject if isinstance(subject, str) else ""
 
@@ -61,8 +63,10 @@ class OidcTokens:
                     self._provider = self._provider or self._create_provider()
                     self._keys = await asyncio.to_thread(self._provider.fetch_keys, issuer)
                     self._issuer, self._fetched_at = issuer, time.monotonic()
+                except Unavailable as error:
+                    _LOGGER.warning("%s", error)
                 finally:
                     self._asked_at = time.monotonic()
         if not self._are_keys_current(issuer):
-            raise Unavailable(f"the keys of `{issuer}` are not known; check that the provider answers")
+            raise Declined("unavailable", f"`{issuer}` does not answer, so nothing was done; try again later")
         return self._keys

@@ -24,6 +24,9 @@ def run_light(name: str, args: Sequence[str]) -> int:
 
 def format_version() -> str:
     """What `--version` prints."""
-    from importlib.metadata import version
+    from importlib.metadata import PackageNotFoundError, version
 
-    return f"sluicegate {version('sluicegate')}"
+    try:
+        return f"sluicegate {version('sluicegate')}"
+    except PackageNotFoundError:
+        return f"sluicegate {version('sluicegate-adapters')}"

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 RESPONSE_TIMEOUT_SEC: Final = 45.0
 """How long a response may take: queries run one after the other, 10 s each at most."""
-_START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`"
+_START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`; if it runs, read the projector's log"
 
 
 class Table(msgspec.Struct, frozen=True):

@@ -253,7 +253,7 @@ class Operator(SigningClient):
         Args:
             agent_id: The agent.
             token_sha256: The SHA-256 of the new token, in hex; None revokes the token.
-            expires_at_ms: When it stops working, in ms since the epoch; None for never.
+            expires_at_ms: When it stops working, in milliseconds since the epoch; None for never.
 
         Returns:
             The id of the command.

@@ -454,6 +454,7 @@ class Worker:
             attempt=grant.attempt,
             agent_id=grant.agent_id,
             on_behalf_of=grant.on_behalf_of,
+            tool_hash=grant.tool_hash,
             credentials=self._handlers.get_credentials(start),
         )
         for name in start.limits.by_handler:

@@ -159,10 +159,11 @@ class AuditStore:
 
     def _build_outage_error(self, cause: Exception | str) -> Unavailable:
         address = self.dsn.partition("?proxy_path=")[0]  # the path of the embedded ClickHouse is a secret
-        text = re.sub(r"(url: |https?://[^/\s]+)/\S*", r"\1", mask_passwords(_shorten_error(cause), self.dsn))
-        return Unavailable(
-            f"ClickHouse does not answer at `{mask_url(address)}` ({text}); check that it runs, and `clickhouse_dsn`"
-        )
+        advice = "check that it runs, and `clickhouse_dsn`"
+        return Unavailable(f"ClickHouse does not answer at `{mask_url(address)}` ({self._mask_error(cause)}); {advice}")
+
+    def _mask_error(self, cause: Exception | str) -> str:
+        return re.sub(r"(url: |https?://[^/\s]+)/\S*", r"\1", mask_passwords(_shorten_error(cause), self.dsn))
 
     @contextlib.contextmanager
     def explain_failures(self) -> Iterator[None]:
@@ -233,7 +234,7 @@ class AuditStore:
                     self._writer.command(f"SYSTEM SYNC REPLICA `{self.raw_database}`.`{table}` LIGHTWEIGHT")
         except ClickHouseError as error:
             raise Unavailable(
-                f"ClickHouse cannot tell that it has all rows ({_shorten_error(error)}); "
+                f"ClickHouse cannot tell that it has all rows ({self._mask_error(error)}); "
                 "look at `system.replicas`, or name another replica in `clickhouse_dsn`"
             ) from None
 

@@ -31,6 +31,7 @@ START_SEC_MAX: Final = 60.0
 """How long a start may make no progress."""
 LOCK_SEC_MAX: Final = 5.0
 _POLL_SEC: Final = 0.02
+_PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH", "TZ")
 _BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
 # Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
 # factor of 1.1 our tables take 2 % of a core for minutes.
@@ -83,6 +84,7 @@ def run_listener(folder: Path, sections: str) -> Iterator[int]:
                 stdout=log,
                 stderr=log,
                 cwd=folder,
+                env={name: value for name, value in os.environ.items() if name in _PASSED_VARIABLES},
                 pass_fds=(lock.fileno(),),
                 process_group=0,  # Ctrl-C must not reach it before the projector has written its last rows
             )

@@ -1294,7 +1294,7 @@ cases:
             decision: allow
     faults:
       - 'agents.yaml:1:1: error: `agents` is missing; add `agents`'
-      - 'agents.yaml:1:1: error: unknown key `rules`; use one of `agents`, `version`'
+      - 'agents.yaml:1:1: error: unknown key `rules`; use one of `agents`, `oidc`, `version`'
       - 'bundle.yaml:1:1: error: unknown key `rules`; use one of `between`, `break_glass`, `chat_tier_max`, `classes`, `constraint_types`, `default`, `default_constraints`, `front_ends`, `mode`, `permits`, `sign_off`, `version`'
   - name: dates and signs that some readers take for something else
     files:

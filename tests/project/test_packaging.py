@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import tomllib
 import zipfile
 from collections.abc import Iterable
 from importlib.metadata import distribution, packages_distributions
@@ -52,7 +53,7 @@ def shipped_files() -> set[str]:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of what is built from, so that a build leaves nothing in the checkout."""
     copy = tmp_path_factory.mktemp("source")
-    for folder in package_folders():
+    for folder in (*package_folders(), "light"):
         shutil.copytree(ROOT / folder, copy / folder, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     for name in COPIED:
         shutil.copy(ROOT / name, copy / name)
@@ -96,9 +97,13 @@ def test_the_source_archive_is_enough_and_follows_no_link(source: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What `pip install` without extras leaves, compiled modules included. Dependencies are copied from here."""
-    site = tmp_path_factory.mktemp("site")
+def site(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The light install."""
+    return install_wheel(build(source / "light", "wheel"), tmp_path_factory.mktemp("site"))
+
+
+def install_wheel(wheel: Path, site: Path) -> Path:
+    """Make what `pip install` without extras leaves, compiled modules included. Dependencies are copied from here."""
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-index", "--target", str(site)]
     subprocess.run([*install, str(wheel)], check=True, timeout=120)
     wanted = list(pyproject()["project"]["dependencies"])
@@ -123,8 +128,8 @@ def in_light(site: Path, *args: str) -> tuple[int, str]:
 
 
 def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
-    """At most 15 MB and no Kafka. The adapter of a framework needs that framework, and nothing else of ours."""
-    assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 15_000_000
+    """At most 5 MB and no Kafka. The adapter of a framework needs that framework, and nothing else of ours."""
+    assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 5_000_000
     assert list(site.glob("*kafka*")) == []
     frameworks = tuple(f"sluicegate.adapters.{name}" for name in ("langchain", "openai_agents", "pydantic_ai"))
     modules = {module_of(path) for path in (ROOT / "sluicegate/adapters").rglob("[a-z]*.py")}
@@ -155,8 +160,17 @@ def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None
     assert "pip install 'sluicegate[kafka]'" in in_light(site, "-c", "from sluicegate import Agent")[1]
 
 
-def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:
-    """Modules and data files come from the installed wheel: nothing asks for the checkout."""
+def test_the_light_package_has_the_version_and_the_dependencies_of_the_whole() -> None:
+    """It has a file of its own for them."""
+    light = tomllib.loads((ROOT / "light" / "pyproject.toml").read_text())["project"]
+    keys = ("version", "requires-python", "dependencies", "scripts")
+    assert [light[key] for key in keys] == [pyproject()["project"][key] for key in keys]
+
+
+def test_the_installed_wheel_works_outside_the_checkout(wheel: Path, tmp_path: Path) -> None:
+    """Modules and data files come from the installed wheel. Without extras it is a light install, too."""
+    site = install_wheel(wheel, tmp_path / "site")
+    assert "pip install 'sluicegate[all]'" in in_light(site, "bin/sluicegate", "up")[1]
     program = "import pathlib, sluicegate.schemas.export as e; e.export(pathlib.Path('avro')); print(e.__file__)\n"
     done = subprocess.run(
         [sys.executable, "-c", program],
@@ -184,7 +198,9 @@ def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Pa
 
 def test_the_extra_kafka_is_enough_for_clients() -> None:
     """With it a program can submit, work and review: it names each library that clients reach."""
-    base = names_of(pyproject()["project"]["optional-dependencies"]["kafka"])
+    base = names_of(
+        [*pyproject()["project"]["dependencies"], *pyproject()["project"]["optional-dependencies"]["kafka"]]
+    )
     owners = packages_distributions()
     for path in sorted((ROOT / "sluicegate/clients").rglob("*.py")):
         for module in reached(path):

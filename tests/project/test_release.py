@@ -18,7 +18,8 @@ def test_a_release_is_whole_and_its_sbom_is_true(tmp_path: Path) -> None:
     name = f"sluicegate-{pyproject()['project']['version']}"
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tmp_path, text=True)
     endings = ("-py3-none-any.whl", ".tar.gz", ".cdx.json", ".asyncapi.json")
-    assert set(checked.splitlines()) == {f"{name}{ending}: OK" for ending in endings}
+    light = f"{name.replace('-', '_adapters-')}{endings[0]}: OK"
+    assert set(checked.splitlines()) == {light, *(f"{name}{ending}: OK" for ending in endings)}
     text, lock = (tmp_path / f"{name}.cdx.json").read_text(), (ROOT / "requirements.lock").read_text()
     actual = dict(
         component["purl"].removeprefix("pkg:pypi/").split("@") for component in json.loads(text)["components"]

@@ -283,7 +283,7 @@ class FakeAuditor:
         self.rows: list[list[Any]] = []
         self.columns: list[str] = ["held", "decided"]
 
-    def query(self, sql: str) -> Table:
+    def query(self, sql: str, *, raw: bool = False) -> Table:
         return Table(self.columns, [], self.rows)
 
     def timeline(self, job_id: str) -> Table:

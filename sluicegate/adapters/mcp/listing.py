@@ -60,7 +60,7 @@ class DefinitionCache:
         return first if all(entry == first for entry in others) else {}
 
     async def _list(self, params: Message) -> list[Message]:
-        is_busy, listing = self._server.open_count > 0, asyncio.create_task(_fetch_all_pages(self._server, params))
+        is_busy, listing = self._server.open_count > 0, asyncio.create_task(fetch_all_pages(self._server, params))
         try:
             # Many servers handle one request at a time, so keep waiting while another one is open.
             while not (await asyncio.wait([listing], timeout=IDLE_SEC_MAX))[0] and is_busy:
@@ -79,7 +79,7 @@ async def fetch_tools(server: Server) -> list[Message]:
     """Start a server, list its tools, and end it. Raises BadInput or Unavailable."""
     try:
         async with server, asyncio.timeout(LIST_SEC_MAX):
-            return await _fetch_all_pages(server, await initialize(server))
+            return await fetch_all_pages(server, await initialize(server))
     except TimeoutError:
         raise Unavailable(f"no list of tools within {LIST_SEC_MAX:g} s; check that this is an MCP server") from None
 
@@ -94,7 +94,8 @@ async def initialize(server: Server) -> Message:
     return {"_meta": {VERSION: "2026-07-28", CAPABILITIES: {}, f"{PROTOCOL}clientInfo": _CLIENT}}
 
 
-async def _fetch_all_pages(server: Server, params: Message) -> list[Message]:
+async def fetch_all_pages(server: Server, params: Message) -> list[Message]:
+    """List the tools of a running server. Raises Unavailable."""
     tools: list[Message] = []
     for _ in range(PAGES_MAX):
         response = await server.request("tools/list", **params)

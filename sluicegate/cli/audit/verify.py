@@ -66,7 +66,7 @@ def verify(
         if copy is not None and live_log is not None:
             _write_log_copy(out, copy, live_log)
         compares_clickhouse = (
-            (settings.audit_url or (settings.run_dir / ENDPOINT_FILE).exists())
+            (settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists())
             if use_clickhouse is None
             else use_clickhouse
         )

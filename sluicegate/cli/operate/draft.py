@@ -74,10 +74,8 @@ def draft(
         raise BadInput("--profile needs --claude-code; for a server, edit the drafted rules")
     elif not server and not (tools and name):
         raise BadInput("give the server's command or URL after `--`, or --tools and --name, or --claude-code")
-    folder, name = (
-        resolve_editable_folder(settings, policies),
-        to_topic_segment(name or guess_server_name(server or ())),
-    )
+    folder = resolve_editable_folder(settings, policies)
+    name = to_topic_segment(name or guess_server_name(server or ()))
     with out.show_status("asking the server for its tools"):
         definitions = (
             list_claude_code_tools(is_strict=profile == "strict")
@@ -85,7 +83,7 @@ def draft(
             else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )
     drafted = write_draft(folder, name, definitions, agent, trust_host or (), by_worker=by_worker)
-    _print_draft(out, folder, name, drafted)
+    _print_draft(out, folder, name, drafted, is_enforced=by_worker)
     if profile is not None and not drafted.new_rules:
         out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")
     access = _issue_first_token(out, settings, agent) if drafted.reviewer else {}
@@ -98,14 +96,10 @@ def draft(
     if claude_code:
         out.say("once this policy is active, export URL and token and run `sluicegate hooks install` in your project")
     if drafted.files:
-        folder_option = format_folder_argument(settings, folder, "--policies")
-        next_command = (
-            f"up{folder_option}" if drafted.reviewer else f"policy publish{format_folder_argument(settings, folder)}"
-        )
-        then = f"after a day: sluicegate policy impact{folder_option}"
-        out.suggest(
-            f"sluicegate {next_command}; {f'then: sluicegate worker --name {name} -- SERVER' if by_worker else then}"
-        )
+        up, publish = format_folder_argument(settings, folder, "--policies"), format_folder_argument(settings, folder)
+        then = f"then: sluicegate worker --name {name} -- SERVER" if by_worker else ""
+        first = f"up{up}" if drafted.reviewer else f"policy publish{publish}"
+        out.suggest(f"sluicegate {first}; {then or f'after a day: sluicegate policy impact{up}'}")
 
 
 def _print_access(out: Output, client: dict[str, Any] | None, access: dict[str, str]) -> None:
@@ -176,10 +170,12 @@ def _describe_outcome(guess: Guess) -> str:
     )
 
 
-def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> None:
+def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult, *, is_enforced: bool) -> None:
     if drafted.new_rules:
         rows = [[guess.topic, _describe_outcome(guess), guess.reason] for guess in drafted.added]
-        out.print_table(("topic", "once enforced", "why"), sorted(rows, key=lambda row: row[1]))
+        out.print_table(
+            ("topic", "a call" if is_enforced else "once enforced", "why"), sorted(rows, key=lambda row: row[1])
+        )
     else:
         out.print_entries(
             drafted.added, {"new topic": "topic", "seems to": "effect", "why": "reason"}, "there is no new tool"
@@ -192,7 +188,7 @@ def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult) -> 
         out.note(f"warning: the folder still enforces {enforced_part}")
     if drafted.files:
         out.say(f"wrote to {escape_line(str(folder))}: {', '.join(drafted.files)}")
-    if drafted.new_rules:
+    if drafted.new_rules and not is_enforced:
         out.say(f"until `sluicegate policy enforce`, these rules only record and protect nothing: job.{name}.* runs")
     if any("shell" in guess.effects.values() for guess in drafted.added):
         out.say(

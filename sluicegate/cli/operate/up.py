@@ -95,9 +95,10 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     try:
         supervisor.start()
         with out.show_progress(supervisor.describe_start):
-            supervisor.wait_ready(later=False)
+            optional = "projector" if settings.clickhouse_dsn else ""  # jobs go on while that server is away
+            supervisor.wait_ready(later=False, optional=optional)
             _print_first_ready(out, prepared)
-            supervisor.wait_ready()
+            supervisor.wait_ready(optional=optional)
         _print_all_ready(out, prepared, supervisor)
         _monitor(out, prepared, supervisor, operator)
     except KeyboardInterrupt:
@@ -164,9 +165,15 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     settings, activated = prepared.settings, prepared.activated
     web_url, api_url = read_web_address(settings.run_dir), resolve_api_url(settings)
     out.say(f"web UI: {web_url}; `sluicegate reviewers login NAME` prints a link to log in")
-    registry_url, clickhouse_url = f"{api_url}/registry", (settings.run_dir / "audit-endpoint").read_text().strip()
+    registry_url, clickhouse_url = f"{api_url}/registry", None
     out.say(f"schema registry: {registry_url}")
-    out.say(f"ClickHouse: {clickhouse_url}; any user, with the password in {settings.run_dir}/audit-token")
+    try:
+        clickhouse_url = (settings.run_dir / "audit-endpoint").read_text().strip()
+    except FileNotFoundError:
+        log = settings.run_dir / "logs" / "projector.0.log"
+        out.note(f"warning: ClickHouse does not answer, and is tried again; jobs go on; {log} says why")
+    else:
+        out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir}/audit-token")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")

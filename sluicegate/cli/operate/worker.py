@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections import Counter
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -14,7 +13,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import to_pool_name, to_topic_segment, tool_topic
+from sluicegate.schemas.files.names import to_pool_name, to_topic_segment
 
 _METHODS: Final = {
     "worker": "by the worker",
@@ -28,7 +27,7 @@ def worker(
     *,
     name: Annotated[str, Option(help="Its name in topics, job.NAME.TOOL. Default: from its package or host.")] = "",
     pool: Annotated[str, Option(help="The pool whose jobs it takes. Default: its name.")] = "",
-    env: Annotated[list[str] | None, Option(metavar="NAME", help="A variable that the server gets: a key.")] = None,
+    env: Annotated[list[str] | None, Option(metavar="NAME", help="A secret variable that the server gets.")] = None,
     header: Annotated[list[str] | None, Option(help="For a URL, such as 'Authorization: Bearer $KEY'.")] = None,
     limit: Annotated[
         list[str] | None, Option(metavar="CONSTRAINT=PATH", help="Check an argument: `max_amount_usd=amount`.")
@@ -44,9 +43,13 @@ def worker(
     It says which constraints it can enforce, and refuses jobs with others. With --json it prints them for `policy
     check --workers`. `sluicegate policy draft --worker -- SERVER` writes the policy.
     """
-    from sluicegate.adapters.mcp.command import guess_server_name
+    import asyncio
+
+    from sluicegate.adapters.mcp.command import build_server, guess_server_name
+    from sluicegate.adapters.mcp.listing import fetch_tools
     from sluicegate.clients.mcp_handler import McpHandler
     from sluicegate.clients.worker import Worker
+    from sluicegate.streams.keys.folder import has_secret
 
     out, settings = Output(as_json), load_settings()
     name, headers = to_topic_segment(name or guess_server_name(server)), header or []
@@ -54,10 +57,15 @@ def worker(
     if malformed := [text for text in limit or () if "=" not in text]:
         raise BadInput(f"--limit `{malformed[0]}` is not CONSTRAINT=PATH; write it like `max_amount_usd=amount`")
     with out.show_status("asking the server for its tools"):
-        tools = _list_tools(name, server, headers)
-    running = Worker(settings, pool or to_pool_name(name), environment=variables, handler_log=log)
+        tools = asyncio.run(fetch_tools(build_server(server, headers)))
+    pool = pool or to_pool_name(name)
+    if settings.enrolment is None and not has_secret(settings, f"pool.{pool}.key"):
+        raise BadInput(f"there is no pool `{pool}` here yet; draft with --worker, then start `sluicegate up` (again)")
+    running = Worker(settings, pool, environment=variables, handler_log=log)
     limits = dict(text.split("=", 1) for text in limit or ())
-    running.handles(f"job.{name}.*", limits=limits, enforces=enforces or ())(McpHandler(server, headers, tools))
+    running.handles(f"job.{name}.*", limits=limits, enforces=enforces or ())(
+        McpHandler(name, server, headers, list(variables))
+    )
     manifest = running.manifest()
     out.print_json(manifest)
     out.say(
@@ -72,15 +80,3 @@ def _read_variables(names: list[str]) -> dict[str, str]:
     if missing := [name for name in names if name not in os.environ]:
         raise BadInput(f"the variable `{missing[0]}` is not set; export it before you start the worker")
     return {name: os.environ[name] for name in names}
-
-
-def _list_tools(name: str, server: list[str], headers: list[str]) -> dict[str, str]:
-    """Return the names of the tools by topic. Two tools with one topic are left out: policy cannot tell them apart."""
-    import asyncio
-
-    from sluicegate.adapters.mcp.command import build_server
-    from sluicegate.adapters.mcp.listing import fetch_tools
-
-    names = {tool["name"] for tool in asyncio.run(fetch_tools(build_server(server, headers)))}
-    counts = Counter(tool_topic(name, tool) for tool in names)
-    return {tool_topic(name, tool): tool for tool in names if counts[tool_topic(name, tool)] == 1}

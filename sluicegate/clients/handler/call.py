@@ -123,6 +123,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         attempt: Which start of the job this is, from 1.
         agent_id: The agent that asked for it.
         on_behalf_of: The user for whom the agent acts.
+        tool_hash: The hash of the MCP tool's definition that the policy has recorded, if any.
         progress: Call it with a note at any time, to show people how far the job is.
         stopping: Whether the handler should stop. A handler that runs long should check it regularly.
         credentials: Those that the worker chose for the grant's constraints.
@@ -144,6 +145,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     attempt: int
     agent_id: str
     on_behalf_of: str | None = None
+    tool_hash: str | None = None
     progress: Callable[[str], None]
     stopping: Stopping = msgspec.field(default_factory=Stopping)
     credentials: dict[str, str] = {}
@@ -297,6 +299,7 @@ class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     agent_id: str
     on_behalf_of: str | None
     credentials: dict[str, str]
+    tool_hash: str | None = None
 
 
 def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd: int) -> None:

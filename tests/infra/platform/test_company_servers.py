@@ -129,3 +129,15 @@ def test_a_clickhouse_server_is_verified_and_a_registry_is_turned_on_later(
             assert "before" in tenant.run("audit", "query", sql)
             tenant.run("verify")
     assert "sluicegate.Intent" in httpx2.get(f"{apicurio}/apis/ccompat/v6/subjects", trust_env=False).json()
+
+
+def test_jobs_go_on_while_clickhouse_is_away(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`up` gets ready, and `verify` says what it could not compare."""
+    monkeypatch.setenv("SLUICEGATE_CLICKHOUSE_DSN", f"http://projector:secret@{HOST}:9")
+    with running_up(broker, kafka_dir, tmp_path, "away") as tenant:
+        assert (tenant.ready["clickhouse"], submit(tenant, "j1")[:8]) == (None, "request-")
+        command, environment = [*SLUICEGATE, "verify"], os.environ | tenant.environment
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_SEC, check=True)
+        assert "ClickHouse was not compared" in done.stderr

@@ -197,6 +197,12 @@ def test_clickhouse_connect_reads_in_all_its_forms(up: Tenant) -> None:
     with closing(clickhouse_connect.get_client(dsn=up.ready["clickhouse"], **login)) as client:  # type: ignore[arg-type]
         assert client.query(sql, job).result_rows[0][:2] == ("first", [])
         assert client.query("SELECT count() FROM jobs WHERE job_id = %(job)s", job).first_row == (1,)
+        typed = {"n": 7, "ids": ["a"], "day": "2026-12-26"}
+        assert client.query("SELECT {n:UInt8}, {ids:Array(String)}, toYear({day:Date})", typed).first_row == (
+            7,
+            ["a"],
+            2026,
+        )
         assert list(client.query_df(sql, job)["job_id"]) == ["first"]
         assert client.query_arrow(sql, job, use_strings=True)["job_id"].to_pylist() == ["first"]
         assert len(pd.read_parquet(io.BytesIO(client.raw_query(sql, job, fmt="Parquet")))) == 1
@@ -232,4 +238,6 @@ def test_the_official_clients_run_the_programs_of_the_guide(up: Tenant, language
     printed = subprocess.check_output(
         command, cwd=ROOT / "tests" / "node", env=os.environ | login, text=True, timeout=WAIT_SEC
     )
-    assert {"first open", *(["jobs", "job_timeline"] if language == "java" else [])} <= set(printed.splitlines())
+    assert {"first open", *(["jobs", "job_timeline", "amount_usd"] if language == "java" else [])} <= set(
+        printed.splitlines()
+    )

@@ -17,7 +17,7 @@ from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.log import clickhouse
-from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore
+from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore, QueryFailed
 from sluicegate.streams.log.clickhouse_embedded import run_embedded
 
 ANSWERED: Final = {
@@ -44,6 +44,8 @@ ANSWERED: Final = {
     "-- a comment\n/* another */ SELECT 1 /* quiet */ -- quiet": [[1]],
     "SELECT $$a$$, currentUser()": [["a", "projector"]],
     # what clients ask to list tables; ClickHouse shows only this tenant's
+    "SHOW FULL TABLES FROM `sluicegate` LIKE 'jobs'": [["jobs", "View"]],
+    "DESC (SELECT 1 AS one)": [["one", "UInt8", "", "", "", "", ""]],
     "SHOW DATABASES": [["sluicegate"], ["sluicegate_raw"]],
     "SELECT DISTINCT database FROM system.tables ORDER BY 1": [["sluicegate"], ["sluicegate_raw"]],
     "SELECT DISTINCT database FROM system.columns ORDER BY 1": [["sluicegate"], ["sluicegate_raw"]],
@@ -90,6 +92,12 @@ REFUSED: Final = (
     "SELECT 1 IN (SELECT count() FROM FILE('/etc/passwd', 'LineAsString'))",
     "WITH file('/etc/passwd') AS text SELECT text",
     "SELECT arrayMap(path -> file(path), ['/etc/passwd'])",
+    "SELECT arrayMap(file, ['config.xml'])",
+    "SELECT arrayMap(`file` AS f, ['config.xml'])",
+    "WITH file AS f SELECT arrayMap(f, ['config.xml'])",
+    "SELECT path APPLY file FROM (SELECT 'config.xml' AS path)",
+    "DESCRIBE (SELECT (SELECT file('config.xml')))",
+    "DESCRIBE (SELECT 1) SETTINGS max_threads = 9",
     "SELECT * APPLY(file) FROM (SELECT '/etc/passwd')",
     "SELECT * FROM url('http://127.0.0.1:1/', 'CSV', 'a String')",
     "SELECT * FROM s3('http://127.0.0.1:1/x.csv')",
@@ -226,6 +234,21 @@ def test_only_the_projector_reaches_the_embedded_clickhouse(audit_store: AuditSt
     for path in ("/", "/query", "/play", "/ping", "//"):
         answer = httpx2.post(address + path, content="SELECT file('/etc/passwd')", trust_env=False)
         assert (answer.status_code, "root:" in answer.text) == (404, False)
+
+
+def test_the_embedded_clickhouse_cannot_read_the_files_beside_its_folder(
+    audit_store: AuditStore, tmp_path: Path
+) -> None:
+    """Not even for a query that nobody has checked."""
+    (tmp_path / "key").write_text("secret")
+    with pytest.raises(QueryFailed, match="Permission denied"):
+        audit_store.read(f"SELECT file('{tmp_path}/key')")
+
+
+def test_no_column_has_the_name_of_a_forbidden_function(audit: AuditQueries) -> None:
+    """Nobody could ask for it."""
+    names = {name.lower() for (name,) in audit.query("SELECT DISTINCT name FROM system.columns").rows}
+    assert names & audit._allowlist.forbidden == set()
 
 
 def test_a_user_that_may_read_the_whole_server_is_refused(audit_store: AuditStore, clickhouse_dsn: str) -> None:

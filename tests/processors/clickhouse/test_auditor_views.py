@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from erasure_world import ErasureWorld, make_erasure_world, pay
+import yaml
+from erasure_world import FILES, RULES, ErasureWorld, make_erasure_world, make_quarantined_job, pay
 from fixtures_clickhouse import project, rows
 from login_world import LoginWorld, reviewers
-from world import agent_key
+from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import Ed25519Signer
@@ -36,14 +37,45 @@ def test_a_job_that_was_judged_twice_is_one_row(world: ErasureWorld, audit_store
     world.decide("j1", "approve", edits=sealed, edited=["amount"])
     world.start(grant := world.grants("j1")[-1])
     world.finish(grant)
-    world.submit("j1", "job.pay.out", b'{"amount":7}', agent="other")
+    world.submit("j1", "job.pay.out", b'{"amount":7,"final":true}', agent="other")
     assert [event.agent_id for event in world.events("job.decisions", Decision)].count("deployer") == 2
-    columns = "agent_id, topic, decision, amount_usd, approvers, allowed_by, outcome, output_review"
+    columns = "agent_id, topic, decision, amount_usd, approvers, allowed_by, outcome, output_review, run_by, was_edited"
     times = "submitted_at <= granted_at AND granted_at <= started_at AND started_at <= ended_at"
     assert ask(world, audit_store, f"SELECT {columns}, {times} FROM jobs WHERE job_id = 'j1' ORDER BY agent_id") == [
-        ["deployer", "job.pay.out", "REQUIRE_APPROVAL", 140, ["ken"], "people", "succeeded", "ALLOW", 1],
-        ["other", "job.pay.out", "REQUIRE_APPROVAL", 7, [], "", "open", "", None],
+        [
+            "deployer",
+            "job.pay.out",
+            "REQUIRE_APPROVAL",
+            140,
+            ["ken"],
+            "people",
+            "succeeded",
+            "ALLOW",
+            "worker",
+            True,
+            1,
+        ],
+        ["other", "job.pay.out", "DENY", 7, [], "", "denied", "", "worker", False, None],
     ]
+    timeline = "SELECT DISTINCT agent_id FROM job_timeline WHERE type LIKE 'Verdict%'"
+    assert rows(audit_store, timeline) == [["deployer"]]
+
+
+def test_an_output_that_is_still_held_shows_as_held(world: ErasureWorld, audit_store: AuditStore) -> None:
+    """It has no result yet."""
+    make_quarantined_job(world)
+    assert ask(world, audit_store, "SELECT outcome, output_review FROM jobs") == [["open", "QUARANTINE"]]
+
+
+def test_a_job_that_ran_only_because_of_observe_mode_says_so(audit_store: AuditStore) -> None:
+    """Amounts add up exactly."""
+    observed = yaml.safe_dump(RULES | {"mode": "observe"})
+    allow = "rules: [{id: any, match: {topics: [job.pay.out]}, decision: allow, reason: for now}]"
+    world = World(policy_files(**FILES | {"pay.yaml": observed, "open.yaml": allow}))
+    for job_id, amount in (("j1", b"0.1"), ("j2", b"0.2")):
+        world.submit(job_id, "job.pay.out", b'{"final":true,"amount":%s}' % amount)
+    sql = "SELECT allowed_by, toString(sum(amount_usd)) FROM jobs GROUP BY allowed_by"
+    assert ask(world, audit_store, sql) == [["observe", "0.3"]]
 
 
 def test_jobs_that_never_ran_are_there_too(world: ErasureWorld, audit_store: AuditStore) -> None:
