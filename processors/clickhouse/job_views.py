@@ -16,7 +16,7 @@ _OTHER_GATE_EVENTS: Final = "".join(
     f"""UNION ALL
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC'), (cause_partition, cause_offset), '{table}', {word}, '',
-            ('', '', [], ''), ('', [], '', '', '', false), NULL, [], false
+            ('', '', [], ''), ('', [], '', '', '', false, ''), NULL, [], false
         FROM {{db}}.{table}
         """
     for table, word in (("held", "''"), ("compared", "''"), ("granted", "''"), ("closed", "toString(outcome)"))
@@ -43,6 +43,7 @@ SELECT
     if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
     j.judged.2 AS reason, j.judged.3 AS rules, j.judged.4 AS policy_snapshot, r.review AS output_review,
     multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
+    j.last.7 AS observed_decision,
     j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
     j.submission_seq AS submission_seq
 FROM (
@@ -59,11 +60,13 @@ FROM (
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
             'decision' AS kind, multiIf(
                 break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user',
-                toString(observed_decision) IN ('DENY', 'REQUIRE_APPROVAL') AND decision != 'REQUIRE_APPROVAL'
-                    AND again_after IS NULL, 'observe', ''
+                ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
+                    AND toString(observed_decision) != toString(decision)
+                    AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''
             ) AS word, topic AS job_topic, (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
             (
-                job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, ''), pool, submitted_hash IS NOT NULL
+                job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, ''), pool, submitted_hash IS NOT NULL,
+                ifNull(toString(observed_decision), '')
             ) AS content,
             `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, `references` AS names, asks_user AS asks
         FROM {{db}}.decisions

@@ -140,9 +140,16 @@ class RowVerifier:
         differing = [
             f"`{name}`"
             for name, expected, actual in zip(list_columns(table), expected_row, row, strict=True)
-            if expected != actual
+            if not _is_equal(expected, actual)
         ]
         if differing:
             position = (record.topic, record.partition, record.offset)
             message = f"the row in `{table}` differs from its record in {', '.join(differing)}"
             self._report.add_fault("row_altered", position, message)
+
+
+def _is_equal(expected: Any, actual: Any) -> bool:
+    """ClickHouse writes a large float as its shortest digits and then zeros, which JSON reads as another number."""
+    if isinstance(expected, list) and isinstance(actual, list):
+        return len(expected) == len(actual) and all(map(_is_equal, expected, actual))
+    return bool(expected == (float(actual) if isinstance(expected, float) and isinstance(actual, int) else actual))

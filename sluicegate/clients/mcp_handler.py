@@ -48,7 +48,11 @@ class McpHandler:
     async def __call__(self, call: Call) -> Any:
         """Return the tool's result. Raises ToolFailed, or Unavailable if the server ends during the call."""
         secrets = [value for name in self.secret_names if len(value := os.environ[name]) >= SECRET_CHARS_MIN]
-        forms = {form for value in secrets for form in (value, quote(value, safe=""), json.dumps(value)[1:-1])}
+        forms = {
+            form
+            for value in secrets
+            for form in (value, quote(value, safe=""), json.dumps(value)[1:-1], repr(value)[1:-1])
+        }
         longest_first = sorted(forms, key=len, reverse=True)
         try:
             return _redact(await self._call_tool(call), longest_first)
@@ -102,6 +106,8 @@ def _redact(value: Any, secrets: Sequence[str]) -> Any:
         return {_redact(key, secrets): _redact(item, secrets) for key, item in value.items()}
     if isinstance(value, list):
         return [_redact(item, secrets) for item in value]
+    if isinstance(value, int) and str(value) in secrets:
+        return "[REDACTED]"
     for secret in secrets if isinstance(value, str) else ():
         value = value.replace(secret, "[REDACTED]")
     return value

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 import secrets
+import socket
 import subprocess
 import sys
 import time
@@ -31,7 +32,7 @@ START_SEC_MAX: Final = 60.0
 """How long a start may make no progress."""
 LOCK_SEC_MAX: Final = 5.0
 _POLL_SEC: Final = 0.02
-_PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH", "TZ")
+_PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH")
 _BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
 # Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
 # factor of 1.1 our tables take 2 % of a core for minutes.
@@ -77,18 +78,19 @@ def run_listener(folder: Path, sections: str) -> Iterator[int]:
             raise Unavailable(f"another ClickHouse uses `{folder}`; only one projector can run in a run folder")
         write_private(folder / "config.xml", _CONFIG.format(sections=sections).encode(), replace=True)
         log_path = folder / "clickhouse.log"
-        with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log:
+        own_end, child_end = socket.socketpair()  # a query could open a pipe as /dev/stdin, and would wait for ever
+        with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log, child_end:
             process = subprocess.Popen(
                 [sys.executable, "-P", clickhouse_listener.__file__],
-                stdin=subprocess.PIPE,
+                stdin=child_end,
                 stdout=log,
                 stderr=log,
                 cwd=folder,
-                env={name: value for name, value in os.environ.items() if name in _PASSED_VARIABLES},
+                env={name: value for name, value in os.environ.items() if name in _PASSED_VARIABLES} | {"TZ": "UTC"},
                 pass_fds=(lock.fileno(),),
                 process_group=0,  # Ctrl-C must not reach it before the projector has written its last rows
             )
-        with process:
+        with own_end, process:
             try:
                 yield _wait_for_port(process, log_path)
             finally:

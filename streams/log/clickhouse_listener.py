@@ -10,7 +10,6 @@ import os
 import struct
 import sys
 import threading
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -19,25 +18,26 @@ _LISTEN: Final = (
     "SELECT sum(sleepEachRow(3)) FROM numbers(4000000000) SETTINGS max_block_size = 1"  # it listens while this runs
 )
 
-_SYSTEM_PATHS: Final = ("/usr", "/lib", "/lib64", "/proc", "/sys", "/dev", "/etc/ld.so.cache", "/etc/localtime")
+_SYSTEM_PATHS: Final = ("/usr/lib", "/lib", "/lib64", "/proc", "/sys", "/dev/null", "/dev/urandom", "/etc/ld.so.cache")
+"""No terminal, whose reading would never end, and no time zones: ClickHouse has its own, and never frees one."""
 # From linux/landlock.h and linux/prctl.h. The numbers of these system calls are the same on every architecture.
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _READ_FILE, _REFER, _PATH_BENEATH, _NO_NEW_PRIVILEGES = 1 << 2, 1 << 13, 1, 38
 
 
 def _hide_other_files() -> None:
-    """Give up reading any file but programs and our own data, where Linux has Landlock (5.19 or later).
+    """Give up reading any file but libraries and our own data, where Linux has Landlock (5.19 or later).
 
     The check of each query keeps auditors from the function `file`. If it ever fails, the keys are still out of reach.
+    No check can stop a time zone that is computed as `file:PATH`.
     """
-    if sys.platform != "linux" or (chdb := find_spec("chdb")) is None:
+    if sys.platform != "linux":
         return
     libc = ctypes.CDLL(None, use_errno=True)
     # Without `_REFER`, no file could be moved to another folder.
     if (ruleset := libc.syscall(_CREATE_RULESET, struct.pack("=Q", _READ_FILE | _REFER), ctypes.c_size_t(8), 0)) < 0:
         return
-    programs = (sys.prefix, sys.base_prefix, Path(str(chdb.origin)).parent.parent, *_SYSTEM_PATHS)
-    for path, rights in ((".", _READ_FILE | _REFER), *((path, _READ_FILE) for path in programs)):
+    for path, rights in ((".", _READ_FILE | _REFER), *((path, _READ_FILE) for path in _SYSTEM_PATHS)):
         if Path(path).exists():
             descriptor = os.open(path, os.O_PATH)
             libc.syscall(_ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", rights, descriptor), 0)
@@ -54,11 +54,11 @@ def _exit_with_parent() -> None:
 
 def main() -> None:
     """Listen until stopped. If ClickHouse cannot start, it prints why."""
-    _hide_other_files()  # before any thread begins: it holds only for this one and later ones
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
     # Only this private function of chdb runs `clickhouse-local` itself; its sessions refuse to listen.
     from chdb import _chdb
 
+    _hide_other_files()  # before any thread begins: it holds only for this one and later ones
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
     sys.exit(_chdb.query(_LISTEN, "TabSeparated", path=".").error_message() or 1)  # type: ignore[attr-defined]
 
 

@@ -89,7 +89,7 @@ def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
     (shell,) = re.findall(r"```sh\n(export CLICKHOUSE_URL.*?)```", page, re.DOTALL)
     Auditor(up.settings()).coverage(WAIT_SEC)
     output = start(up, code).communicate(timeout=WAIT_SEC)[0]
-    assert re.search(r"^complete up to 20\d\d-", output, re.MULTILINE), output
+    assert re.search(r"] complete up to 20\d\d-", output, re.MULTILINE), output
     asked = subprocess.run(
         ["sh", "-c", shell.replace(".sluicegate/", "")],
         cwd=up.settings().run_dir,

@@ -245,6 +245,14 @@ def test_the_embedded_clickhouse_cannot_read_the_files_beside_its_folder(
         audit_store.read(f"SELECT file('{tmp_path}/key')")
 
 
+@pytest.mark.parametrize("path", ["/dev/stdin", "/dev/ptmx", "Asia//Tokyo", "/usr/share/zoneinfo/Asia/Tokyo"])
+def test_a_time_zone_is_not_read_from_a_file(audit: AuditQueries, path: str) -> None:
+    """The first two would stop every query for ever, and each of the others would keep some megabytes."""
+    with pytest.raises(BadInput, match="time zone"):
+        audit.query(f"SELECT toDateTime(1, 'fi' || 'le:{path}')")
+    assert audit.query("SELECT toHour(toDateTime(1, 'Asia/Tokyo'))").rows == [[9]]
+
+
 def test_no_column_has_the_name_of_a_forbidden_function(audit: AuditQueries) -> None:
     """Nobody could ask for it."""
     names = {name.lower() for (name,) in audit.query("SELECT DISTINCT name FROM system.columns").rows}

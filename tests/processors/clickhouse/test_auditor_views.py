@@ -74,8 +74,8 @@ def test_a_job_that_ran_only_because_of_observe_mode_says_so(audit_store: AuditS
     world = World(policy_files(**FILES | {"pay.yaml": observed, "open.yaml": allow}))
     for job_id, amount in (("j1", b"0.1"), ("j2", b"0.2")):
         world.submit(job_id, "job.pay.out", b'{"final":true,"amount":%s}' % amount)
-    sql = "SELECT allowed_by, toString(sum(amount_usd)) FROM jobs GROUP BY allowed_by"
-    assert ask(world, audit_store, sql) == [["observe", "0.3"]]
+    sql = "SELECT allowed_by, observed_decision, toString(sum(amount_usd)) FROM jobs GROUP BY ALL"
+    assert ask(world, audit_store, sql) == [["observe", "DENY", "0.3"]]
 
 
 def test_jobs_that_never_ran_are_there_too(world: ErasureWorld, audit_store: AuditStore) -> None:

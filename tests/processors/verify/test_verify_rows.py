@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from erasure_world import FILES
 from fixtures_clickhouse import project, record, sample
-from world import CODEC, TENANT, World
+from world import CODEC, TENANT, World, policy_files
 
 from sluicegate.admin import verify_log
 from sluicegate.clients.auditor import Auditor
@@ -100,6 +101,15 @@ def test_an_untouched_audit_store_matches_the_log(compared: Compared, monkeypatc
     assert row_report == RowReport(rows=2 * len(compared.records) - 1)
     monkeypatch.setattr(verify_log, "PAGE_ROWS", 7)
     assert compared.verify() == (report, row_report)
+
+
+def test_a_huge_amount_is_no_changed_row(audit_store: AuditStore, tmp_path: Path) -> None:
+    """Else any agent could make `verify` fail for ever."""
+    world = World(policy_files(**FILES))
+    world.submit("j1", "job.pay.out", b'{"amount":1e19}')
+    compared = Compared(audit_store, world.records(), tmp_path)
+    with compared.service:
+        assert compared.verify()[0].faults == []
 
 
 def test_what_is_not_projected_yet_is_no_fault(compared: Compared) -> None:
