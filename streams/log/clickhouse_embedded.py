@@ -82,7 +82,7 @@ def run_listener(folder: Path, sections: str) -> Iterator[int]:
         with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log, child_end:
             process = subprocess.Popen(
                 [sys.executable, "-P", clickhouse_listener.__file__],
-                stdin=child_end,
+                stdin=child_end.fileno(),
                 stdout=log,
                 stderr=log,
                 cwd=folder,
