@@ -6,6 +6,7 @@ enough: somebody who changes a decision in ClickHouse can leave the hash as it i
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -150,6 +151,8 @@ class RowVerifier:
 
 def _is_equal(expected: Any, actual: Any) -> bool:
     """ClickHouse writes a large float as its shortest digits and then zeros, which JSON reads as another number."""
+    if isinstance(expected, float) and not math.isfinite(expected):
+        return actual is None  # JSON has no such numbers. Only a refused record can have one
     if isinstance(expected, list) and isinstance(actual, list):
         return len(expected) == len(actual) and all(map(_is_equal, expected, actual))
     return bool(expected == (float(actual) if isinstance(expected, float) and isinstance(actual, int) else actual))

@@ -45,6 +45,7 @@ _HANDLE: Final = re.compile(r"mcp-[0-9a-f]{16}-[0-9a-f]{20}")
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
 )
+_EDITED: Final = "A reviewer changed the arguments of this call. Do not assume that it did what you asked for."
 _SUBMITTING: Final = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
 
 logging.getLogger("mcp").setLevel(logging.WARNING)  # else each request leaves lines in the log
@@ -97,7 +98,10 @@ class ToolServer:
                 why = message if isinstance(error, Declined) and code != "unavailable" else "Sluicegate does not answer"
                 return _to_error(f"The state of this call is not known: {why}. {_advise(ctx.job_id)}")
             return _to_error(f"This call has not run: {message}")
-        return _to_result(status)
+        result, decision = _to_result(status), ctx.jobs.get_job(ctx.job_id).decision
+        if status.done and decision is not None and decision.submitted_hash:
+            result.content.append(mcp_types.TextContent(text=_EDITED))
+        return result
 
     async def _submit(self, topic: str, arguments: dict[str, Any]) -> None:
         """Submit a job, unless an equal one waits already: MCP has no id by which a repeated call could be known."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -25,6 +26,8 @@ from sluicegate.schemas.files.tool_definitions import definition_hash, definitio
 
 SECRET_CHARS_MIN: Final = 8
 """A shorter value would be found in ordinary text."""
+_SECRET_HEADER: Final = re.compile(r"[\w-]*(?:auth|cookie|key|secret|token)[\w-]*:\s*(?:\w+ +)?(.+?)\s*", re.IGNORECASE)
+"""Its group is the value without a scheme such as `Bearer`."""
 _RESULT_KEYS: Final = ("content", "structuredContent")
 _METHOD_NOT_FOUND: Final = -32601
 
@@ -37,7 +40,8 @@ class ToolFailed(Exception):
 class McpHandler:
     """Calls the tools of the server ``name``, which ``command`` starts or names by URL.
 
-    The values of the variables ``secret_names`` are removed from all that it returns.
+    The values of the variables ``secret_names``, and of headers that are named like secrets, are removed
+    from all that it returns.
     """
 
     name: str
@@ -47,7 +51,9 @@ class McpHandler:
 
     async def __call__(self, call: Call) -> Any:
         """Return the tool's result. Raises ToolFailed, or Unavailable if the server ends during the call."""
-        secrets = [value for name in self.secret_names if len(value := os.environ[name]) >= SECRET_CHARS_MIN]
+        in_headers = [found[1] for found in map(_SECRET_HEADER.fullmatch, self.headers) if found]
+        values = [*(os.environ[name] for name in self.secret_names), *in_headers]
+        secrets = [value for value in values if len(value) >= SECRET_CHARS_MIN]
         forms = {
             form
             for value in secrets

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import httpx2
 import pytest
+import yaml
 from fixtures_kafka import RunningBroker
 from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
 from mcp import Client, MCPError
@@ -71,12 +72,12 @@ class Site(NamedTuple):
         ):
             yield client
 
-    def decide(self, word: str) -> None:
+    def decide(self, word: str, *options: str) -> None:
         """Decide the one open request."""
         listed = until(
             lambda: re.findall(r"request-[0-9a-f]+", self.tenant.run("approvals", "list", "--as=mei", "--json"))
         )
-        self.tenant.run("approvals", word, listed[0], "--as=mei", "--reason=as agreed")
+        self.tenant.run("approvals", word, listed[0], "--as=mei", "--reason=as agreed", *options)
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +89,10 @@ def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
         for name, server in servers.items():
             command = [*SLUICEGATE, "policy", "draft", "--worker", f"--name={name}", f"--policies={policies}", "--"]
             subprocess.run([*command, *server], cwd=folder, check=True, timeout=WAIT_SEC)
+        rules = yaml.safe_load((policies / "bank.yaml").read_text())
+        for rule in rules["rules"]:
+            rule.update({"editable": ["amount"]} if rule["decision"] == "require_approval" else {})
+        (policies / "bank.yaml").write_text(yaml.safe_dump(rules))
 
     with ExitStack() as stack:
         tenant, manifests = stack.enter_context(running_up(broker, kafka_dir, folder, "mcp", draft)), {}
@@ -146,7 +151,7 @@ def test_an_existing_server_works_and_its_errors_reach_the_model(site: Site) -> 
 
 
 def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -> None:
-    """An equal call at the same time joins it."""
+    """An equal call at the same time joins it. The model is told of an edit."""
     messages: list[str] = []
 
     async def note(progress: float, total: float | None, message: str | None) -> None:
@@ -159,12 +164,13 @@ def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -
             (handle,) = set(re.findall(r'"(mcp-[^"]+)"', " ".join(texts)))
             assert any("approv" in text for text in messages), messages
             assert not (site.work / "ledger").exists()
-            await asyncio.to_thread(site.decide, "approve")
+            await asyncio.to_thread(site.decide, "approve", "--edit=amount=30")
             for _ in range(2):
-                assert read_text(await client.call_tool("sluicegate_result", {"handle": handle})) == "paid"
+                result = await client.call_tool("sluicegate_result", {"handle": handle})
+                assert read_text(result).startswith("paid A reviewer changed the arguments")
 
     asyncio.run(call())
-    assert (site.work / "ledger").read_text() == "40\n"
+    assert (site.work / "ledger").read_text() == "30\n"
 
 
 def test_a_denied_call_tells_the_model_why(site: Site) -> None:

@@ -103,10 +103,12 @@ def test_an_untouched_audit_store_matches_the_log(compared: Compared, monkeypatc
     assert compared.verify() == (report, row_report)
 
 
-def test_a_huge_amount_is_no_changed_row(audit_store: AuditStore, tmp_path: Path) -> None:
+def test_an_odd_number_is_no_changed_row(audit_store: AuditStore, tmp_path: Path) -> None:
     """Else any agent could make `verify` fail for ever."""
     world = World(policy_files(**FILES))
     world.submit("j1", "job.pay.out", b'{"amount":1e19}')
+    for confidence in ("nan", "inf", "-inf"):
+        world.submit(confidence, "job.crm.read", confidence=float(confidence))
     compared = Compared(audit_store, world.records(), tmp_path)
     with compared.service:
         assert compared.verify()[0].faults == []
