@@ -8,19 +8,20 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from sluicegate.admin.oidc_provider import OidcProvider, create_provider_http
 from sluicegate.admin.tokens import resolve_api_url
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.large_review import LargeReviews, ReviewProcess
-from sluicegate.api.oidc_tokens import OidcTokens
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.state import ControlState
+
+if TYPE_CHECKING:
+    from sluicegate.api.oidc_tokens import OidcTokens
 
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
@@ -97,7 +98,12 @@ class Callers:
     def __init__(self, backend: Backend) -> None:
         self._backend, self._review_process = backend, ReviewProcess()
         self._callers: dict[str, Caller] = {}
-        self._oidc_tokens = OidcTokens(lambda: OidcProvider(create_provider_http(backend.settings)))
+
+    @cached_property
+    def _oidc_tokens(self) -> OidcTokens:
+        from sluicegate.api.oidc_tokens import OidcTokens  # a tenth of a second of each start, and rarely needed
+
+        return OidcTokens(self._backend.settings)
 
     @cached_property
     def resource(self) -> str:

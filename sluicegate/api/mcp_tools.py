@@ -41,6 +41,7 @@ from sluicegate.streams.contract import wall_clock
 WAIT_SEC: Final = 30.0
 """Then a call gets a handle. Many clients give up after 60 s."""
 PROGRESS_SEC: Final = 5.0
+_VERSION: Final = version("sluicegate")
 _HANDLE: Final = re.compile(r"mcp-[0-9a-f]{16}-[0-9a-f]{20}")
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
@@ -62,7 +63,7 @@ class ToolServer:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the request as an ASGI application."""
         server = Server[Any](
-            "sluicegate", version=version("sluicegate"), on_list_tools=self._list_tools, on_call_tool=self._call_tool
+            "sluicegate", version=_VERSION, on_list_tools=self._list_tools, on_call_tool=self._call_tool
         )
         manager = StreamableHTTPSessionManager(server, stateless=True)
         async with manager.run():

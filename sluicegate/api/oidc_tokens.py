@@ -6,15 +6,15 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable
 from typing import Any, Final
 
 import jwt
 
-from sluicegate.admin.oidc_provider import KeySet, OidcProvider, verify_token
+from sluicegate.admin.oidc_provider import KeySet, OidcProvider, create_provider_http, verify_token
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.policies.documents.login import TokenIssuerEntry
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.settings import Settings
 
 KEYS_SEC_MAX: Final = 300.0
 """How long the provider's keys are used. A key that it has withdrawn works that long."""
@@ -24,11 +24,10 @@ _LOGGER: Final = logging.getLogger("sluicegate.api")
 
 
 class OidcTokens:
-    """Verifies tokens. ``create_provider`` is called at the first one. Use it in one event loop."""
+    """Verifies tokens. Use it in one event loop. Raises BadInput if the file of the provider's CA is damaged."""
 
-    def __init__(self, create_provider: Callable[[], OidcProvider]) -> None:
-        self._create_provider = create_provider
-        self._provider: OidcProvider | None = None
+    def __init__(self, settings: Settings) -> None:
+        self._provider = OidcProvider(create_provider_http(settings))
         self._lock = asyncio.Lock()
         self._issuer, self._keys = "", KeySet([])
         self._fetched_at = self._asked_at = -math.inf
@@ -60,7 +59,6 @@ class OidcTokens:
         async with self._lock:
             if time.monotonic() >= self._asked_at + FETCH_SEC_MIN:
                 try:
-                    self._provider = self._provider or self._create_provider()
                     self._keys = await asyncio.to_thread(self._provider.fetch_keys, issuer)
                     self._issuer, self._fetched_at = issuer, time.monotonic()
                 except Unavailable as error:

@@ -17,9 +17,10 @@ from urllib.parse import quote
 
 from sluicegate.adapters.mcp.command import build_server
 from sluicegate.adapters.mcp.listing import fetch_all_pages, initialize
-from sluicegate.adapters.mcp.messages import Message, get_object, make_error, make_result
+from sluicegate.adapters.mcp.messages import NO_METHOD, Message, get_object, make_error, make_result
 from sluicegate.adapters.mcp.server import Server
 from sluicegate.clients.handler.call import Call
+from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.files.names import tool_topic
 from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text
@@ -29,7 +30,6 @@ SECRET_CHARS_MIN: Final = 8
 _SECRET_HEADER: Final = re.compile(r"[\w-]*(?:auth|cookie|key|secret|token)[\w-]*:\s*(?:\w+ +)?(.+?)\s*", re.IGNORECASE)
 """Its group is the value without a scheme such as `Bearer`."""
 _RESULT_KEYS: Final = ("content", "structuredContent")
-_METHOD_NOT_FOUND: Final = -32601
 
 
 class ToolFailed(Exception):
@@ -100,7 +100,7 @@ def _decline_requests(server: Server) -> None:
 
     def answer(message: Message) -> None:
         if "id" in message:
-            refusal = make_error(message, _METHOD_NOT_FOUND, "a worker has no user and no model to ask")
+            refusal = make_error(message, NO_METHOD, "a worker has no user and no model to ask")
             reply = make_result(message, {}) if message.get("method") == "ping" else refusal
             sending.append(asyncio.create_task(server.send(reply)))
 
@@ -113,7 +113,7 @@ def _redact(value: Any, secrets: Sequence[str]) -> Any:
     if isinstance(value, list):
         return [_redact(item, secrets) for item in value]
     if isinstance(value, int) and str(value) in secrets:
-        return "[REDACTED]"
+        return REDACTED
     for secret in secrets if isinstance(value, str) else ():
-        value = value.replace(secret, "[REDACTED]")
+        value = value.replace(secret, REDACTED)
     return value

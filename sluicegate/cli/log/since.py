@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.engine import Record
 
-_SPAN: Final = re.compile(r"([1-9][0-9]{0,4})([smhd])")
-_UNIT_MS: Final = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_SPAN: Final = re.compile(r"([1-9][0-9]{0,4})([mhd])")
+_UNIT_MS: Final = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 class Period(NamedTuple):
@@ -27,12 +27,6 @@ class Period(NamedTuple):
     to_ms: int
 
 
-def parse_span_ms(text: str) -> int | None:
-    """The length of `30m`, `12h` or `7d` in milliseconds; None for any other text."""
-    span = _SPAN.fullmatch(text)
-    return None if span is None else int(span[1]) * _UNIT_MS[span[2]]
-
-
 def parse_since_ms(text: str, newest_ms: int) -> int | None:
     """The time that `7d` or a date names; None for no text. Raises BadInput.
 
@@ -40,8 +34,9 @@ def parse_since_ms(text: str, newest_ms: int) -> int | None:
     """
     if not text:
         return None
-    if (span_ms := parse_span_ms(text)) is not None:
-        return max(0, newest_ms - span_ms)
+    span = _SPAN.fullmatch(text)
+    if span is not None:
+        return max(0, newest_ms - int(span[1]) * _UNIT_MS[span[2]])
     return _parse_time_ms(text, f"--since `{text}` is not a time; write `7d` or `2026-11-01T08:00`")
 
 

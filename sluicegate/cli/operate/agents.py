@@ -17,7 +17,7 @@ from sluicegate.admin.policy_folder import (
     resolve_policy_folder,
 )
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.log.since import parse_span_ms
+from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsOperator, JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
@@ -167,9 +167,7 @@ def token(
         out.say(f"{escape_line(agent)} has no token now")
         return
     load_agent_signer(settings, agent)  # the agent API signs with it
-    if not (span_ms := parse_span_ms(expires)) and expires:
-        raise BadInput(f"--expires `{expires}` is not a length of time; write `30m`, `12h` or `90d`")
-    expires_at_ms = span_ms and wall_clock.now_ms() + span_ms
+    expires_at_ms = wall_clock.now_ms() + parse_duration_sec(expires) * 1000 if expires else None
     access = renew_token(out, settings, agent, operator, expires_at_ms)
     out.print_json({"agent": agent, **access, **({"expires_at_ms": expires_at_ms} if expires_at_ms else {})})
     print_access(out, access)

@@ -160,6 +160,7 @@ def _print_first_ready(out: Output, prepared: PreparedTenant) -> None:
 
 def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) -> None:
     from sluicegate.admin.tokens import resolve_api_url
+    from sluicegate.processors.clickhouse.service import ENDPOINT_FILE, TOKEN_FILE
     from sluicegate.streams.process.listening import read_web_address
 
     settings, activated = prepared.settings, prepared.activated
@@ -168,12 +169,12 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     registry_url, clickhouse_url = f"{api_url}/registry", None
     out.say(f"schema registry: {registry_url}")
     try:
-        clickhouse_url = (settings.run_dir / "audit-endpoint").read_text().strip()
+        clickhouse_url = (settings.run_dir / ENDPOINT_FILE).read_text().strip()
     except FileNotFoundError:
         log = settings.run_dir / "logs" / "projector.0.log"
         out.note(f"warning: ClickHouse does not answer, and is tried again; jobs go on; {log} says why")
     else:
-        out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir}/audit-token")
+        out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir / TOKEN_FILE}")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
