@@ -160,7 +160,8 @@ def _diff_document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Cha
         yield from _diff_entries(
             "agent", AGENTS, _AGENT, _index_by_id(old[0].get("agents")), _index_by_id(new[0].get("agents"))
         )
-        yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys("agents", old[0], new[0]))
+        yield from diff_values(DiffContext("agents' oidc", AGENTS), old[0].get("oidc") or {}, new[0].get("oidc") or {})
+        yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys(("agents", "oidc"), old[0], new[0]))
         yield from _diff_order("agents", old[0].get("agents"), new[0].get("agents"))
     elif kind == "reviewers":
         yield from _diff_entries(

@@ -442,3 +442,14 @@ def test_confidence_for_workflows_is_a_change() -> None:
     old = {"rules.yaml": _rules(REST), "bundle.yaml": {"version": "v1"}}
     new = old | {"bundle.yaml": {"version": "v1", "classes": {"workflow": {"confidence": True}}}}
     assert any("confidence is expected" in line for line in _lines(old, new))
+
+
+def test_another_issuer_of_agents_tokens_is_marked_as_wider() -> None:
+    """Whoever runs it can act as each agent that has `subjects`."""
+    files = read_folder(BUNDLES / "demo")
+    old, new = (
+        parse_bundle({**files, "agents.yaml": f"{files['agents.yaml']}oidc: {{ issuer: 'https://{host}' }}\n"})
+        for host in ("a.example", "b.example")
+    )
+    (line,) = diff_bundles(old, new)
+    assert line.startswith(WIDER_PREFIX), line
