@@ -237,9 +237,9 @@ BUILT := build/release
 # Not in .venv: it brings nineteen packages, and jsonschema would load several of them in every test.
 SBOM := $(BIN)/uv tool run --quiet --python $(BIN)/python --from cyclonedx-bom==9.0.0 cyclonedx-py
 
-released-schemas: $(STAMP) ## record the schemas of this version, before it is released
-	rm -rf schemas/released/$(VERSION)
-	$(BIN)/python -m sluicegate.schemas.export schemas/released/$(VERSION)
+released-schemas: $(DEV_STAMP) ## record the schemas and the test logs of this version, before it is released
+	$(BIN)/python -m sluicegate.schemas.export --release
+	$(BIN)/python tests/support/released_logs.py record tests/corpus/released/$(VERSION)
 
 # From the last commit, so that no stray file is shipped. The SBOM describes the wheel as installed with the lock.
 release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of the last commit, in dist; publishes nothing
@@ -251,8 +251,9 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	$(BIN)/uv venv --quiet --python $(BIN)/python $(BUILT)/venv
 	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
 	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock
-	$(BUILT)/venv/bin/python -P -m sluicegate.schemas.export $(BUILT)/schemas
-	@test -n '$(findstring .dev,$(VERSION))' || diff -rq $(BUILT)/schemas $(BUILT)/source/schemas/released/$(VERSION) || \
+	$(BUILT)/venv/bin/python -P -m sluicegate.schemas.export --release
+	@test -n '$(findstring .dev,$(VERSION))' || \
+		diff -rq $(BUILT)/venv/lib/*/site-packages/sluicegate/schemas/released $(BUILT)/source/schemas/released || \
 		{ echo 'the schemas of $(VERSION) are not recorded; run `make released-schemas` and commit' >&2; exit 1; }
 	cd $(BUILT) && env -i venv/bin/sluicegate kafka asyncapi --json > out/sluicegate-$(VERSION).asyncapi.json
 	$(SBOM) environment $(BUILT)/venv --pyproject $(BUILT)/source/pyproject.toml --output-reproducible \

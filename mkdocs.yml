@@ -15,6 +15,7 @@ nav:
       - Review requests: docs/review.md
       - Use the web UI: docs/web-ui.md
       - Audit: docs/audit.md
+      - Check a proof or the log: docs/proofs.md
       - Run Sluicegate: docs/operate.md
       - Send notifications: docs/notify.md
       - Log people in: docs/login.md

@@ -45,8 +45,11 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.connection import choose_session_timeout_ms, make_ping
 from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import (
+    AUDIT_MASTER,
+    MASTER,
     check_trust,
     load_audit_master,
+    load_former_masters,
     load_master,
     load_names_key,
     load_oversight_signer,
@@ -310,9 +313,10 @@ def start_notify(service: RunningService) -> None:
 
 
 def start_projector(service: RunningService) -> None:
-    """Copy the log to ClickHouse, and serve it to auditors."""
+    """Sign the log's tree, copy the log to ClickHouse, and serve both to auditors."""
     from sluicegate.processors.clickhouse.on_demand import serve_on_demand
     from sluicegate.processors.telemetry.reader import run_telemetry
+    from sluicegate.processors.tree.process import running_tree
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
@@ -320,12 +324,13 @@ def start_projector(service: RunningService) -> None:
     check_log_format(settings, service.name)  # the steps get the format from their control state
     service.stack.enter_context(archiving_on_schedule(settings, service.name))
     service.stack.enter_context(run_telemetry(settings))
+    tree = service.stack.enter_context(running_tree(settings))
     if settings.starts_clickhouse_on_demand:
-        serve_on_demand(settings, service.listen_for_stop(), service.announce)
+        serve_on_demand(settings, service.listen_for_stop(), service.announce, tree)
     else:
         from sluicegate.processors.clickhouse.process import serve
 
-        serve(settings, service.listen_for_stop(), lambda projector: service.announce(projector.status))
+        serve(settings, service.listen_for_stop(), lambda projector: service.announce(projector.status), tree=tree)
 
 
 def start_oversight(service: RunningService) -> None:
@@ -333,13 +338,14 @@ def start_oversight(service: RunningService) -> None:
     from sluicegate.processors.oversight import process as oversight
 
     settings, stop = service.settings, service.listen_for_stop()
-    master, signer = load_audit_master(settings), load_oversight_signer(settings)
+    masters = [*load_former_masters(settings, AUDIT_MASTER), load_audit_master(settings)]
+    signer = load_oversight_signer(settings)
     control = _start_control(service)
 
     def on_start(running: oversight.EpochScheduler) -> None:
         service.announce(lambda: {"ready": running.ready}, control.is_fresh)
 
-    oversight.serve(settings, control.codec, control, signer, master, stop, on_start)
+    oversight.serve(settings, control.codec, control, signer, masters, stop, on_start)
 
 
 def start_keys(service: RunningService) -> None:
@@ -348,7 +354,7 @@ def start_keys(service: RunningService) -> None:
 
     stop, control = service.listen_for_stop(), _start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
-    key_process.serve(service.settings, control.codec, control.key, stop, announce)
+    key_process.serve(service.settings, control.codec, control.key, stop, announce, control.current().state.renewals_ms)
 
 
 def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:
@@ -405,6 +411,7 @@ class StepControl:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         check_trust(settings)
         self._master = load_master(settings) if name in AGENT_MASTER_HOLDERS else None
+        self._former_masters = load_former_masters(settings, MASTER) if name in AGENT_MASTER_HOLDERS else []
         self._signer = load_service_signer(settings, name) if name in SIGNERS else None
         self._keys: SeedKeyring | None = None
         self.key_probe = Probe(None)
@@ -470,6 +477,7 @@ class StepControl:
                 self._keys,
                 self._epoch_keys,
                 names_key=self._names_key,
+                former_masters=self._former_masters,
             )
             self._cached = state, control
         return self._cached[1]

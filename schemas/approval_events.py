@@ -3,6 +3,7 @@
 from typing import Annotated
 
 from sluicegate.schemas.records import (
+    WORDING,
     AgentId,
     AgentVersion,
     Attempt,
@@ -84,7 +85,7 @@ class ApprovalRequest(Event, kw_only=True):
     context: Context | None = None
     job_hash: JobHash
     rules: Annotated[list[RuleRef], "every rule that asks for approval"] = []
-    reason: Annotated[str, "why a person is asked, in one line"]
+    reason: Annotated[str, WORDING, "why a person is asked, in one line"]
     constraints: Annotated[str, "the widest constraints that may be granted, as canonical JSON"] = "{}"
     policy_snapshot: PolicySnapshot
     policy_digest: PolicyDigest
@@ -179,7 +180,7 @@ class RequestOpened(Journal, kw_only=True):
     submission_seq: SubmissionSeq = 0
     topic: JobTopic
     title: JobTitle | None = None
-    reason: Annotated[str, "why a person is asked"]
+    reason: Annotated[str, WORDING, "why a person is asked"]
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
     tier: RiskTier | None = None
     escalates_at_ms: EscalatesAt | None = None
@@ -197,7 +198,7 @@ class RequestEscalated(Journal, kw_only=True):
     number: Annotated[int, "how many times it was overdue, from 1"]
     expires_at_ms: Annotated[int, "the new deadline, ms since the epoch"]
     by: Annotated[str | None, "who sent it; null if it was overdue"] = None
-    note: Annotated[str | None, "why, in their words"] = None
+    note: Annotated[str | None, WORDING, "why, in their words"] = None
     escalates_at_ms: EscalatesAt | None = None
 
 

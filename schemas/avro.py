@@ -6,7 +6,6 @@ import types
 from functools import cache
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin
 
-import fastavro
 import msgspec
 
 from sluicegate.schemas import records
@@ -25,12 +24,6 @@ _ENUMS: Final = {
 def schema_json(name: str) -> dict[str, Any]:
     """Return the Avro schema of an event class as JSON. Raises KeyError for an unknown name."""
     return cast(dict[str, Any], _to_avro_type(EVENT_TYPES[name], set()))
-
-
-@cache
-def parsed_schema(name: str) -> dict[str, Any]:
-    """Return `schema_json` of an event class, parsed by fastavro."""
-    return cast(dict[str, Any], fastavro.parse_schema(schema_json(name)))
 
 
 def _to_avro_type(kind: Any, seen: set[str]) -> Any:

@@ -1,9 +1,15 @@
-"""Events to bytes and back, in the Confluent wire format: a zero byte, the schema id, then Avro."""
+"""Events to bytes and back, in the Confluent wire format: a zero byte, the schema id, then Avro.
+
+An event is written with the oldest schema that holds it. So a new field changes no record until it is used: older
+processes go on reading what newer ones write, and a replay gives the same bytes.
+"""
 
 from __future__ import annotations
 
 import io
 import struct
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import cache
 from threading import Lock
 from typing import Any, Final, Protocol, TypeVar
@@ -11,9 +17,10 @@ from typing import Any, Final, Protocol, TypeVar
 import fastavro
 import msgspec
 
-from sluicegate.schemas.avro import parsed_schema, schema_json
+from sluicegate.schemas.catalogue import SchemaVersion, list_versions, parse_schema
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Event
+from sluicegate.schemas.versions import LOGIC_VERSION
 
 MAGIC: Final = 0
 _PREFIX: Final = struct.Struct(">bI")
@@ -24,13 +31,23 @@ S = TypeVar("S", bound=msgspec.Struct)
 class Registry(Protocol):
     """Gives each schema its id, and each id its schema."""
 
-    def get_id(self, name: str) -> int:
-        """Return the schema id to write events of this name with."""
+    def get_id(self, version: SchemaVersion) -> int:
+        """Return the id under which events of this schema are written."""
         ...
 
-    def get_schema(self, schema_id: int) -> dict[str, Any]:
-        """Return the schema with this id. Raises Undecodable for an unknown id."""
+    def get_version(self, schema_id: int) -> SchemaVersion:
+        """Return our schema with this id. Raises Undecodable for any other id.
+
+        Foreign schemas are never used: under one of them, a few bytes can expand to billions of values.
+        """
         ...
+
+
+def read_schema_id(value: bytes) -> int:
+    """Return the schema id of wire bytes. Raises Undecodable if they have none."""
+    if len(value) < _PREFIX.size or value[0] != MAGIC:
+        raise Undecodable("not in the Confluent wire format: write a zero byte, a schema id, then Avro")
+    return int(_PREFIX.unpack_from(value)[1])
 
 
 @cache
@@ -61,62 +78,96 @@ class Codec:
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
-        self._writers: dict[type[Event], tuple[bytes, dict[str, Any]]] = {}
-        self._readers: dict[int, tuple[type[Event], dict[str, Any]]] = {}
+        self._writers: dict[type[Event], list[tuple[bytes, dict[str, Any]]]] = {}
+        self._readers: dict[int, tuple[type[Event], dict[str, Any], SchemaVersion]] = {}
 
     def encode(self, event: Event) -> bytes:
         """Return the wire bytes of an event. Raises ValueError when a field does not fit its schema."""
         cls = type(event)
-        writer = self._writers.get(cls)
-        if writer is None:
-            name = cls.__name__
-            writer = (_PREFIX.pack(MAGIC, self._registry.get_id(name)), parsed_schema(name))
-            self._writers[cls] = writer
-        prefix, schema = writer
-        out = io.BytesIO()
-        out.write(prefix)
-        fastavro.schemaless_writer(out, schema, msgspec.to_builtins(event, builtin_types=(bytes,)))
-        return out.getvalue()
+        writers = self._writers.get(cls)
+        if writers is None:
+            writers = self._writers[cls] = [
+                (_PREFIX.pack(MAGIC, self._registry.get_id(version)), parse_schema(version))
+                for version in list_versions(cls.__name__)
+            ]
+        fields = msgspec.to_builtins(event, builtin_types=(bytes,))
+        newest = _write(*writers[-1], fields)
+        for prefix, schema in writers[:-1]:
+            with suppress(ValueError):  # a value that its enum did not have yet
+                older = _write(prefix, schema, fields)
+                if _write(*writers[-1], msgspec.to_builtins(self.decode(older), builtin_types=(bytes,))) == newest:
+                    return older
+        return newest
 
     def encode_like(self, original: bytes, event: Event) -> bytes:
-        """As `encode`, with the schema id of ``original``: an event of the same class, perhaps by another registry."""
-        return original[: _PREFIX.size] + self.encode(event)[_PREFIX.size :]
+        """As `encode`, with the schema and id of ``original``, an event of the same class."""
+        schema = self._get_reader(original)[1]
+        return _write(original[: _PREFIX.size], schema, msgspec.to_builtins(event, builtin_types=(bytes,)))
 
-    def decode(self, value: bytes) -> Event:
-        """Return the event in wire bytes. Raises Undecodable, saying why, for anything else."""
-        if len(value) < _PREFIX.size or value[0] != MAGIC:
-            raise Undecodable("not in the Confluent wire format: write a zero byte, a schema id, then Avro")
-        schema_id = _PREFIX.unpack_from(value)[1]
-        reader = self._readers.get(schema_id)
-        if reader is None:
-            reader = self._load_reader(schema_id)
-        cls, schema = reader
-        source = io.BytesIO(value)
-        source.seek(_PREFIX.size)
-        try:
-            body = fastavro.schemaless_reader(source, schema, None)
-            event = msgspec.convert(body, cls)
-        except Exception as error:  # noqa: BLE001  # fastavro raises many kinds of errors for invalid bytes; all mean the same here
-            raise Undecodable(
-                f"the body does not fit schema `{cls.__name__}` ({type(error).__name__}: {error})"
-            ) from None
-        if source.tell() != len(value):
-            raise Undecodable(f"`{len(value) - source.tell()}` bytes follow after `{cls.__name__}`")
+    def get_version(self, value: bytes) -> SchemaVersion:
+        """Return the schema of wire bytes. Raises Undecodable if it is none of ours."""
+        return self._get_reader(value)[2]
+
+    def decode(self, value: bytes, logic_version: int = LOGIC_VERSION) -> Event:
+        """Return the event in wire bytes; fields that its schema lacks have their defaults.
+
+        Raises Undecodable, saying why, for anything else, and for a schema that came after ``logic_version``: an older
+        build cannot read that, and all builds must give one answer.
+        """
+        cls, schema, version = self._get_reader(value)
+        if version.logic_version > logic_version:
+            raise Undecodable(f"this `{version.name}` has fields that count only after `sluicegate control upgrade`")
+        event, end = _read(cls, schema, value)
+        if end != len(value):
+            raise Undecodable(f"`{len(value) - end}` bytes follow after `{cls.__name__}`")
         return event
 
-    def decode_or_none(self, value: bytes) -> Event | None:
+    def decode_or_none(self, value: bytes, logic_version: int = LOGIC_VERSION) -> Event | None:
         """As `decode`, but None for bytes that are not an event."""
         try:
-            return self.decode(value)
+            return self.decode(value, logic_version)
         except Undecodable:
             return None
 
-    def _load_reader(self, schema_id: int) -> tuple[type[Event], dict[str, Any]]:
-        # Decode only with our own schemas: under a foreign one, a few bytes can expand to billions of values.
-        schema = self._registry.get_schema(schema_id)
-        name = next((name for name in EVENT_TYPES if schema == schema_json(name)), None)
-        if name is None:
-            raise Undecodable(f"schema id `{schema_id}` is not an event of this version of Sluicegate")
-        get_decoder(EVENT_TYPES[name])  # prepares the class, because `decode` converts to it in any thread
-        self._readers[schema_id] = (EVENT_TYPES[name], parsed_schema(name))
-        return self._readers[schema_id]
+    def decode_known_fields(self, value: bytes, headers: Iterable[tuple[str, bytes]]) -> Event | None:
+        """As `decode_or_none`; of a later version's schema, the fields that this one knows.
+
+        Later versions only add fields at an event's end, and the header `ce_type` names its class. Use this only for
+        what steps write, and never to permit something.
+        """
+        with suppress(Undecodable):
+            return self.decode(value)
+        name = (
+            dict(headers).get("ce_type", b"").decode(errors="replace").removeprefix("sluicegate.").removesuffix(".v1")
+        )
+        if name in EVENT_TYPES:
+            get_decoder(EVENT_TYPES[name])
+            with suppress(Undecodable):
+                return _read(EVENT_TYPES[name], parse_schema(list_versions(name)[-1]), value)[0]
+        return None
+
+    def _get_reader(self, value: bytes) -> tuple[type[Event], dict[str, Any], SchemaVersion]:
+        schema_id = read_schema_id(value)
+        reader = self._readers.get(schema_id)
+        if reader is None:
+            version = self._registry.get_version(schema_id)
+            get_decoder(EVENT_TYPES[version.name])  # prepares the class, because `decode` converts to it in any thread
+            reader = self._readers[schema_id] = (EVENT_TYPES[version.name], parse_schema(version), version)
+        return reader
+
+
+def _read(cls: type[Event], schema: dict[str, Any], value: bytes) -> tuple[Event, int]:
+    """Return the event at the beginning of wire bytes, and where it ends. Raises Undecodable."""
+    source = io.BytesIO(value)
+    source.seek(_PREFIX.size)
+    try:
+        return msgspec.convert(fastavro.schemaless_reader(source, schema, None), cls), source.tell()
+    except Exception as error:  # noqa: BLE001  # fastavro raises many kinds of errors for invalid bytes; all mean the same here
+        raise Undecodable(f"the body does not fit schema `{cls.__name__}` ({type(error).__name__}: {error})") from None
+
+
+def _write(prefix: bytes, schema: dict[str, Any], fields: Any) -> bytes:
+    out = io.BytesIO()
+    out.write(prefix)
+    fastavro.schemaless_writer(out, schema, fields)
+    return out.getvalue()

@@ -2,7 +2,7 @@
 
 from typing import Annotated
 
-from sluicegate.schemas.records import Cause, CommandId, CommandKind, Event, PolicySnapshot, Reason, Sealed
+from sluicegate.schemas.records import WORDING, Cause, CommandId, CommandKind, Event, PolicySnapshot, Reason, Sealed
 
 TimerKey = Annotated[str, "key of the owner's state that the timer belongs to"]
 KeyMonth = Annotated[str, "the month of the keys, `yyyy-mm` in UTC"]
@@ -64,6 +64,8 @@ class Command(Event, kw_only=True):
     scale: Annotated[str | None, "for epoch: factor for all sampling rates, a decimal"] = None
     revealed: Annotated[str | None, "for reveal: the period's key, in hex"] = None
     domain: Annotated[str | None, "for set_level: the domain of topics it applies to; null for all"] = None
+    logic_version: Annotated[int | None, "for upgrade: the version of the steps' logic from now on"] = None
+    detector_version: Annotated[int | None, "for upgrade: the oldest version of detectors that may still run"] = None
 
 
 # A control record and not a part of the policy, because revoking a token must not wait for a sign-off.
@@ -97,6 +99,16 @@ class MemberRevoked(Event, kw_only=True):
     member_id: Annotated[str, "id of the member"]
     reason: Reason | None = None
     by: Annotated[str, "who revoked it; must be the signer"]
+
+
+class KeysRenewed(Event, kw_only=True):
+    """The tenant has new keys. The former ones count only for earlier records, and every enrolment ends."""
+
+    command_id: CommandId
+    number: Annotated[int, "how often the keys were renewed, with this time"]
+    operator_key: Annotated[str, "the first operator's new public key, in base64"]
+    reason: Reason | None = None
+    by: Annotated[str, "the first operator, who signs this with the former key"]
 
 
 class KeysMade(Event, kw_only=True):
@@ -150,7 +162,7 @@ class DeadLetter(Event, kw_only=True):
     application: Annotated[str, "the application that could not process it"]
     cause: Cause
     reason: Annotated[str, "why, a machine-readable code"]
-    message: Annotated[str, "why and what to do, for people"]
+    message: Annotated[str, WORDING, "why and what to do, for people"]
     key: Annotated[bytes, "key of the input"]
     value: Annotated[Sealed, "value of the input, encrypted"]
     headers: Annotated[dict[str, bytes], "headers of the input"]

@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 
 from sluicegate.schemas.records import (
+    WORDING,
     AgentId,
     Attempt,
     Cause,
@@ -32,7 +33,7 @@ from sluicegate.schemas.records import (
 
 Action = Annotated[str, "keyed hash of what the job does; equal for equal actions"]
 AlarmCode = Annotated[str, "kind of alarm, a machine-readable code"]
-AlarmText = Annotated[str, "the alarm, for people"]
+AlarmText = Annotated[str, WORDING, "the alarm, for people"]
 ComparedSeq = Annotated[int, "seq of the gate's `Compared` event"]
 DutyQueues = Annotated[list[str], "queues that it applies to; empty: all of the person's"]
 DutyUntil = Annotated[int, "until when, ms since the epoch"]
@@ -133,6 +134,12 @@ class LoginAccepted(Journal, kw_only=True):
     checked_at_ms: CheckedAt
     member_id: Annotated[str, "the enrolled web UI that reported it"]
     valid_from_ms: Annotated[int, "when it was checked, at latest when it was appended, ms since the epoch"]
+
+
+class AliasMatched(Journal, kw_only=True):
+    """A person is barred under their user name or e-mail address. These are encrypted, so a replay needs this."""
+
+    person: Person
 
 
 class Alarm(Event, kw_only=True):

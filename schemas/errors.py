@@ -30,12 +30,20 @@ class KeyErased(SealingError):
         self.at_ms = at_ms
 
 
+class KeyWithheld(KeyErased):
+    """A key that an auditor does not have. Steps treat it like an erased one, and `verify` counts it apart."""
+
+
 class NoSuchKey(SealingError):
     """A key that was never made."""
 
 
 class BadInput(SluicegateError):
     """Invalid input from a user. The message says where and what to do."""
+
+
+class NoSuchJob(BadInput):
+    """The log has no record about a job."""
 
 
 class Unavailable(SluicegateError):

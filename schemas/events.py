@@ -8,6 +8,7 @@ from sluicegate.schemas.desk_events import *
 from sluicegate.schemas.job_events import *
 from sluicegate.schemas.permit_events import *
 from sluicegate.schemas.records import *
+from sluicegate.schemas.tree_events import *
 from sluicegate.schemas.trust_events import *
 from sluicegate.schemas.workflow_events import *
 

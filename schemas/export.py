@@ -1,6 +1,7 @@
-"""Write the Avro schemas as files, for schema registries and other languages.
+"""Write the Avro schemas as files, for schema registries and other languages, or record them for a release.
 
 python -m sluicegate.schemas.export DIR
+python -m sluicegate.schemas.export --release
 """
 
 from __future__ import annotations
@@ -10,18 +11,32 @@ import sys
 from pathlib import Path
 
 from sluicegate.schemas.avro import schema_json
+from sluicegate.schemas.catalogue import list_all_versions
 from sluicegate.schemas.events import EVENT_TYPES
 
 
 def export(folder: Path) -> None:
     """Write one `<Event>.avsc` for each event class into a folder, which is made if it does not exist."""
-    folder.mkdir(parents=True, exist_ok=True)
     for name in EVENT_TYPES:
-        text = json.dumps(schema_json(name), indent=2, ensure_ascii=False)
-        (folder / f"{name}.avsc").write_text(f"{text}\n", "utf-8")
+        _write_schema(folder / f"{name}.avsc", name)
+
+
+def record_release() -> None:
+    """Add the schemas that no release has had to `schemas/released`."""
+    for version in list_all_versions():
+        if not version.path.exists():
+            _write_schema(version.path, version.name)
+
+
+def _write_schema(path: Path, name: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"{json.dumps(schema_json(name), indent=2, ensure_ascii=False)}\n", "utf-8")
 
 
 if __name__ == "__main__":
     if len(sys.argv) != 2:
-        sys.exit("usage: python -m sluicegate.schemas.export DIR")
-    export(Path(sys.argv[1]))
+        sys.exit("usage: python -m sluicegate.schemas.export DIR | --release")
+    if sys.argv[1] == "--release":
+        record_release()
+    else:
+        export(Path(sys.argv[1]))

@@ -3,6 +3,7 @@
 from typing import Annotated
 
 from sluicegate.schemas.records import (
+    WORDING,
     AgentId,
     AgentVersion,
     ApiReview,
@@ -67,7 +68,7 @@ LATE_REPORT_MS_MAX = 70 * 3_600_000
 BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
 Code = Annotated[str, "why, a machine-readable code"]
-Detail = Annotated[str, "more, for people; never payload or output"]
+Detail = Annotated[str, WORDING, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
@@ -121,7 +122,7 @@ class Withdrawal(Event, kw_only=True):
 
     job_id: JobId
     agent_id: AgentId
-    reason: Annotated[str | None, "why, in a workflow's words; an agent's are in its context"] = None
+    reason: Annotated[str | None, WORDING, "why, in a workflow's words; an agent's are in its context"] = None
     context: Context | None = None
 
 
@@ -212,7 +213,7 @@ class Refused(Journal, kw_only=True):
     agent_id: AgentId
     subject: Annotated[str, "what was refused, one word, such as `intent`, `verdict` or `output`"]
     code: Code
-    message: Annotated[str, "why and what to do, for people"]
+    message: Annotated[str, WORDING, "why and what to do, for people"]
     incident: Annotated[bool, "whether this is evidence of an attack or a fault"]
     authenticated: Annotated[bool, "whether the signature matches the sender"]
     principal: Annotated[str | None, "who signed it, if that could be verified"] = None

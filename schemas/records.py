@@ -2,11 +2,18 @@
 
 The text in an `Annotated` type describes the field in the Avro schema (see `avro.py`). A field without its own text
 has that of its type. Times are milliseconds since the epoch.
+
+After a release, an event may only get fields with a default, and an enum only more values; see docs/upgrade.md.
 """
 
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
+
+from sluicegate.schemas.versions import FIRST_VERSION
+
+WORDING: Final = object()
+"""Marks a field that may hold a sentence of ours. Any version may word it differently, so no program may read it."""
 
 DecisionKind = Annotated[
     Literal["ALLOW", "ALLOW_WITH_CONSTRAINTS", "REQUIRE_APPROVAL", "DENY"],
@@ -52,6 +59,7 @@ CommandKind = Annotated[
         "set_level",
         "epoch",
         "reveal",
+        "upgrade",
     ],
     "what every process is told to do",
 ]
@@ -123,7 +131,7 @@ Pool = Annotated[str, "pool of workers that may run the job"]
 Probability = Annotated[str, "how likely it was to be drawn, a decimal"]
 QuestionId = Annotated[str, "id of the question"]
 Queue = Annotated[str, "queue that shows the request"]
-Reason = Annotated[str, "why, for people"]
+Reason = Annotated[str, WORDING, "why, for people"]
 RequestId = Annotated[str, "id of the approval request"]
 RetrySafe = Annotated[bool, "whether a lost attempt may run again without asking a person"]
 RunId = Annotated[str, "id of the workflow run"]
@@ -162,6 +170,7 @@ class Journal(Event, kw_only=True):
     seq: Annotated[int, "number of this event among those of its key in this journal, from 1, without gaps"] = _STAMPED
     control_offset: ControlOffset = _STAMPED
     logic_version: Annotated[int, "version of the logic that decided"] = _STAMPED
+    detector_version: Annotated[int, "version of the command parsers and of output review"] = FIRST_VERSION
 
 
 class SubmissionEvent(Journal, kw_only=True):
@@ -192,7 +201,7 @@ Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"
 class Ask(msgspec.Struct, kw_only=True):
     """An approval that the submitter itself asks for."""
 
-    reason: Annotated[str, "why a person should look, in a workflow's words; an agent's are in its context"]
+    reason: Annotated[str, WORDING, "why a person should look, in a workflow's words; an agent's are in its context"]
     timeout_sec: Annotated[int | None, "how long the request may stay open, in seconds"] = None
     on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; never an approval"] = None
     approvals: Annotated[int, "how many people must approve"] = 1
@@ -205,7 +214,7 @@ class RuleRef(msgspec.Struct, kw_only=True):
     id: Annotated[str, "id of the rule within its layer"]
     content_hash: Annotated[str, "SHA-256 in hex of the RFC 8785 JSON of the rule"]
     decision: Annotated[DecisionKind, "what the rule says"]
-    reason: Annotated[str | None, "why, in the rule's own words"] = None
+    reason: Annotated[str | None, WORDING, "why, in the rule's own words"] = None
 
     @property
     def key(self) -> str:
@@ -219,7 +228,9 @@ class Fact(msgspec.Struct, kw_only=True):
     name: Annotated[str, "name of the fact, with its unit last; or a condition on a text, which is left out if false"]
     value: Annotated[float | None, "its value; 1 and 0 for true and false; null if absent or unreadable"] = None
     source: Annotated[
-        str, "`claimed`, `payload`, `condition` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`"
+        str,
+        WORDING,
+        "`claimed`, `payload`, `condition` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`",
     ]
 
 
@@ -255,7 +266,7 @@ class Observed(msgspec.Struct, kw_only=True):
     decision: DecisionKind
     rules: Annotated[list[RuleRef], "the rules that would have determined it"] = []
     constraints: Annotated[str, "the constraints it would have had, as canonical JSON"] = "{}"
-    reason: Annotated[str, "why, in the rules' own words"]
+    reason: Annotated[str, WORDING, "why, in the rules' own words"]
 
 
 class RuleError(msgspec.Struct, kw_only=True):
@@ -263,7 +274,7 @@ class RuleError(msgspec.Struct, kw_only=True):
 
     layer: Annotated[str, "name of the policy layer"]
     id: Annotated[str, "id of the rule"]
-    error: Annotated[str, "what went wrong"]
+    error: Annotated[str, WORDING, "what went wrong"]
 
 
 class Threshold(msgspec.Struct, kw_only=True):
@@ -326,7 +337,7 @@ class RedactionDetail(msgspec.Struct, kw_only=True):
     """One value that output review removed."""
 
     field: Annotated[str, "JSON path of the value"]
-    reason: Annotated[str, "why it was removed"]
+    reason: Annotated[str, WORDING, "why it was removed"]
     action: Annotated[str, "`replaced with [REDACTED]`, `field removed`, or `held` if a person decides"]
 
 

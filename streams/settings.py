@@ -103,6 +103,8 @@ class Settings(BaseSettings):
     """Folder that keeps the log for longer than Kafka does; default `archive` in `run_dir`."""
     archive_every_sec: int = Field(default=86_400, ge=0, le=259_200)
     """How often the projector archives the topics that Kafka deletes by age, in seconds; 0 for never."""
+    witness_url: str = Field(default="", repr=False, pattern=r"^(https?://\S+)?$")
+    """URL outside your control to which the projector posts the log's checkpoints; empty for none."""
     keys_host: str = ""
     """Address on which the key service listens for other hosts, with TLS; empty for this machine only."""
     keys_port: int = Field(default=0, ge=0, le=65_535)

@@ -210,12 +210,12 @@ class RequestPolicy:
         return self._rules.get((rule.layer, rule.id, rule.content_hash), RuleSettings())
 
 
-def make_ask_rule(layer: str, name: str, reason: str) -> RuleRef:
+def make_ask_rule(layer: str, name: str, reason: str, content: str) -> RuleRef:
     """Return the rule with which a submitter or a workflow asks for approval.
 
-    It is in no document; its content is the reason.
+    It is in no document, so ``content`` identifies it. That must not be a sentence of ours, which may be reworded.
     """
-    content_hash = derive_id("ask", reason).removeprefix("ask-")
+    content_hash = derive_id("ask", content).removeprefix("ask-")
     return RuleRef(layer=layer, id=name, content_hash=content_hash, decision="REQUIRE_APPROVAL", reason=reason)
 
 

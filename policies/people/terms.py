@@ -100,10 +100,10 @@ class DeskTerms:
             return self.accounts[person].at_ms + self.oidc.valid_sec * 1000 <= at_ms
         return person in self._people and self._people[person].has_account
 
-    def list_aliases(self, person: str) -> tuple[str, ...]:
-        """Return a person's id and aliases. People can change some of these, so use them only to deny access."""
+    def list_ids(self, person: str) -> tuple[str, ...]:
+        """Return a person's id, and those that come from their subject at the provider."""
         account = self.accounts.get(person)
-        return (person, account.subject, derive_person_id(account.subject), *account.aliases) if account else (person,)
+        return (person, account.subject, derive_person_id(account.subject)) if account else (person,)
 
     def can_log_in_by_link(self, web_entry: WebHostEntry, person: str) -> bool:
         """Return whether an enrolled web UI may log somebody in by a link or a token."""

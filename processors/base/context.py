@@ -22,6 +22,7 @@ from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLa
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name
@@ -35,9 +36,6 @@ from sluicegate.streams.keys.identity import (
     verify_record,
 )
 
-LOGIC_VERSION: Final = 23
-"""The version of the steps' behaviour. Raise it with every change after which `verify` would recompute an event
-differently, its texts included. `verify` reports events of another version as `logic_version` faults."""
 PAYLOAD_ERASED: Final = "payload_erased"
 """The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
 ERASED_REASON: Final = "the key of its payload was erased, so nobody can read it any more"
@@ -61,10 +59,7 @@ class ProcessorState(msgspec.Struct, kw_only=True):
     seq: int = 0
     at_ms: int = 0
     logic_version: int = 0
-    """`LOGIC_VERSION` of the last step.
-
-    An older step would drop the fields that it does not know, and misread others.
-    """
+    """The version of the logic in the last step. An older build would drop the fields that it does not know."""
     retired_from: int = 0
     retired_to: int = 0
     queues: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
@@ -151,6 +146,7 @@ class StepContext(Generic[C_co]):
     """The context for processing one input for one key. Steps read and write only through it.
 
     ``state`` is the key's state, ``at_ms`` the step's time, ``cause`` its input's position, ``outputs`` its output.
+    ``logic_version`` says how the step must behave: the log sets it, not the build.
     """
 
     def __init__(
@@ -169,12 +165,15 @@ class StepContext(Generic[C_co]):
                 f"version {self.state.logic_version} of the steps wrote this state, and this `{processor.name}` has "
                 f"version {LOGIC_VERSION}; upgrade it"
             )
-        self.state.logic_version = LOGIC_VERSION
+        # A process that takes a key over may not have read the `upgrade` command yet.
+        self.logic_version = self.state.logic_version = max(self.state.logic_version, control.state.logic_version)
         self.at_ms = max(self.state.at_ms, record.timestamp_ms)
         self.state.at_ms = self.at_ms
         self.cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
         self.outputs: list[tuple[str, str, Event, str]] = []
         self.journal_count = 0
+        self.alias_matches: set[str] = set()
+        """The people whom the desk has recognised by an encrypted name in this step."""
 
     def get(self, name: str, cls: type[S]) -> S | None:
         """Return the entry of this name, or None."""
@@ -245,14 +244,14 @@ class StepContext(Generic[C_co]):
             "cause": self.cause,
             "at_ms": self.at_ms,
             "control_offset": self.control.offset,
-            "logic_version": LOGIC_VERSION,
+            "logic_version": self.logic_version,
         }
 
     def journal(self, cls: Callable[P, E], *args: P.args, **fields: P.kwargs) -> E:
         """Write the next event of this key's journal. ``fields`` are all but those of `Journal`."""
         self.state.seq += 1
         self.journal_count += 1
-        fields.update(self.build_journal_fields(), seq=self.state.seq)
+        fields.update(self.build_journal_fields(), seq=self.state.seq, detector_version=self.control.detector_version)
         event = cls(*args, **fields)
         self.send(self.processor.journal_topic, self.key, event, f"{self.processor.name}/{self.key}/{self.state.seq}")
         return event
@@ -418,7 +417,7 @@ class ProcessorStep:
         """Process one record. Raises InvariantBroken if the state is inconsistent, Unavailable if a service is down."""
         key, fault = self._choose_journal_key(record)
         try:
-            event = self.codec.decode(record.value)
+            event = self.codec.decode(record.value, control.state.logic_version)
         except Undecodable as error:
             return self._dead_letter(store, record, control, key, None, "malformed", str(error))
         if not self.processor.accepts(record.topic, event):
@@ -512,6 +511,8 @@ class ProcessorStep:
         event_id: str,
     ) -> OutputRecord:
         value = self.codec.encode(event)
+        if ctx.logic_version < LOGIC_VERSION and self.codec.get_version(value).logic_version > ctx.logic_version:
+            raise InvariantBroken(f"`{type(event).__name__}` has a new field before the `upgrade`; report this bug")
         key_bytes = ctx.record.key if key == ctx.key and not key.startswith(MISROUTED_PREFIX) else key.encode()
         size = len(value) + len(key_bytes) + len(event_id)
         if size > OUT_BYTES_MAX and not isinstance(event, DeadLetter):

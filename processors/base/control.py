@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import cached_property, lru_cache
 from typing import TypeVar, TypeVarTuple
@@ -19,6 +19,7 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import LoginAccepted
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, LOGINS
 from sluicegate.streams.control.epochs import Epoch, compute_commitment
@@ -37,6 +38,7 @@ from sluicegate.streams.keys.identity import (
     parse_public_key,
 )
 from sluicegate.streams.keys.members import TICKETS, Member, find_signing_member, has_consent
+from sluicegate.streams.keys.renewals import count_renewals, find_key
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -89,8 +91,12 @@ def _load_terms(digest: str, documents: str) -> SnapshotTerms | None:
 class Control:
     """Read-only view of control state, active policy and keys for a step. A new one is built for each command.
 
-    It has no clock: the engine makes sure that it is fresh.
+    It has no clock: the engine makes sure that it is fresh. ``former_masters`` are the agents' master keys from before
+    each renewal, oldest first.
     """
+
+    detector_version = DETECTOR_VERSION
+    """What a step records as the version of its findings."""
 
     def __init__(
         self,
@@ -103,6 +109,7 @@ class Control:
         epoch_keys: Callable[[int], bytes | None] | None = None,
         *,
         names_key: bytes | None = None,
+        former_masters: Sequence[bytes] = (),
     ) -> None:
         self.state = state
         self.tenant = tenant
@@ -115,9 +122,9 @@ class Control:
         self._desk_by_logins: dict[bytes, DeskTerms] = {}
         self._epoch_keys = epoch_keys
         self._epoch_key_cache: dict[int, bytes | None] = {}
-        self._master = master
+        self._masters = () if master is None else (*former_masters, master)
         self._trusted = trusted
-        self._verifiers: dict[str, Verifier] = {}
+        self._verifiers: dict[tuple[str, int], Verifier] = {}
         self._policy = None if state.active is None else compile_snapshot(state.active.digest, state.active.documents)
 
     @property
@@ -219,15 +226,20 @@ class Control:
 
     def agent_key(self, agent_id: str) -> HmacKey:
         """Return an agent's signing key; the workflow engine signs as its workflows. Raises InvariantBroken."""
-        if self._master is None:
-            raise InvariantBroken("the agents' master key is missing; start this process where the gate's keys are")
-        return HmacKey(f"agent/{agent_id}", derive_agent_secret(self._master, agent_id))
+        master = self._get_master(len(self.state.renewals_ms))
+        return HmacKey(f"agent/{agent_id}", derive_agent_secret(master, agent_id))
 
     def keyed_hash(self, text: str) -> str:
-        """Return a hash that only the gate can compute, so nobody can guess from the log what was hashed."""
-        if self._master is None:
+        """Return a hash that only the gate can compute, so nobody can guess from the log what was hashed.
+
+        It outlasts a renewal of the keys. Otherwise the gate would forget what was done before, or was denied.
+        """
+        return compute_keyed_hash(self._get_master(0), text)
+
+    def _get_master(self, renewals: int) -> bytes:
+        if renewals >= len(self._masters):
             raise InvariantBroken("the agents' master key is missing; start this process where the gate's keys are")
-        return compute_keyed_hash(self._master, text)
+        return self._masters[renewals]
 
     def get_signer(self, topic: str, key: str) -> Signer | None:
         """Return the signer for an output record if it is a grant, a resolution or a workflow's intent, else None."""
@@ -243,13 +255,14 @@ class Control:
         if MEMBER_SEPARATOR in key_id:
             member = find_signing_member(self.state.members, key_id, at_ms)
             return parse_public_key(member.public_key) if member and self._can_sign_for(member, key_id) else None
-        verifier = self._verifiers.get(key_id)
+        renewals = count_renewals(self.state.renewals_ms, key_id, at_ms)
+        verifier = self._verifiers.get((key_id, renewals))
         if verifier is None:
-            verifier = self._find_verifier(key_id)
+            verifier = self._find_verifier(key_id, renewals)
             # The writer of a record chooses its key id, so unknown ids are not cached, nor are workflows: every
             # workflow name has a key.
             if verifier is not None and not key_id.startswith(f"agent/{WORKFLOW}"):
-                self._verifiers[key_id] = verifier
+                self._verifiers[key_id, renewals] = verifier
         return verifier
 
     def _can_sign_for(self, member: Member, key_id: str) -> bool:
@@ -274,10 +287,10 @@ class Control:
             return is_listed and (member.role != "api" or uses_api)
         return True
 
-    def _find_verifier(self, key_id: str) -> Verifier | None:
+    def _find_verifier(self, key_id: str, renewals: int) -> Verifier | None:
         kind, _, name = key_id.partition("/")
         if kind not in ("agent", "person"):
-            return self._trusted.get(key_id)
+            return find_key(self._trusted, key_id, renewals)
         if not self.is_ready:
             return None
         if kind == "person":
@@ -289,4 +302,4 @@ class Control:
         if agent.key.kind == "ed25519":
             return parse_public_key(agent.key.public_key) if agent.key.public_key else None
         # The desk and `outputs` do not have the master key. So they cannot verify an agent's derived key.
-        return None if self._master is None else HmacKey(key_id, derive_agent_secret(self._master, name))
+        return HmacKey(key_id, derive_agent_secret(self._get_master(renewals), name)) if self._masters else None

@@ -26,6 +26,7 @@ from sluicegate.processors.clickhouse.service import (
     ENDPOINT_FILE,
     TOKEN_FILE,
     WAIT_SEC_MAX,
+    AuditBackend,
     AuditService,
     Reply,
     Request,
@@ -164,13 +165,16 @@ class OnDemandStore:
 
 
 def serve_on_demand(
-    settings: Settings, stop: threading.Event, announce: Callable[[Callable[[], dict[str, Any]]], object]
+    settings: Settings,
+    stop: threading.Event,
+    announce: Callable[[Callable[[], dict[str, Any]]], object],
+    tree: AuditBackend | None = None,
 ) -> None:
-    """Answer audit requests until ``stop`` is set. ``announce`` gets the health report.
+    """Answer audit requests until ``stop`` is set. ``announce`` gets the health report; ``tree`` gives proofs.
 
     Raises as `AuditService`. A failure of ClickHouse ends nothing: the request that needed it gets the error.
     """
-    with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
+    with closing(OnDemandStore(settings)) as store, AuditService(store, settings, tree) as service:
         service.start()
         announce(lambda: {"ready": True, "clickhouse": "running" if store.is_running else "stopped"})
         copy_at = time.monotonic() + FIRST_COPY_SEC

@@ -12,6 +12,7 @@ from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.service import (
+    AuditBackend,
     AuditService,
 )
 from sluicegate.schemas.codec import Codec
@@ -29,11 +30,13 @@ def serve(
     stop: threading.Event,
     on_start: Callable[[Projector], object] = lambda _projector: None,
     service_settings: Settings | None = None,
+    tree: AuditBackend | None = None,
 ) -> None:
     """Project and answer until ``stop`` is set; what `sluicegate run projector` does.
 
     ``on_start`` is called once with the projector, before it reads. On a server that is only once it has the lease.
-    ``service_settings`` say where to listen, if not ``settings``. Raises what opening the store, the broker or the
+    ``service_settings`` say where to listen, if not ``settings``; ``tree`` answers requests for proofs.
+    Raises what opening the store, the broker or the
     projection raises; starting again is always safe.
     """
     database = get_database_name(settings.tenant)
@@ -54,7 +57,7 @@ def serve(
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
         projector = Projector(connection, settings.tenant, store, codec, lease)
-        with AuditService(AuditQueries(store, projector), service_settings or settings) as service:
+        with AuditService(AuditQueries(store, projector), service_settings or settings, tree) as service:
             service.start()
             on_start(projector)
             projector.run(stop)

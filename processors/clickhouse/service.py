@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 TOKEN_FILE: Final = "audit-token"
 ENDPOINT_FILE: Final = "audit-endpoint"
 PATHS: Final = ("/", "/ping")
+TREE_PATHS: Final = ("/proof", "/checkpoint")
+"""The tree answers these, also while ClickHouse does not run."""
 _CLICKHOUSE_ERRORS: Final = {
     HTTPStatus.BAD_REQUEST: (36, "BAD_ARGUMENTS"),
     HTTPStatus.UNAUTHORIZED: (516, "AUTHENTICATION_FAILED"),
@@ -67,7 +69,7 @@ class AuditBackend(Protocol):
 class AuditService(Service):
     """The HTTP server that checks tokens, in front of an `AuditBackend`."""
 
-    def __init__(self, audit: AuditBackend, settings: Settings) -> None:
+    def __init__(self, audit: AuditBackend, settings: Settings, tree: AuditBackend | None = None) -> None:
         """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
         run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
@@ -75,7 +77,9 @@ class AuditService(Service):
             Network(settings.audit_host, create_server_context(settings, "audit")) if settings.audit_host else None
         )
         tokens = [token] if network is None else [token, read_audit_token(settings)]
-        super().__init__(_make_handler(audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network)
+        super().__init__(
+            _make_handler(audit, tree or audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network
+        )
         write_private(run_dir / TOKEN_FILE, token.encode() + b"\n", replace=True)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
@@ -110,7 +114,7 @@ def _read_body(headers: Message, source: BufferedIOBase) -> bytes:
             return body
 
 
-def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHandler]:
+def _make_handler(audit: AuditBackend, tree: AuditBackend, tokens: Sequence[str]) -> type[ServiceHandler]:
     class AuditHandler(ServiceHandler):
         timeout = CONNECTION_SEC_MAX
 
@@ -128,7 +132,8 @@ def _make_handler(audit: AuditBackend, tokens: Sequence[str]) -> type[ServiceHan
                 text = f"wrong token; read `{TOKEN_FILE}` again, it changes at each start; enrol another host again"
                 reply = _build_error_reply(self.path, HTTPStatus.UNAUTHORIZED, text)
             else:
-                reply = audit.answer(Request(method, self.path, self.headers, self._body))
+                backend = tree if self.path.partition("?")[0] in TREE_PATHS else audit
+                reply = backend.answer(Request(method, self.path, self.headers, self._body))
             self.answer(reply.status, reply.content, reply.headers)
 
         def _body(self) -> str:

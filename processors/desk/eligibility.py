@@ -6,7 +6,8 @@ who acts for another takes that person's place, so the two never count as two pe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -15,6 +16,7 @@ from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.people.thresholds import Thresholds
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty, load_duty
+from sluicegate.schemas.events import AliasMatched
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ReviewerEntry
@@ -67,9 +69,30 @@ def _has_current_rights(ctx: DeskContext, person: str) -> bool:
 def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
     if person in request.approved_by:
         return "own_approval", "you approved this job, so another person must audit it"
-    if any(is_barred(request, name) for name in ctx.control.desk.list_aliases(person)):
+    if is_known_as(ctx, person, partial(is_barred, request)):
         return "own_agent", "this is your own job; another person must decide"
     return None
+
+
+def is_known_as(ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
+    """Return whether one of a person's ids or aliases matches. Use it only to deny access."""
+    if any(map(matches, ctx.control.desk.list_ids(person))):
+        return True
+    if is_match := ctx.control.read_sealed(match_aliases, ctx, person, matches):
+        ctx.alias_matches.add(person)
+    return is_match
+
+
+def match_aliases(ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
+    """Return whether a person's user name or e-mail address at the provider matches."""
+    account = ctx.control.desk.accounts.get(person)
+    return account is not None and any(map(matches, account.aliases))
+
+
+def journal_alias_matches(ctx: DeskContext) -> None:
+    """Journal what the step has learnt from encrypted names, so that an auditor without their key can replay it."""
+    for person in sorted(ctx.alias_matches):
+        ctx.journal(AliasMatched, person=person)
 
 
 def get_voters(entry: RequestEntry) -> set[str]:

@@ -85,7 +85,7 @@ def _find_fault(
         return "wrong_signer", "this web UI may not report logins at this provider; list it in `reviewers.yaml`"
     if len(ctx.record.value) > LOGIN_BYTES_MAX or not event.subject:
         return "malformed", f"a login needs a subject, and has at most {LOGIN_BYTES_MAX} bytes"
-    if open_names(ctx.control.names_key, event.names) is None:  # without aliases, self-approval goes undetected
+    if not ctx.control.read_sealed(can_open_names, ctx, event):  # without aliases, self-approval goes undetected
         return "malformed", "the names in this login cannot be decrypted; enrol the web UI again"
     if event.checked_at_ms > ctx.record.timestamp_ms + AHEAD_MAX_MS:
         return "ahead", "this login is from the future; correct the clock of the web UI's host"
@@ -95,6 +95,11 @@ def _find_fault(
     if known is None and sum(login.member_id not in revoked for login in logins.values()) >= LOGINS_MAX:
         return "too_many_logins", f"{LOGINS_MAX} people have logged in within 30 days; map fewer groups"
     return None
+
+
+def can_open_names(ctx: DeskContext, event: LoginChecked) -> bool:
+    """Return whether the names in a login can be decrypted."""
+    return open_names(ctx.control.names_key, event.names) is not None
 
 
 def _bucket_name(subject: str) -> str:

@@ -7,7 +7,7 @@ to approve the job that it comes from.
 from __future__ import annotations
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
-from sluicegate.processors.desk.eligibility import Fault
+from sluicegate.processors.desk.eligibility import Fault, is_known_as
 from sluicegate.processors.desk.handling import NOTE_CHARS_MAX
 from sluicegate.processors.desk.resolve import authenticate_person, refuse
 from sluicegate.processors.desk.state import DeskContext
@@ -52,7 +52,7 @@ def _check_command(ctx: DeskContext, event: PermitCommand, person: str) -> Fault
         return "too_long", f"a reason has at most {NOTE_CHARS_MAX} characters, and an id {NAME_CHARS_MAX}"
     if ctx.control.policy.get_agent(event.agent_id) is None:
         return "unknown_agent", f"the policy has no agent `{event.agent_id}`, so its permits have ended"
-    if event.action == "give" and not {*event.excluded}.isdisjoint(terms.list_aliases(person)):
+    if event.action == "give" and is_known_as(ctx, person, lambda name: name in event.excluded):
         return "own_agent", "this is your own job; another person must give the permit"
     if event.action == "give" and not terms.can_serve(person, event.queue):
         return "not_in_queue", "you do not serve the queue of this job; ask one of its reviewers"

@@ -19,7 +19,7 @@ from sluicegate.processors.base.context import Handlers, Processor
 from sluicegate.processors.desk import cross_agent
 from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
-from sluicegate.processors.desk.eligibility import resolve_voter
+from sluicegate.processors.desk.eligibility import journal_alias_matches, resolve_voter
 from sluicegate.processors.desk.logins import apply_logins, on_login
 from sluicegate.processors.desk.permit_commands import on_permit_command
 from sluicegate.processors.desk.resolve import (
@@ -273,4 +273,6 @@ HANDLERS: Final[Handlers[DeskState]] = {
     ("approval.verdicts", PermitCommand): on_permit_command,
     ("timer.fired.desk", TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("desk", "approval.events", DeskState, HANDLERS, before_handler=apply_logins)
+PROCESSOR: Final = Processor(
+    "desk", "approval.events", DeskState, HANDLERS, before_handler=apply_logins, after_handler=journal_alias_matches
+)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from typing import Any
 
 import msgspec
 
@@ -36,15 +37,21 @@ def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Seal
         return f"the approved edits cannot be read: {error}"
     if not isinstance(values, dict) or sorted(values) != event.edited:
         return "the approved edits are not the ones that the desk checked"
-    content, salt = ctx.control.keys.open(intent.payload)
-    payload = json.loads(content)
-    fault = write_edits(payload, values)
-    if fault is not None:
-        return f"the approved edit does not fit: {fault}"
-    content = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
+    edited = edit_payload(*ctx.control.keys.open(intent.payload), values, event.request_id)
+    if isinstance(edited, str):
+        return edited
+    content, new_salt = edited
     if len(content) > ctx.control.settings.payload_bytes_max:
         return f"the edited payload has {len(content)} bytes, limit {ctx.control.settings.payload_bytes_max}"
-    new_salt = hashlib.sha256(salt + event.request_id.encode()).digest()[:SALT_BYTES]
     digest = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, new_salt)
     sealed = ctx.control.keys.seal(content, new_salt, intent.payload.key_id, event.request_id)
     return msgspec.structs.replace(intent, payload=sealed, job_hash=digest)
+
+
+def edit_payload(content: bytes, salt: bytes, values: dict[str, Any], request_id: str) -> tuple[bytes, bytes] | str:
+    """Return a payload and its salt after the edits that were approved in a request, or why they do not fit."""
+    payload = json.loads(content)
+    if (fault := write_edits(payload, values)) is not None:
+        return f"the approved edit does not fit: {fault}"
+    edited = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
+    return edited, hashlib.sha256(salt + request_id.encode()).digest()[:SALT_BYTES]

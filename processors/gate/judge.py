@@ -382,8 +382,9 @@ def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgem
     rules = list(judgement.rules)
     if intent.ask is None or judgement.decision == "DENY":
         return judgement, rules
-    reason = intent.ask.reason if intent.agent_id.startswith(WORKFLOW) else ASKED_BY_AGENT
-    ask_rule = make_ask_rule(ASK_LAYER, ASK_LAYER, reason)
+    is_workflow = intent.agent_id.startswith(WORKFLOW)
+    reason = intent.ask.reason if is_workflow else ASKED_BY_AGENT
+    ask_rule = make_ask_rule(ASK_LAYER, ASK_LAYER, reason, intent.ask.reason if is_workflow else "")
     if judgement.decision == "REQUIRE_APPROVAL":
         return judgement, [*rules, ask_rule]
     return replace(judgement, decision="REQUIRE_APPROVAL", reason=reason), [ask_rule]

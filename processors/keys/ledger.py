@@ -14,7 +14,7 @@ from __future__ import annotations
 import hmac
 import logging
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, Protocol
 
@@ -22,6 +22,7 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, NoSuchKey, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
+from sluicegate.schemas.ids import BY_RETENTION
 from sluicegate.schemas.key_ids import KeyId, job_key, to_month
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.topics import DAY_MS
@@ -48,8 +49,8 @@ _ErasureId = tuple[str, str, str | None, str | None]
 class KeyLog(Protocol):
     """The topic `key.events`; a `KeyIssued` goes to `key.issues`, and is not read. Raises Unavailable."""
 
-    def read(self) -> list[KeyEvent]:
-        """Return the events since the last call, up to the current end."""
+    def read(self) -> list[tuple[int, KeyEvent]]:
+        """Return the events since the last call, up to the current end, each after its append time in ms."""
         ...
 
     def write(self, event: KeyEvent | KeyIssued) -> None:
@@ -61,9 +62,19 @@ class KeyManager:
     """The keys of one tenant. Safe to share between threads. Raises Unavailable without the store or the log."""
 
     def __init__(
-        self, store: KeyStore, events: KeyLog, tenant: str, master: bytes, clock: Callable[[], int] = now_ms
+        self,
+        store: KeyStore,
+        events: KeyLog,
+        tenant: str,
+        master: bytes,
+        clock: Callable[[], int] = now_ms,
+        former_masters: Sequence[tuple[int, bytes]] = (),
     ) -> None:
-        """``master`` authenticates events: a stolen Kafka password must not be enough to erase or block keys."""
+        """``master`` authenticates events: a stolen Kafka password must not be enough to erase or block keys.
+
+        ``former_masters`` did so for earlier events, each until a time in ms since the epoch; oldest first.
+        """
+        self._former_masters = former_masters
         self._store, self._events, self._tenant, self._master, self._clock = store, events, tenant, master, clock
         self._lock = threading.Lock()
         self._logged_units: dict[Unit, int] = {}
@@ -165,7 +176,7 @@ class KeyManager:
             )
         for agent_id, month in expired:
             reason = f"`content_retention_days` is {retention_days}"
-            self.erase(Erasure(agent_id=agent_id, job_id="", months=[month], reason=reason), "service/keys")
+            self.erase(Erasure(agent_id=agent_id, job_id="", months=[month], reason=reason), BY_RETENTION)
 
     def backup(self) -> bytes:
         """Return a copy of the store. Next month's keys are made first, so that the backup covers them."""
@@ -223,8 +234,9 @@ class KeyManager:
         self._in_sync, self._changes = True, changes
 
     def _read_log(self) -> None:
-        for event in self._events.read():
-            if not hmac.compare_digest(event.proof.encode(), self._compute_proof(event).encode()):
+        for at_ms, event in self._events.read():
+            master = next((key for until_ms, key in self._former_masters if at_ms < until_ms), None)
+            if not hmac.compare_digest(event.proof.encode(), self._compute_proof(event, master).encode()):
                 log.error("an event in `key.events` is ignored: it was not written with this `agents.master`")
                 continue
             self._in_sync = False
@@ -233,11 +245,13 @@ class KeyManager:
             else:
                 self._erased.setdefault(_to_erasure_id(event), event)
 
-    def _compute_proof(self, event: KeyEvent | KeyIssued) -> str:
-        fields = msgspec.json.encode(msgspec.structs.replace(event, proof=""), order="sorted")
-        return hmac.digest(
-            self._master, join_framed(b"sluicegate.key_event.v1", self._tenant.encode(), fields), "sha256"
-        ).hex()
+    def _compute_proof(self, event: KeyEvent | KeyIssued, master: bytes | None = None) -> str:
+        # Empty fields are left out, so that a later version's new field does not change the proof of an old event.
+        fields = {name: value for name, value in msgspec.structs.asdict(event).items() if value and name != "proof"}
+        message = join_framed(
+            b"sluicegate.key_event.v1", self._tenant.encode(), msgspec.json.encode(fields, order="sorted")
+        )
+        return hmac.digest(master or self._master, message, "sha256").hex()
 
     def _has_begun(self, unit: Unit) -> bool:
         """Check whether a unit's month has begun; until then, keys made in advance are hidden from everybody."""

@@ -10,7 +10,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
@@ -23,7 +23,7 @@ from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
-from sluicegate.streams.keys.folder import load_master
+from sluicegate.streams.keys.folder import MASTER, load_former_masters, load_master
 from sluicegate.streams.keys.identity import VerifierLookup
 from sluicegate.streams.keys.store import KeyStore, get_key_store_path
 from sluicegate.streams.keys.tls import create_server_context
@@ -99,13 +99,13 @@ class KafkaKeyLog:
         self._settings, self._codec = settings, codec
         self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning", lasting=True)
         self._publisher: Publisher | None = None
-        self._unread: list[KeyEvent] = []
+        self._unread: list[tuple[int, KeyEvent]] = []
 
-    def read(self) -> list[KeyEvent]:
+    def read(self) -> list[tuple[int, KeyEvent]]:
         """As `KeyLog.read`."""
         for records in self._tail.read_to(stall_sec=CATCH_UP_SEC_MAX):
-            events = [self._codec.decode_or_none(record.value) for record in records]
-            self._unread += [event for event in events if isinstance(event, (KeysMade, KeysErased))]
+            events = [(record.timestamp_ms, self._codec.decode_or_none(record.value)) for record in records]
+            self._unread += [(at_ms, event) for at_ms, event in events if isinstance(event, (KeysMade, KeysErased))]
         unread, self._unread = self._unread, []
         return unread
 
@@ -138,16 +138,19 @@ def serve(
     public_keys: VerifierLookup,
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
+    renewals_ms: Sequence[int] = (),
 ) -> None:
     """Answer until asked to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
 
+    ``renewals_ms`` are the times at which the tenant's keys were renewed, in milliseconds.
     Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
     """
     network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
     with closing(KafkaKeyLog(settings, codec)) as events, closing(_open_store(settings, events)) as store:
         if not _wait_until_unlocked(store, settings.keys_kms, stop):
             return
-        manager = KeyManager(store, events, settings.tenant, load_master(settings))
+        former = list(zip(renewals_ms, load_former_masters(settings, MASTER), strict=False))
+        manager = KeyManager(store, events, settings.tenant, load_master(settings), former_masters=former)
         manager.sync_if_changed()
         with closing(RequestIndex(settings)) as requests:
             responder = KeyResponder(manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids)

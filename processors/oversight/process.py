@@ -11,7 +11,7 @@ import logging
 import threading
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
@@ -58,11 +58,13 @@ class DueCommand(msgspec.Struct, frozen=True):
     reveal_epoch: int | None = None
 
 
-def find_due_command(state: ControlState, now_ms: int, epoch_sec: int, master: bytes) -> DueCommand | None:
+def find_due_command(
+    state: ControlState, now_ms: int, epoch_sec: int, master: bytes, former_masters: Sequence[bytes] = ()
+) -> DueCommand | None:
     """Return the command that is due. Keys are revealed first; an epoch of another master key is ended at once."""
     for epoch in state.epochs[:-1]:
         can_reveal = now_ms >= epoch.ended_at_ms + REVEAL_AFTER_MS + MARGIN_MS
-        if can_reveal and is_derived_from(epoch, master):
+        if can_reveal and any(is_derived_from(epoch, key) for key in (master, *former_masters)):
             return DueCommand(reveal_epoch=epoch.number)
     current = state.epoch
     if current is None:
@@ -97,8 +99,13 @@ class EpochScheduler:
         write: Callable[[Command], int],
         count_jobs: Callable[[Epoch], Counter[str]],
         signed_by: str,
+        former_masters: Sequence[bytes] = (),
     ) -> None:
-        """``write`` sends a command and returns its offset; ``count_jobs`` counts the jobs of an epoch by stratum."""
+        """``write`` sends a command and returns its offset; ``count_jobs`` counts the jobs of an epoch by stratum.
+
+        ``former_masters`` are from before a renewal. Their epochs are still revealed.
+        """
+        self._former_masters = former_masters
         self._control = control
         self._master = master
         self._epoch_sec = epoch_sec
@@ -117,7 +124,7 @@ class EpochScheduler:
         self.ready = state.epoch is not None and is_derived_from(state.epoch, self._master)
         if state.offset < self._written_offset or now_ms < self._paused_until_ms:
             return None
-        due_command = find_due_command(state, now_ms, self._epoch_sec, self._master)
+        due_command = find_due_command(state, now_ms, self._epoch_sec, self._master, self._former_masters)
         if due_command is None:
             return None
         command = self._build_command(control, due_command)
@@ -135,11 +142,9 @@ class EpochScheduler:
     def _build_command(self, control: Control, due_command: DueCommand) -> Command:
         fields: dict[str, Any] = {}
         if due_command.reveal_epoch is not None:
-            fields = {
-                "kind": "reveal",
-                "epoch": due_command.reveal_epoch,
-                "revealed": derive_epoch_key(self._master, due_command.reveal_epoch).hex(),
-            }
+            epoch = next(epoch for epoch in control.state.epochs if epoch.number == due_command.reveal_epoch)
+            master = next(key for key in (self._master, *self._former_masters) if is_derived_from(epoch, key))
+            fields = {"kind": "reveal", "epoch": epoch.number, "revealed": derive_epoch_key(master, epoch.number).hex()}
         elif due_command.start_epoch is not None:
             commitment = compute_commitment(derive_epoch_key(self._master, due_command.start_epoch))
             fields = {
@@ -166,11 +171,14 @@ def serve(
     codec: Codec,
     control: ControlSource[Control],
     signer: Signer,
-    master: bytes,
+    masters: Sequence[bytes],
     stop: threading.Event,
     on_start: Callable[[EpochScheduler], None],
 ) -> None:
-    """Run until asked to stop. Raises NotPermitted, LoginRefused, StaleControl or Unavailable."""
+    """Run until asked to stop. ``masters`` are the master keys of audits, today's last.
+
+    Raises NotPermitted, LoginRefused, StaleControl or Unavailable.
+    """
     publisher = Publisher(settings, USER)
 
     def write(command: Command) -> int:
@@ -182,11 +190,12 @@ def serve(
 
     scheduler = EpochScheduler(
         control.current,
-        master,
+        masters[-1],
         settings.audit_epoch_sec,
         write,
         lambda epoch: count_strata(_read_audit_events(settings, codec, epoch.began_at_ms), epoch.number),
         strip_member(signer.key_id),
+        masters[:-1],
     )
     with closing(publisher), closing(DeskJournalReader(settings, codec, USER, wall_clock.now_ms())) as journal:
         desk = DeskOversight(send_to_desk, write, strip_member(signer.key_id), journal.inputs_end - 1)

@@ -1,4 +1,4 @@
-"""Each event as one plain sentence, for `tail`, the demo and evidence. Pure.
+"""Each event as one plain sentence, for `tail`, the demo and proofs. Pure.
 
 A template names fields of its event. `{by: by @}` puts the field in place of `@`, or nothing if the field is empty. All
 text is escaped first, so that nothing in the log can control a terminal.
@@ -112,7 +112,13 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.TimerRequest: "{owner} sets a timer for {fire_at_ms}: {timer_id}",
     ev.TimerFired: "timer {timer_id} of {owner} fires, set for {fire_at_ms}",
     ev.Command: "{by}: {kind} {scope}{policy_snapshot:, policy @}{previous: instead of @}{level:, level @}"
-    "{domain: in domain @}{epoch:, epoch @}{until_ms: until @}{reason:: @}{difference: (@)}",
+    "{domain: in domain @}{epoch:, epoch @}{logic_version:, logic @}{detector_version:, detectors @}"
+    "{until_ms: until @}{reason:: @}{difference: (@)}",
+    ev.KeysRenewed: "{by} renews the tenant's keys, renewal {number}; every enrolment ends{reason:: @}",
+    ev.AliasMatched: "{person} is barred under their user name or e-mail address",
+    ev.TreeExtended: "records are added to the log's tree, from leaf {first_leaf} on",
+    ev.CheckpointSigned: "a checkpoint of the log's first {size} records is signed",
+    ev.KeysListed: "the public keys of operators and services are listed",
     ev.MemberEnrolled: "{by} enrols the {role} {name} as {member_id}",
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
     ev.LoginChecked: "a web UI says that {issuer} knows {subject}{groups:, in the groups @}",

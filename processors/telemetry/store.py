@@ -13,7 +13,7 @@ import msgspec
 from sluicegate.processors.telemetry.jobs import Job, Jobs, Stage
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.contract.log_format import get_log_format
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.views.jobs import JobView
 from sluicegate.streams.views.store import SqliteStore
@@ -33,7 +33,7 @@ class JobsStore:
 
     def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
         """Fill the jobs. Arguments as `SqliteStore.resume`; returns the offsets to resume at, if any."""
-        layout = (get_log_format(), *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
+        layout = (LOGIC_VERSION, *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
         try:
             self._store = store = SqliteStore(self._folder, _TABLES, layout)
             offsets = store.resume(source, spans)

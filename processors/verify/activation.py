@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
+from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.events import Command
+from sluicegate.schemas.versions import DETECTOR_VERSION
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.state import ControlState
+
+_VALUES: Final = re.compile(r"^wider|`[^`]*`|[0-9]+")
 
 
 def list_changes(before: ControlState, bundle: Bundle, settings: StepSettings) -> list[str]:
@@ -37,27 +44,29 @@ def _describe_setting_changes(before: StepSettings, after: StepSettings) -> Iter
         yield f"{'wider: ' if wider else ''}setting `{name}` from `{old[name]}` to `{value}`"
 
 
-def check_difference(command: Command, before: ControlState, after: ControlState) -> str | None:
-    """Return what is wrong with the ``difference`` of an accepted activation, or None.
+def check_difference(
+    record: Record, command: Command, before: ControlState, after: ControlState, report: VerifyReport
+) -> None:
+    """Check the ``difference`` of an accepted activation; ``before`` and ``after`` are the states around it.
 
-    ``before`` and ``after`` are the states before and after it.
-
-    The list is its writer's claim until it is recomputed here. The wording is compared, too, so after a change of
-    wording older activations no longer match.
+    The list is its writer's claim until it is recomputed here. Names, numbers and the mark `wider` must match.
     """
     if command.kind != "activate" or after.last_result is None or not after.last_result.accepted:
-        return None
+        return
     proposed = after.proposed
     snapshot, settings = (after.active, after.settings) if proposed is None else (proposed.snapshot, proposed.settings)
     if snapshot is None:
-        return None
-    bundle = parse_documents(json.loads(snapshot.documents))
-    expected = list_changes(before, bundle, settings)
-    if command.difference in (
-        expected,
-        list_changes(before, bundle, before.settings),
-    ):  # earlier builds left settings out
-        return None
-    return (
-        f"its `difference` has {len(command.difference)} lines that do not match the {len(expected)} of its snapshots"
-    )
+        return
+    expected = list_changes(before, parse_documents(json.loads(snapshot.documents)), settings)
+    if command.difference == expected:
+        return
+    if [_VALUES.findall(line) for line in command.difference] == [_VALUES.findall(line) for line in expected]:
+        report.assume("wording")
+    elif before.detector_version_min < DETECTOR_VERSION:
+        report.assume("older_difference")
+    else:
+        message = (
+            f"its `difference` has {len(command.difference)} lines that do not match the {len(expected)} of its "
+            "snapshots"
+        )
+        report.add_fault("difference", record, message)

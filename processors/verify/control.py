@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.verify.activation import check_difference
 from sluicegate.processors.verify.draws import EpochKeys
 from sluicegate.processors.verify.payloads import Erasures
-from sluicegate.processors.verify.report import VerifyReport
+from sluicegate.processors.verify.recorded_secrets import MASTER_HOLDERS
+from sluicegate.processors.verify.report import VerifyReport, iter_events
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Acknowledged, Command
+from sluicegate.schemas.events import Acknowledged, Command, KeysErased
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState, FoldResult
 from sluicegate.streams.keys.identity import Ed25519Verifier, derive_names_key
-from sluicegate.streams.keys.members import Member
 
 CONTROL_AGE_MS_MAX: Final = 20_000
 """How old a gate's control may be when another gate takes over its keys: the freshness limit plus a transaction."""
@@ -33,15 +35,19 @@ class ControlHistory:
         self,
         codec: Codec,
         tenant: str,
-        master: bytes | None,
+        masters: Sequence[bytes],
         trusted: tuple[dict[str, Ed25519Verifier], dict[str, Ed25519Verifier]],
         keys: Keyring,
         epoch_keys: EpochKeys,
+        erasures: Erasures,
     ) -> None:
-        """``trusted`` has the keys that may sign commands, and those that may report incidents."""
+        """``trusted`` has the keys that may sign commands, and those that may report incidents.
+
+        ``masters`` are the agents' master keys, oldest first; none for an auditor without secrets.
+        """
         self._codec = codec
         self._tenant = tenant
-        self._master = master
+        self._masters = masters
         self._operators, self._reporters = trusted
         self._keys = keys
         self._epoch_keys = epoch_keys
@@ -50,8 +56,8 @@ class ControlHistory:
         self._controls: dict[tuple[str, int], Control] = {}
         self._states: dict[int, ControlState] = {}
         self._snapshots: dict[int, FoldResult | None] = {}
-        self.erasures = Erasures()
-        self.members: dict[str, Member] = {}
+        self.erasures = erasures
+        self.latest = ControlState()
 
     def fold(self, snapshots: list[Record], commands: list[Record], report: VerifyReport) -> None:
         """Fold both topics, completely and in order."""
@@ -65,32 +71,41 @@ class ControlHistory:
         self._command_offsets = list(self._commands)
         for record in commands:
             before, state = state, fold(state, record)
-            self._states[record.offset], self.members = state, state.members
-            event = self._codec.decode_or_none(record.value)
+            self._states[record.offset], self.latest = state, state
+            event = self._codec.decode_or_none(record.value, before.logic_version)
             if not isinstance(event, Command):
                 continue
             if event.kind == "erase" and state.last_result is not None and state.last_result.accepted:
                 self.erasures.add(event)
             if event.kind == "reveal" and state.last_result is not None and state.last_result.accepted:
                 self._epoch_keys.learn_key(event)
-            fault = check_difference(event, before, state)
-            if fault is not None:
-                report.add_fault("difference", record, fault)
+            check_difference(record, event, before, state, report)
+
+    def learn_erasures(self, key_events: Iterable[Record]) -> None:
+        """Take the erasures that follow from `content_retention_days`: no command stands behind them."""
+        for event in iter_events(self._codec, key_events, KeysErased):
+            self.erasures.add_expiry(event)
+
+    def get_state(self, offset: int) -> ControlState | None:
+        """Return the state at an offset; None if there is no such offset."""
+        return self._states.get(offset)
 
     def get_control(self, processor: str, offset: int) -> Control | None:
         """Return the control of a processor at an offset; None if there is no such offset."""
         if (processor, offset) not in self._controls:
             if offset not in self._states:
                 return None
-            master = self._master if processor in ("gate", "workflows") else None
+            state = self._states[offset]
+            masters = self._masters[: len(state.renewals_ms) + 1]
             self._controls[processor, offset] = Control(
-                self._states[offset],
+                state,
                 self._tenant,
-                master,
+                masters[-1] if masters and processor in MASTER_HOLDERS else None,
                 self._reporters,
                 keys=self._keys,
                 epoch_keys=self._epoch_keys.get_key,
-                names_key=None if self._master is None else derive_names_key(self._master),
+                names_key=derive_names_key(masters[-1]) if masters else None,
+                former_masters=masters[:-1],
             )
         return self._controls[processor, offset]
 
@@ -145,6 +160,22 @@ class ControlHistory:
             report.add_fault(
                 "control_offset", record, f"the command at {event.control_offset} was written after this event"
             )
+
+    def check_versions(self, record: Record, event: Any, report: VerifyReport) -> None:
+        """Check the version of an event's findings. Its logic version is compared like any other field."""
+        state = self._states.get(event.control_offset) or ControlState()
+        if event.detector_version < state.detector_version_min:
+            message = (
+                f"claims detectors {event.detector_version}, "
+                f"but only {state.detector_version_min} and later counted then"
+            )
+            report.add_fault("detector_version", record, message)
+        elif event.detector_version > DETECTOR_VERSION:
+            message = (
+                f"has detectors {event.detector_version}, and this version only {DETECTOR_VERSION}; "
+                "verify with a newer one"
+            )
+            report.add_fault("detector_version", record, message)
 
     def _find_next_command(self, offset: int) -> Record | None:
         """Return the first command after an offset."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.base.control import Control
-from sluicegate.processors.verify.report import AS_RECORDED
+from sluicegate.processors.verify.report import AS_RECORDED, VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
 from sluicegate.streams.contract.engine import OutputRecord
@@ -36,10 +36,13 @@ class EpochKeys:
             return self._revealed[number]
         return None if self._master is None else derive_epoch_key(self._master, number)
 
-    def classify(self, output: OutputRecord, category: str, control: Control) -> str:
+    def classify(self, output: OutputRecord, category: str, control: Control, report: VerifyReport) -> str:
         """Return the report category of a record. A draw whose key is not known here was taken as recorded."""
         epoch = control.state.epoch
         if output.topic not in DRAW_TOPICS or epoch is None or control.epoch_key(epoch) is not None:
             return category
         event = self._codec.decode(output.value)
-        return AS_RECORDED if isinstance(event, (AuditDrawn, SecondReviewDrawn)) and event.epoch else category
+        if not isinstance(event, (AuditDrawn, SecondReviewDrawn)) or not event.epoch:
+            return category
+        report.assume("epoch_key")
+        return AS_RECORDED

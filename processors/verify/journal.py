@@ -14,13 +14,14 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.processors.base.context import LOGIC_VERSION, ProcessorStep, decode_key
+from sluicegate.processors.base.context import ProcessorStep, decode_key
 from sluicegate.processors.verify.checkpoint import Checkpoint, KeyCheckpoint, Offsets, ProcessorCheckpoint
 from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
 from sluicegate.processors.verify.draws import EpochKeys
 from sluicegate.processors.verify.payloads import EventGroup, KeyState, Replayer, RerunResult
-from sluicegate.processors.verify.report import RECOMPUTED, VerifyReport, count_verified, describe_difference
+from sluicegate.processors.verify.report import RECOMPUTED, Source, VerifyReport, count_verified, describe_difference
 from sluicegate.processors.verify.times import AppendTimeChecker
+from sluicegate.processors.verify.wording import collect_policy_texts, is_reworded, iter_texts
 from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import KeysUnavailable, Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Event
@@ -34,8 +35,8 @@ SETTLED_MS: Final = 20_000
 """Within this time before the newest record, one partition may already show a transaction and another not yet."""
 
 
-WrittenRecord = tuple[bytes, bytes, str, bool, int]
-"""A record that a step writes outside its journal: key, value, and the arguments of `Expected.add`."""
+WrittenRecord = tuple[bytes, bytes, str, bool, int | None, Source | None]
+"""A record that a step writes outside its journal: key, value, the arguments of `ExpectedRecord.add`, source."""
 
 
 class ReplayInput(msgspec.Struct, frozen=True):
@@ -53,6 +54,18 @@ class ReplayInput(msgspec.Struct, frozen=True):
     def is_new(self, position: Position) -> bool:
         """Check whether a record comes after the last checkpoint."""
         return position[2] >= self.since.ends.get(position[:2], 0)
+
+    def is_reworded(self, codec: Codec, expected: Event, recorded: Event, source: Source | None) -> bool:
+        """Check whether two events differ only in our own wording.
+
+        ``source`` is where the step may have quoted from.
+        """
+        if source is None:
+            return is_reworded(expected, recorded, lambda _: False)
+        record, state = self.records.get_record(source[0]), self.history.get_state(source[1])
+        from_input = set(iter_texts(record and codec.decode_or_none(record.value)))
+        from_policy = collect_policy_texts(state.active.documents) if state and state.active else frozenset()
+        return is_reworded(expected, recorded, lambda text: text in from_input or text in from_policy)
 
     def is_past_end(self, position: Position) -> bool:
         """Check whether a record comes after what was read."""
@@ -163,6 +176,7 @@ class _JournalReplay:
                 self._report.add_fault("seq", record, message)
                 number = event.seq
             self._history.check_control_offset(record, event, control_offset, self._report)
+            self._history.check_versions(record, event, self._report)
             control_offset = max(control_offset, event.control_offset)
             yield record, event
 
@@ -175,7 +189,8 @@ class _JournalReplay:
             past_end = past_end or self._log.is_past_end(cause)
             if past_end:
                 self._deferred.add(cause)
-                self._result.events_ahead += [record for record, _ in group]
+                with_headers = (self._log.records.get_record(get_position(record)) for record, _ in group)
+                self._result.events_ahead += filter(None, with_headers)
                 continue
             seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
             if cause in self._answered:
@@ -192,15 +207,6 @@ class _JournalReplay:
         # A schema registry may have been set up later. Until then a step wrote other ids, and did not know its ids.
         step, log = self._step_without_registry if has_own_id(first_record.value) else self._step, self._log
         position = get_position(first_record)
-        if any(event.logic_version != LOGIC_VERSION for _, event in group):
-            self._report.add_fault(
-                "logic_version",
-                position,
-                (
-                    f"written by version {first.logic_version} of the steps; this build can only verify version "
-                    f"{LOGIC_VERSION}"
-                ),
-            )
         source = log.records.get_record(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
             gone = cause[2] < log.starts.get(cause[:2], 0)
@@ -226,15 +232,17 @@ class _JournalReplay:
         self._check_erased(rerun, first_record)
         journal = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
         fresh = log.newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > log.newest_ms
+        self._report.assume(*rerun.assumed)
+        origin = (cause, first.control_offset)
         for output in rerun.outputs:
             if output.topic != step.processor.journal_topic:
-                category = log.draws.classify(output, rerun.category, control)
-                self._written.append(
-                    output.topic, (output.key, output.value, category, fresh, first_record.timestamp_ms)
-                )
+                category = log.draws.classify(output, rerun.category, control, self._report)
+                written = (output.key, output.value, category, fresh, first_record.timestamp_ms, origin)
+                self._written.append(output.topic, written)
                 self._result.topics.add(output.topic)
-        for output, recorded in zip_longest(journal, group):
-            self._compare(output, recorded, position, rerun.category)
+        for expected, recorded in zip_longest(journal, group):
+            category = log.draws.classify(expected, rerun.category, control, self._report) if expected else RECOMPUTED
+            self._compare(expected, recorded, position, category, origin)
 
     def _check_erased(self, rerun: RerunResult, record: Record) -> None:
         """Check that the log says who erased a key, and that nothing used its content afterwards."""
@@ -247,7 +255,12 @@ class _JournalReplay:
                 self._report.add_fault("erased", record, message)
 
     def _compare(
-        self, output: OutputRecord | None, recorded: tuple[Record, Any] | None, position: Position, category: str
+        self,
+        output: OutputRecord | None,
+        recorded: tuple[Record, Any] | None,
+        position: Position,
+        category: str,
+        source: Source,
     ) -> None:
         if recorded is None:
             if output is None:
@@ -261,11 +274,16 @@ class _JournalReplay:
             self._report.add_fault("extra", record, f"the step does not write this `{name}`")
         elif output.key != record.key:
             self._report.add_fault("differs", record, f"the step writes this `{name}` under another key")
-        elif output.value != record.value:
-            fields = describe_difference(self._codec.decode(output.value), event)
-            self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
-        else:
+        elif output.value == record.value:
             count_verified(self._report, category, name)
+        elif (expected := self._codec.decode(output.value)) != event and self._log.is_reworded(
+            self._codec, expected, event, source
+        ):
+            count_verified(self._report, category, name)
+            self._report.assume("wording")
+        else:
+            fields = describe_difference(expected, event)
+            self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
 
     def _verify_complete(self) -> None:
         """Check that every input addressed to the processor has an answer. The last ones may still be waiting."""

@@ -1,9 +1,9 @@
-"""Re-run the steps of a log, also where a payload was erased: then its facts are taken from the journal.
+"""Re-run the steps of a log, also where a payload cannot be read: then its facts are taken from the journal.
 
 A payload counts as erased only where the key store says so and the log has an accepted `erase` command for its agent
 or job. Then a step is run twice: as production would run it now, which refuses what it cannot decrypt; and, where the
-log differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared byte for
-byte in either case.
+log differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared in either
+case. For an auditor without keys only the second run counts, unless the log has such a command.
 
 An output that the archive has removed is put back if the log has a copy. If not, it is treated like an erased one.
 """
@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final
@@ -21,32 +20,39 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.rules.windows import parse_window
-from sluicegate.processors.base.context import ProcessorStep, WriteBuffer
+from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import INTENTS_TOPIC, Control
 from sluicegate.processors.verify.draws import DRAW_TOPICS
-from sluicegate.processors.verify.recorded_answers import RecordedAnswers, RecordedDraw, ReplayControl
-from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED, iter_events
+from sluicegate.processors.verify.recorded_answers import RecordedAnswers
+from sluicegate.processors.verify.recorded_secrets import RecordedDraw, ReplayControl
+from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED, WITHOUT_KEY, Assumption, iter_events
+from sluicegate.processors.verify.wording import is_reworded
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import KeyErased, SealingError
+from sluicegate.schemas.errors import KeyErased, KeyWithheld, SealingError
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
     Command,
+    Compared,
     DeadLetter,
     Decision,
     Event,
     Grant,
+    Held,
     Intent,
+    KeysErased,
     Output,
     PermitOffered,
+    Quarantined,
     Result,
     SecondReviewDrawn,
 )
-from sluicegate.schemas.ids import WORKFLOW
-from sluicegate.schemas.key_ids import job_digits, parse_key_id
+from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
+from sluicegate.schemas.key_ids import job_digits, parse_key_id, to_month
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
-from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
+from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
@@ -56,12 +62,8 @@ BOOLEAN_FACTS_MAX: Final = 6
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After this many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
-_MISSING_KEY_ERROR: Final = re.compile(
-    rb"the key store `[^`]*` has no keys of agent `[^`]*` for [0-9-]{7}; they are made when the agent first submits "
-    rb"a job in that month"
-)
-"""The error of versions before 0.1.0 for an envelope whose key was never made. It names a path on the gate's host,
-so it is taken from the journal, if the envelope still cannot be decrypted."""
+_WITH_FINDINGS: Final = (Decision, Held, Result, Quarantined)
+"""The events of a step in which detectors may have run."""
 EventGroup = Sequence[tuple[Record, Any]]
 """The journal events of one input, with their records."""
 
@@ -99,14 +101,32 @@ class KeyState:
         self._latest, self._written_bytes = {}, 0
 
 
-class TrackingKeyring:
-    """A keyring that remembers which erased keys were asked for, and when each was erased."""
+class _WithheldKeys(LeafKeyring):
+    """The keyring of an auditor who has no keys. What the log says is erased counts as erased."""
 
-    def __init__(self, keys: Keyring) -> None:
-        self._keys = keys
+    def __init__(self, erasures: Erasures) -> None:
+        self._erasures = erasures
+
+    def leaf(self, key_id: str) -> bytes:
+        """Raises KeyErased or KeyWithheld."""
+        raise KeyErased(ERASED_REASON) if self._erasures.covers(key_id) else KeyWithheld("this auditor has no keys")
+
+
+class TrackingKeyring:
+    """A keyring that remembers which keys it could not give. ``keys`` is None for an auditor without any."""
+
+    def __init__(self, keys: Keyring | None, erasures: Erasures) -> None:
+        self._keys = keys or NoKeyring()
+        self._withheld = _WithheldKeys(erasures) if keys is None else None
         self.erased: dict[str, int | None] = {}
-        self.group: EventGroup = ()
-        """The journal events of the step that is running."""
+        """The erased keys, each with the time of its erasure, if known."""
+        self.was_withheld = False
+
+    def begin_step(self, control: Control) -> None:
+        """Forget what earlier steps asked for."""
+        self.erased, self.was_withheld = {}, False
+        if self._withheld is not None:
+            self._keys = NoKeyring() if control.settings.sealing == NONE else self._withheld
 
     def leaf(self, key_id: str) -> bytes:
         """As `Keyring.leaf`."""
@@ -127,22 +147,21 @@ class TrackingKeyring:
     def _track_errors(self, key_id: str) -> Iterator[None]:
         try:
             yield
+        except KeyWithheld:
+            self.was_withheld = True
+            raise
         except KeyErased as error:
             self.erased[key_id] = error.at_ms
-            raise
-        except SealingError:
-            for record, _ in self.group:
-                if old_error := _MISSING_KEY_ERROR.search(record.value):
-                    raise SealingError(old_error[0].decode(errors="replace")) from None
             raise
 
 
 class Erasures:
-    """The accepted `erase` commands of a log."""
+    """The erasures that a log explains: by an accepted `erase` command, or by the age of a month's keys."""
 
     def __init__(self) -> None:
         self._agents: set[str] = set()
         self._jobs: set[str] = set()
+        self._months: set[tuple[str, str]] = set()
 
     def add(self, command: Command) -> None:
         """Add an accepted command."""
@@ -152,13 +171,22 @@ class Erasures:
         elif kind == "job":
             self._jobs.add(job_digits(value))
 
+    def add_expiry(self, event: KeysErased) -> None:
+        """Add the key service's own erasure of a month that was over. Any other event adds nothing."""
+        if event.by == BY_RETENTION and event.job_digits is None and 0 <= event.erased_at_ms < 2**47:
+            self._months |= {(event.agent_id, event.month)} if event.month < to_month(event.erased_at_ms) else set()
+
     def covers(self, key_id: str) -> bool:
-        """Check whether one of the commands erased this key."""
+        """Check whether one of them is about this key."""
         try:
             parsed = parse_key_id(key_id)
         except SealingError:
             return False
-        return parsed.agent_id in self._agents or parsed.job in self._jobs
+        return (
+            parsed.agent_id in self._agents
+            or parsed.job in self._jobs
+            or (parsed.agent_id, parsed.month) in self._months
+        )
 
 
 class RerunResult(msgspec.Struct):
@@ -171,6 +199,7 @@ class RerunResult(msgspec.Struct):
     store: WriteBuffer
     category: str
     erased: dict[str, int | None] = {}
+    assumed: set[Assumption] = set()
 
 
 class Replayer:
@@ -187,7 +216,7 @@ class Replayer:
         self._payloads: DiskDict[str, Sealed] = DiskDict(str, Sealed)
         self._intents: DiskDict[str, Intent] = DiskDict(str, Intent)
         self._offers: DiskDict[tuple[str, str], PermitOffered] = DiskDict(tuple[str, str], PermitOffered)
-        self._decisions: DiskLists[tuple[bytes, str, str], Decision] = DiskLists(tuple[bytes, str, str], Decision)
+        self._decisions: DiskLists[tuple[bytes, str], Decision] = DiskLists(tuple[bytes, str], Decision)
 
     @cached_property
     def _draws(self) -> DiskDict[Position, RecordedDraw]:
@@ -241,7 +270,7 @@ class Replayer:
         for record in self._records.iter_records(*grants, INTENTS_TOPIC, "approval.requests", "job.decisions", PERMITS):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Decision):
-                self._decisions.append((record.key, event.job_id, event.job_hash), event)
+                self._decisions.append((record.key, event.job_id), event)
             elif isinstance(event, PermitOffered):
                 self._offers[event.agent_id, event.job_id] = event
             elif isinstance(event, Intent):
@@ -271,38 +300,66 @@ class Replayer:
         """
         if source.original_sha256:
             source = self._restore_output(source, group)
-        self._keys.erased.clear()
-        self._keys.group = group
-        control = ReplayControl(control, lambda: self._draws.get(get_position(source)))
-        first = self._run_once(step, store, source, control, RECOMPUTED)
-        erased = dict(self._keys.erased)
-        tainted = tainted_by_key.get(source.key, set())
+        self._keys.begin_step(control)
+        events = [event for _, event in group]
+        replay = ReplayControl(control, step.processor.name, events, lambda: self._draws.get(get_position(source)))
+        first = self._run_once(step, store, source, replay, RECOMPUTED)
+        first.erased, tainted = dict(self._keys.erased), tainted_by_key.get(source.key, set())
+        is_withheld = self._keys.was_withheld or "master_key" in first.assumed
         # A workflow's journal can match although the run submits another payload.
-        matches = _matches_journal(step, first, group) and not (erased and step.processor.name == "workflows")
+        matches = self._matches_journal(step, first, group) and not (
+            first.erased and step.processor.name == "workflows"
+        )
         is_output_removed = not matches and self._is_output_removed(step, source, group)
-        if matches or not (erased or tainted or is_output_removed):
-            first.erased = erased
+        is_older = replay.detector_version < DETECTOR_VERSION and any(isinstance(one, _WITH_FINDINGS) for one in events)
+        if not (is_withheld or is_older) and (matches or not (first.erased or tainted or is_output_removed)):
             return first
         self._build_index()
-        rerun = first
-        for answers in self._iter_answers(source.key, group, tainted | ({RETRY_COUNT} if erased else set())):
-            control.answers, answers.is_output_removed = answers, is_output_removed
-            control.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
-            rerun = self._run_once(step, store, source, control, ERASED)
-            rerun.erased = erased
-            if answers.used_recorded:
-                rerun.category = AS_RECORDED
-            if _matches_journal(step, rerun, group):
+        is_unreadable = bool(first.erased) or self._keys.was_withheld
+        for answers in self._iter_answers(source.key, group, tainted | ({RETRY_COUNT} if is_unreadable else set())):
+            answers.is_output_removed, answers.has_older_findings = is_output_removed, is_older
+            replay.substitutes = {**replay.substitutes, **answers.substitutes}
+            replay.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
+            rerun = self._run_once(step, store, source, replay, RECOMPUTED)
+            if self._matches_journal(step, rerun, group):
                 break
         if answers.judged_by_facts:
             tainted_by_key[source.key] = tainted | ({RETRY_COUNT} if answers.decision else {RETRY_COUNT, "*"})
+        if answers.used_findings and not is_unreadable:
+            rerun.assumed |= {"older_detectors"} if matches else {"older_detectors", "detectors_differ"}
+            # The log may lack the redacted output that these detectors made, as it does for a removed one.
+            self._removed.update({(source.key, one.job_id): None for one in events if isinstance(one, Quarantined)})
+        rerun.erased = first.erased
+        return self._classify(rerun, answers, is_tainted=bool(tainted) and not matches)
+
+    def _classify(self, rerun: RerunResult, answers: RecordedAnswers, *, is_tainted: bool) -> RerunResult:
+        """Say how a step with answers from the journal was computed, and why."""
+        if self._keys.was_withheld or "master_key" in rerun.assumed:
+            rerun.category = WITHOUT_KEY
+            rerun.assumed |= {"content_key"} if self._keys.was_withheld else set()
+        elif rerun.erased or is_tainted:
+            rerun.category = ERASED
+            rerun.assumed.add("content_erased")
+        elif answers.is_output_removed:
+            rerun.assumed.add("output_expired")
+        if answers.used_recorded or "older_detectors" in rerun.assumed:
+            rerun.category = AS_RECORDED
         return rerun
 
     def _run_once(
-        self, step: ProcessorStep, store: Store, source: Record, control: Control, category: str
+        self, step: ProcessorStep, store: Store, source: Record, control: ReplayControl, category: str
     ) -> RerunResult:
         overlay = WriteBuffer(store)
-        return RerunResult(step(overlay, source, control), overlay, category)
+        return RerunResult(step(overlay, source, control), overlay, category, assumed=set(control.assumed))
+
+    def _matches_journal(self, step: ProcessorStep, rerun: RerunResult, group: EventGroup) -> bool:
+        """Check whether a step wrote the journal events that are in the log, apart from their wording."""
+        outputs = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
+        return len(outputs) == len(group) and all(
+            output.key == record.key
+            and (output.value == record.value or is_reworded(self._codec.decode(output.value), event, lambda _: False))
+            for output, (record, event) in zip(outputs, group, strict=True)
+        )
 
     def _iter_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> Iterator[RecordedAnswers]:
         """Yield the answers from a group of events, once for each way to read its facts of 0 or 1.
@@ -324,16 +381,14 @@ class Replayer:
                 yield RecordedAnswers(events, decision, *tables, tainted=names, booleans=booleans)
 
     def _find_later_decision(self, key: bytes, group: EventGroup) -> Decision | None:
-        """Return the later decision of a job that was judged but is held until its agent has fewer open requests."""
+        """Return the later decision of a job that first waits for a pause, the desk, or fewer open requests."""
         for _, event in group:
-            job_hash = getattr(event, "job_hash", None)
-            for decision in self._decisions.iter_values((key, getattr(event, "job_id", "") or "", job_hash or "")):
-                if decision.seq > event.seq:
-                    return decision
+            if isinstance(event, (Held, Compared)):
+                later = (one for one in self._decisions.iter_values((key, event.job_id)) if one.seq > event.seq)
+                decision = next((one for one in later if one.submission_seq == event.submission_seq), None)
+                return (
+                    decision
+                    if decision and getattr(event, "job_hash", decision.job_hash) == decision.job_hash
+                    else None
+                )
         return None
-
-
-def _matches_journal(step: ProcessorStep, rerun: RerunResult, group: EventGroup) -> bool:
-    """Check whether a step wrote exactly the journal events that are in the log."""
-    outputs = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
-    return [(output.key, output.value) for output in outputs] == [(record.key, record.value) for record, _ in group]

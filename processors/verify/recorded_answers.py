@@ -1,17 +1,18 @@
-"""Re-run a step although its payload is erased: recorded facts take the place of the content.
+"""Re-run a step although its content cannot be read again: what the journal has takes the place of the content.
 
 A step reads sealed content only through `Control.read_sealed`. `ReplayControl` answers each such call from the
 journal instead. The facts of a decision are in the journal, so the rules are evaluated again on them.
 Results derived from the payload itself (an edit, a review, a content fault) are taken as recorded, which sets
-`used_recorded`. A new function that reads content needs an answer in `RecordedAnswers.answers`, too. The same answers
-serve for an output that the archive has removed. Pure.
+`used_recorded`. A new function that reads content needs an answer in `RecordedAnswers.substitutes`, too.
+
+The answers serve for content that is erased, expired, or encrypted with a key that an auditor lacks. For an earlier
+version of the detectors they replace only the findings: the facts that `actions.yaml` declares are read again. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from decimal import Decimal
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 import msgspec
@@ -27,7 +28,7 @@ from sluicegate.policies.snapshot.subject import NO_SESSION, merge_tags
 from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
 from sluicegate.policies.workflows.steps import NameResolver
-from sluicegate.processors.base.context import ERASED_REASON
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate import cross_agent, edits, facts, judge, limits, permits, titles, trust
 from sluicegate.processors.gate.requests import seal_effects
@@ -40,10 +41,9 @@ from sluicegate.processors.workflows import step as runs
 from sluicegate.processors.workflows.state import LoadedRun, RunContext
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.effects import Effect
-from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.errors import KeyErased, KeyWithheld
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.sealing import AES_256_GCM, OVERHEAD_BYTES
-from sluicegate.streams.keys.identity import Verifier
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -63,48 +63,6 @@ _HELD_JUDGEMENT: Final = Judgement(
     reason="",
 )
 """The judgement of a job that is held until its agent has fewer open requests, if no decision has its facts."""
-
-
-class RecordedDraw(msgspec.Struct, array_like=True):
-    """A recorded draw: the number of its epoch, and whether it was taken."""
-
-    epoch: int
-    drawn: bool
-
-
-class _AcceptingVerifier:
-    def verify(self, message: bytes, signature: bytes) -> bool:
-        return True
-
-
-class ReplayControl(Control):
-    """The control of one re-run step. ``get_draw`` returns the draw that the log has for it."""
-
-    def __init__(self, control: Control, get_draw: Callable[[], RecordedDraw | None]) -> None:
-        vars(self).update(vars(control))
-        self.get_draw = get_draw
-        self.answers: RecordedAnswers | None = None
-        self.accepts_signature = False
-        """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
-
-    def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
-        """As `Control.get_verifier`. Who may sign is checked in any case."""
-        verifier = super().get_verifier(key_id, at_ms)
-        return _AcceptingVerifier() if verifier is not None and self.accepts_signature else verifier
-
-    def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
-        """As `Control.read_sealed`, but with the journal's answer, if there is one."""
-        if self.answers is None:
-            return function(*args)
-        result: T = self.answers.substitutes.get(function, function)(*args)
-        return result
-
-    def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
-        """As `Control.draw`, but as recorded if the epoch's key is not known here."""
-        epoch, recorded = self.state.epoch, self.get_draw()
-        if recorded is None or epoch is None or (recorded.epoch and self.epoch_key(epoch) is not None):
-            return super().draw(kind, name, probability)
-        return (epoch.number, probability, recorded.drawn) if recorded.epoch == epoch.number else (0, Decimal(1), True)
 
 
 class RecordedAnswers:
@@ -143,6 +101,12 @@ class RecordedAnswers:
         """Whether the archive has removed a raw output of the job."""
         self.judged_by_facts = False
         """Whether an erased payload was judged by its facts."""
+        self.lacks_scopes = False
+        """Whether the scopes of a readable payload were taken as recorded, for want of the key of their hashes."""
+        self.has_older_findings = False
+        """Whether an earlier version of the detectors ran."""
+        self.used_findings = False
+        """Whether such a finding was taken."""
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             limits.open_and_check_payload: self._check_payload,
             facts.open_payload: self._open_payload,
@@ -163,6 +127,11 @@ class RecordedAnswers:
             effects.seal_request_payload: self._get_shown_payload,
             effects.seal_run_output: self._get_output,
         }
+
+    def takes_findings(self) -> bool:
+        """Return whether what parsers have found in the payload must be taken from the journal."""
+        self.used_findings |= self.has_older_findings
+        return self.judged_by_facts or self.has_older_findings
 
     def _iter_events(self, cls: type[E]) -> Iterator[E]:
         return (event for event in self._events if isinstance(event, cls))
@@ -205,7 +174,7 @@ class RecordedAnswers:
     def _seal_effects_title(self, ctx: GateContext, intent: ev.Intent, effects: Sequence[Effect]) -> ev.Sealed | None:
         return (
             self._get_recorded_title(intent)
-            if self.judged_by_facts
+            if self.takes_findings()
             else titles.seal_effects_title(ctx, intent, effects)
         )
 
@@ -217,7 +186,7 @@ class RecordedAnswers:
         self, ctx: GateContext, intent: ev.Intent, request_id: str, effects: Sequence[Effect]
     ) -> ev.Sealed | None:
         """Return the effects for reviewers; the recorded ones if the payload is erased. No decision depends on them."""
-        if not self.judged_by_facts:
+        if not self.takes_findings():
             return seal_effects(ctx, intent, request_id, effects)
         request = self.decision if request_id == intent.job_id else self._requests.get(request_id)
         return None if request is None else _with_key_id(request.effects, intent.payload.key_id)
@@ -236,7 +205,7 @@ class RecordedAnswers:
         session = NO_SESSION if payload is ERASED_PAYLOAD else facts.open_session(policy, keys, intent, ctx.at_ms)
         past = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, answers=self)
         computed = facts.collect_facts(past, intent, job, payload)
-        if self.judged_by_facts and self.decision is None and judge.is_at_request_limit(ctx, job):
+        if self.decision is None and judge.is_at_request_limit(ctx, job) and self.takes_findings():
             self.used_recorded = True
             return computed, _HELD_JUDGEMENT
         return computed, ctx.control.policy.judge(computed.subject)
@@ -245,7 +214,8 @@ class RecordedAnswers:
         self, ctx: GateContext, intent: ev.Intent, job: FactFields, payload: Any
     ) -> tuple[str | None, list[ev.Share]]:
         if payload is not ERASED_PAYLOAD:
-            return cross_agent.build_comparison(ctx, intent, job, payload)
+            with suppress(KeyWithheld):
+                return cross_agent.build_comparison(ctx, intent, job, payload)
         self.used_recorded = True
         recorded = next(self._iter_events(ev.Compared), None)
         return (None, []) if recorded is None else (recorded.action, recorded.shares)
@@ -254,14 +224,16 @@ class RecordedAnswers:
         self, ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
     ) -> tuple[list[ev.CallScope], list[str]]:
         """Return the recorded scopes of an erased payload. Like facts, they are what permits are matched with again."""
-        if payload is not ERASED_PAYLOAD:
-            return permits.hash_scopes(ctx, subject, reasons, payload)
+        if not self.takes_findings():
+            with suppress(KeyWithheld):
+                return permits.hash_scopes(ctx, subject, reasons, payload)
+            self.lacks_scopes = True
         scopes = [] if self.decision is None else self.decision.scopes
         return scopes, [""] * len(scopes)
 
     def _seal_subjects(self, ctx: GateContext, intent: ev.Intent, subjects: Sequence[str]) -> ev.Sealed | None:
         """Return the words of the offered scopes; the recorded ones if the payload is erased."""
-        if not self.judged_by_facts:
+        if not self.takes_findings() and not self.lacks_scopes:
             return permits.seal_subjects(ctx, intent, subjects)
         request_id = None if self.decision is None else self.decision.request_id
         recorded = self._requests.get(request_id) if request_id else self._offers.get((intent.agent_id, intent.job_id))
@@ -280,7 +252,7 @@ class RecordedAnswers:
         job_hash = next(
             (
                 candidate.job_hash
-                for candidate in self._events
+                for candidate in (*self._events, self.decision)
                 if isinstance(candidate, (ev.Decision, ev.Granted, ev.Held))
             ),
             "",
@@ -294,12 +266,14 @@ class RecordedAnswers:
         self, ctx: OutputsContext, event: ev.Output, attempt: Attempt, breaches: list[str]
     ) -> ReviewedOutput | tuple[str, str]:
         """Return the recorded review. What follows from hashes is computed again."""
+        recorded = next((candidate for candidate in self._events if _is_review(candidate, event.grant_id)), None)
         is_removed = self.is_output_removed and not any(event.output.content)
         if not is_removed:
             with suppress(KeyErased):
-                return content_review.review_content(ctx, event, attempt, breaches)
+                reviewed = content_review.review_content(ctx, event, attempt, breaches)
+                if isinstance(reviewed, tuple) or isinstance(recorded, ev.Refused) or not self.takes_findings():
+                    return reviewed
         self.used_recorded = True
-        recorded = next((candidate for candidate in self._events if _is_review(candidate, event.grant_id)), None)
         if isinstance(recorded, ev.Refused):
             return recorded.code, recorded.message
         if not isinstance(recorded, (ev.Result, ev.Quarantined)):
@@ -355,7 +329,10 @@ class RecordedAnswers:
 
     def _find_payload_fault(self, ctx: RunContext, event: ev.Trigger) -> tuple[str, str] | None:
         self.used_recorded = True
-        return None if any(self._iter_events(ev.RunStarted)) else runs.check_trigger_payload(ctx, event)
+        refusal = next(self._iter_events(ev.Refused), None)
+        if refusal is None or refusal.code not in (*CONTENT_FAULTS, PAYLOAD_ERASED):
+            return None
+        return runs.check_trigger_payload(ctx, event) and (refusal.code, refusal.message)
 
     def _make_state_machine(self, definition: Any, run: Run, names: NameResolver) -> RunStateMachine:
         machine = _RecordedStateMachine(definition, run, names)
@@ -443,10 +420,12 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
             {name: recorded[name] for name in computed if name in self.answers.tainted and name in recorded}
         )
         base = super().build_subject(intent, payload, declared, computed)
-        decision = self.answers.decision
-        if payload is not ERASED_PAYLOAD:
+        action, decision = self.policy.get_action(intent.topic), self.answers.decision
+        reasons = {} if decision is None else _collect_check_reasons(decision)
+        has_redaction_mark = REDACTION_MARK in reasons
+        has_findings = action.reads_arguments or action.phrases or has_redaction_mark or base.has_redaction_mark
+        if payload is not ERASED_PAYLOAD and not (has_findings and self.answers.takes_findings()):
             return base
-        action = self.policy.get_action(intent.topic)
         derivable = {
             *(self.policy.output_policy.phrase_classes if action.phrases else ()),
             *(TAGS if action.reads_arguments else ()),
@@ -454,12 +433,10 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         tags = derivable.intersection(
             [*(() if decision is None else decision.risk_tags), *self.answers.list_paused_tags()]
         )
-        reasons = {} if decision is None else _collect_check_reasons(decision)
-        fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
-        has_redaction_mark, risk_tags = (
-            REDACTION_MARK in reasons,
-            tuple(sorted({*merge_tags(action, intent.risk_tags), *tags})),
-        )
+        fault = base.fault
+        if payload is ERASED_PAYLOAD:
+            fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
+        risk_tags = tuple(sorted({*merge_tags(action, intent.risk_tags), *tags}))
         self.answers.used_recorded |= action.reads_arguments or bool(tags) or fault is not None or has_redaction_mark
         return msgspec.structs.replace(base, fault=fault, has_redaction_mark=has_redaction_mark, risk_tags=risk_tags)
 

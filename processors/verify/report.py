@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
@@ -28,13 +28,31 @@ class VerifyFault(msgspec.Struct, frozen=True):
     message: str
 
 
+class TreeReport(msgspec.Struct):
+    """What the log's tree covers. Times are ms since the epoch, or 0."""
+
+    size: int = 0
+    """How many records the last checkpoint covers."""
+    checkpoint: str = ""
+    signed_at_ms: int = 0
+    unsigned: int = 0
+    """How many records came after it."""
+    unsigned_since_ms: int = 0
+    expired: int = 0
+    """How many of its records Kafka has deleted by age, and no archive has."""
+    earlier_count: int = 0
+    """How many checkpoints from elsewhere the tree continues."""
+    earlier_size: int = 0
+    """The size of the largest of them."""
+
+
 class VerifyReport(msgspec.Struct):
     """The number of verified events by class, and the faults.
 
-    ``recomputed`` events are byte for byte what their inputs give. So are ``erased`` ones, but their payload is erased,
-    so its facts were taken from the journal. ``as_recorded`` ones contain something that was made of an erased payload
-    (a review, an edit, a fault of its content): that was taken as recorded, and only the rest was compared. So
-    is the review of an output that the archive has removed.
+    ``recomputed`` events are what their inputs give. So are ``erased`` ones and those ``without_key``, but their
+    payload cannot be read, so its facts were taken from the journal. ``as_recorded`` ones contain something that was
+    made of content (a review, an edit, a command's effects): that was taken as recorded, and only the rest was
+    compared. ``assumed`` says why: for each code of `ASSUMPTIONS`, how often it applied.
     """
 
     recomputed: dict[str, int] = {}
@@ -43,7 +61,12 @@ class VerifyReport(msgspec.Struct):
     faults: list[VerifyFault] = []
     faults_count: int = 0
     erased: dict[str, int] = {}
+    without_key: dict[str, int] = {}
     as_recorded: dict[str, int] = {}
+    assumed: dict[str, int] = {}
+    tree: TreeReport | None = None
+    can_upgrade: bool = False
+    """Whether the log still accepts older logic or detectors than this version has."""
     elapsed_sec: float = 0.0
     """How long it took, if measured."""
 
@@ -59,19 +82,53 @@ class VerifyReport(msgspec.Struct):
         if len(self.faults) < FAULTS_MAX:
             self.faults.append(VerifyFault(kind, *position, message))
 
+    def assume(self, *assumptions: Assumption) -> None:
+        """Count something that was taken as recorded."""
+        for assumption in assumptions:
+            count_verified(self, ASSUMED, assumption)
+
     def merge(self, part: VerifyReport) -> None:
         """Add the faults, waiting inputs and verified events of a part of the log."""
         self.pending += part.pending
         self.faults_count += part.faults_count
         self.faults += part.faults[: FAULTS_MAX - len(self.faults)]
-        for category in (RECOMPUTED, ERASED, AS_RECORDED):
+        for category in (RECOMPUTED, ERASED, WITHOUT_KEY, AS_RECORDED, ASSUMED):
             for name, count in getattr(part, category).items():
                 count_verified(self, category, name, count)
 
 
 RECOMPUTED: Final = "recomputed"
 ERASED: Final = "erased"
+WITHOUT_KEY: Final = "without_key"
 AS_RECORDED: Final = "as_recorded"
+ASSUMED: Final = "assumed"
+Assumption = Literal[
+    "content_erased",
+    "content_key",
+    "output_expired",
+    "master_key",
+    "agent_signature",
+    "names_key",
+    "epoch_key",
+    "older_detectors",
+    "detectors_differ",
+    "older_difference",
+    "wording",
+]
+ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
+    "content_erased": "what was read in a payload or output that is erased",
+    "content_key": "what was read in an encrypted payload or output; its key is not here",
+    "output_expired": "the review of an output that Kafka has deleted by age",
+    "master_key": "a hash or salt that is made with the agents' master key, which is not here",
+    "agent_signature": "an agent's signature; it is made with a secret that the agent shares with the gate",
+    "names_key": "a check of the encrypted names in a login; their key is not here",
+    "epoch_key": "a draw whose key is not published yet",
+    "older_detectors": "the findings of an earlier version of the command parsers or of output review",
+    "detectors_differ": "those among these findings for which this version would find something else",
+    "older_difference": "an earlier version's list of what a policy changes",
+    "wording": "a sentence that this version words differently",
+}
+"""What `verify` had to take as recorded, and why."""
 
 
 def count_verified(report: VerifyReport, category: str, name: str, count: int = 1) -> None:
@@ -108,6 +165,8 @@ def describe_difference(expected: Any, actual: Any) -> str:
     return ", ".join(f"`{name}`" for name in names) or "its bytes"
 
 
+Source = tuple[Position, int]
+"""The input of a step, and the control offset that it used."""
 RecordIdentity = tuple[str, bytes, bytes]
 """Topic, key and value: what makes two records the same."""
 
@@ -121,6 +180,7 @@ class ExpectedRecord(msgspec.Struct, array_like=True):
     category: str = RECOMPUTED
     may_be_pending: bool = False
     """Whether it may come after what was read of a growing log."""
+    source: Source | None = None
     written_ms: tuple[int, int] | None = None
     """The first and last append time of the journal events of the steps that wrote it, if known."""
 

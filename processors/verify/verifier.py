@@ -2,16 +2,17 @@
 
 For each key of each processor, the journal is read in ``seq`` order. Each group of events names an input as its cause.
 The same step runs again on that input, with a fresh state and the control of the recorded offset. Its output must be in
-the log, byte for byte. Then the other way round: a record on a topic that only steps write, and that no step produces,
-was written by somebody else.
+the log, apart from wording. Then the other way round: a record on a topic that only steps write, and that no step
+produces, was written by somebody else.
 
 The log is kept in a temporary file. Both halves are split into tasks, which run on several cores.
 """
 
 from __future__ import annotations
 
+import copy
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,12 +23,18 @@ from sluicegate.processors.base.context import Processor, decode_key
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
-from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorCheckpoint, TimerKey, extend_chains
+from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorCheckpoint, TimerKey
 from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
 from sluicegate.processors.verify.draws import EpochKeys
-from sluicegate.processors.verify.journal import ReplayInput, ReplayResult, check_partition, replay_journal
+from sluicegate.processors.verify.journal import (
+    ReplayInput,
+    ReplayResult,
+    WrittenRecord,
+    check_partition,
+    replay_journal,
+)
 from sluicegate.processors.verify.parallel import run_tasks
-from sluicegate.processors.verify.payloads import Replayer, TrackingKeyring
+from sluicegate.processors.verify.payloads import Erasures, Replayer, TrackingKeyring
 from sluicegate.processors.verify.report import (
     ExpectedRecord,
     RecordIdentity,
@@ -37,11 +44,14 @@ from sluicegate.processors.verify.report import (
     iter_events,
 )
 from sluicegate.processors.verify.times import check_append_time
+from sluicegate.processors.verify.tree import TreeChecker, TreeProgress
+from sluicegate.processors.verify.wording import encode_without_wording
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Granted, Started, TimerFired, TimerRequest
-from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.streams.contract.engine import Record
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import (
     APPLICATIONS,
     COMMANDS,
@@ -54,18 +64,22 @@ from sluicegate.streams.contract.topics import (
     SNAPSHOTS,
     TIMER_OWNERS,
     TOPICS,
+    TREE,
     get_topic_spec,
     to_kafka_name,
 )
 from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
 from sluicegate.streams.keys.members import build_key_lookup
+from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.log.scratch import DiskDict, StoredRecords, TempFolder, store_records
 
 PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
     spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
 )
-NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS, KEY_ISSUES)
+READ_WHOLE: Final = (COMMANDS, SNAPSHOTS, KEY_EVENTS)
+"""The short topics that a run needs from their beginning, also after a checkpoint."""
+NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS, KEY_ISSUES, TREE)
 """Topics that a process writes, but no step. Only the class of their events is checked."""
 AttemptKey = tuple[str, str, str, int]
 """The ids of grant, agent and job, and the number of the attempt."""
@@ -77,6 +91,7 @@ class _CheckResult(msgspec.Struct):
     report: VerifyReport
     pending_records: list[tuple[RecordIdentity, str]] = []
     timers: list[TimerKey] = []
+    tree: TreeProgress | None = None
 
 
 class Verifier:
@@ -84,7 +99,9 @@ class Verifier:
 
     ``starts`` are the log start offsets of the partitions, where known; ``operators`` sign commands, ``monitors``
     incidents; ``master`` is the key from which the agents' keys derive; ``services`` are gates, desk and pools;
-    ``keys`` decrypt envelopes; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed.
+    ``keys`` decrypt envelopes; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed;
+    ``former_masters`` are those before each renewal. An auditor passes None for every secret.
+    With ``log_keys``, today's last, the log's tree is checked, also against the ``earlier`` signed checkpoints.
     """
 
     def __init__(
@@ -100,21 +117,28 @@ class Verifier:
         keys: Keyring | None = None,
         *,
         audit_master: bytes | None = None,
+        former_masters: Sequence[bytes] = (),
+        log_keys: Sequence[NoteKey] = (),
+        earlier: Sequence[str] = (),
     ) -> None:
         self._codec = codec
         self._tenant = tenant
         self._partitions = partitions
+        self._log_keys, self._earlier = log_keys, earlier
         self._gates = {key_id: key for key_id, key in (services or {}).items() if key_id.startswith("gate/")}
-        self._keys = TrackingKeyring(keys or NoKeyring())
+        erasures = Erasures()
+        self._keys = TrackingKeyring(keys, erasures)
         self._epoch_keys = EpochKeys(codec, audit_master)
         self._starts = dict(start_offsets or {})
         self._records: StoredRecords
+        self._log: ReplayInput
         self._replays: list[ReplayResult] = []
         self._since = Checkpoint(tenant, partitions)
         self._next_checkpoint = Checkpoint(tenant, partitions)
         self._newest_ms: int | None = None
         trusted = (operators, {**operators, **(monitors or {}), **(services or {})})
-        self._history = ControlHistory(codec, tenant, master, trusted, self._keys, self._epoch_keys)
+        masters = () if master is None else (*former_masters, master)
+        self._history = ControlHistory(codec, tenant, masters, trusted, self._keys, self._epoch_keys, erasures)
 
     def run(
         self, records: Iterable[Record], end_offsets: Offsets | None = None, since: Checkpoint | None = None
@@ -122,20 +146,24 @@ class Verifier:
         """Verify these records, in any order between partitions. Call once.
 
         ``end_offsets`` are the offsets up to which a growing log was read: what belongs after them is not missing. With
-        ``since``, the records are those after a checkpoint, and the whole control topics. Raises Unavailable if
-        temporary files cannot be written or a process is killed.
+        ``since``, the records are those after a checkpoint, and all of `READ_WHOLE`. Raises Unavailable if
+        temporary files cannot be written or a process is killed, and as `ControlState.check_understood` for a log that
+        needs a newer version or newer keys.
         """
         self._since = since or self._since
         self._records = store_records(records)
         report, folder = VerifyReport(), TempFolder()
-        log = self._prepare(end_offsets, report)
-        self._replays = self._replay_all(log, folder.path, report.records)
+        self._log = self._prepare(end_offsets, report)
+        self._replays = self._replay_all(self._log, folder.path, report.records)
         self._fold_replays(report)
         self._history.check_snapshots(self._next_checkpoint.reported_offsets, report)
         for checked in run_tasks(self._list_checks(), report.records):
             report.merge(checked.report)
             self._next_checkpoint.pending_records += checked.pending_records
             self._next_checkpoint.timers += checked.timers
+            self._next_checkpoint.tree = checked.tree or self._next_checkpoint.tree
+            report.tree = checked.report.tree or report.tree
+        report.can_upgrade = self._history.latest.can_upgrade
         return report
 
     def checkpoint(self) -> Checkpoint:
@@ -157,9 +185,15 @@ class Verifier:
         if end_offsets is not None:
             self._newest_ms = max((record.timestamp_ms for record in self._iter_new_records()), default=0)
             self._next_checkpoint.ends = dict(end_offsets)
-            self._next_checkpoint.chains = extend_chains(since.chains, self._iter_new_records(), self._starts)
         self._check_starts(report)
         self._history.fold(list(records.iter_records(SNAPSHOTS)), list(records.iter_records(COMMANDS)), report)
+        self._history.learn_erasures(records.iter_records(KEY_EVENTS))
+        if self._history.latest.has_newer_keys:
+            raise BadInput(
+                "the log says that the tenant's keys were renewed after those given here; ask for the new key or "
+                "enrolment. If nobody has renewed them, they are stolen: run `sluicegate keys renew`"
+            )
+        msgspec.structs.replace(self._history.latest, unknown_at=None).check_understood()
         records.close()  # each forked process opens the file for itself
         replayer = Replayer(self._codec, self._keys, records)
         return ReplayInput(
@@ -237,6 +271,7 @@ class Verifier:
             (topic, partition) for topic in present if topic.startswith(GRANTS_PREFIX) for partition in present[topic]
         ]
         return [
+            *([self._check_tree] if self._log_keys else []),
             self._check_erasures,
             self._check_classes,
             *[
@@ -248,6 +283,12 @@ class Verifier:
             self._check_started,
             self._check_timers,
         ]
+
+    def _check_tree(self) -> _CheckResult:
+        report, before = VerifyReport(), copy.deepcopy(self._since.tree)
+        checker = TreeChecker(self._codec, self._log_keys, self._records, self._starts, report, before)
+        checker.run(self._earlier, keep_unsigned=self._newest_ms is not None)
+        return _CheckResult(report, tree=checker.progress)
 
     def _check_erasures(self) -> _CheckResult:
         """Report each key that was erased without a command, at the first event that needed it."""
@@ -272,10 +313,10 @@ class Verifier:
                 report.add_fault("foreign", record, "such an event does not belong on this topic")
         return _CheckResult(report)
 
-    def _iter_written(self, topic: str) -> Iterator[tuple[bytes, bytes, str, bool, int | None]]:
+    def _iter_written(self, topic: str) -> Iterator[WrittenRecord]:
         """Yield each `WrittenRecord` of a topic: those that the last checkpoint still expects, then the new ones."""
         yield from (
-            (key, value, category, False, None)
+            (key, value, category, False, None, None)
             for (to, key, value), category in self._since.pending_records
             if to == topic
         )
@@ -286,10 +327,11 @@ class Verifier:
     def _index_expected(self, topic: str) -> DiskDict[bytes, ExpectedRecord]:
         """Index the records that must be on a topic, by `_hash_record`."""
         table: DiskDict[bytes, ExpectedRecord] = DiskDict(bytes, ExpectedRecord)
-        for key, value, category, fresh, written_ms in self._iter_written(topic):
+        for key, value, category, fresh, written_ms, source in self._iter_written(topic):
             digest = _hash_record(key, value)
             expected = table.get(digest) or ExpectedRecord()
             expected.add(category, fresh, written_ms)
+            expected.source = source
             table[digest] = expected
         return table
 
@@ -298,24 +340,64 @@ class Verifier:
         report, table = VerifyReport(), self._index_expected(topic)
         # Where others write, too, only records that a step must have written are checked.
         shared = not topic.startswith(WRITTEN_BY_STEPS)
+        unmatched: DiskDict[Position, None] = DiskDict(Position, None)
         for record in self._records.iter_records(topic):
             if not shared:
                 check_partition(record, 1 if get_topic_spec(topic).single_partition else self._partitions, report)
-            digest = _hash_record(record.key, record.value)
-            expected = table.get(digest) or ExpectedRecord()
-            if expected.found_count < expected.count:
-                expected.found_count += 1
-                table[digest] = expected
-                if topic not in COPY_TOPICS:
-                    count_verified(report, expected.category, get_class_name(self._codec, record))
-                    check_append_time(record, expected.written_ms, report)
-            elif not shared:
-                explanation = "it was written twice" if expected.count else "somebody else did"
+            if not self._match(table, _hash_record(record.key, record.value), record, report):
+                unmatched[get_position(record)] = None
+        reworded = self._index_unmatched(topic, table) if unmatched else None
+        for record in filter(None, map(self._records.get_record, unmatched) if reworded or not shared else ()):
+            if not (reworded and self._match_reworded(table, reworded, record, report)) and not shared:
+                is_copy = _hash_record(record.key, record.value) in table
+                explanation = "it was written twice" if is_copy else "somebody else did"
                 report.add_fault("foreign", record, f"no step wrote this record: {explanation}")
         return _CheckResult(
             report,
             pending_records=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report),
         )
+
+    def _match(
+        self, table: DiskDict[bytes, ExpectedRecord], digest: bytes, record: Record, report: VerifyReport
+    ) -> bool:
+        """Count a record as the expected one with this hash, if that is still to be found."""
+        expected = table.get(digest) or ExpectedRecord()
+        if expected.found_count >= expected.count:
+            return False
+        expected.found_count += 1
+        table[digest] = expected
+        if record.topic not in COPY_TOPICS:
+            count_verified(report, expected.category, get_class_name(self._codec, record))
+            check_append_time(record, expected.written_ms, report)
+        return True
+
+    def _index_unmatched(self, topic: str, table: DiskDict[bytes, ExpectedRecord]) -> DiskDict[bytes, list[bytes]]:
+        """Index the values of the expected records that were not found, by their hash without wording."""
+        values: DiskDict[bytes, list[bytes]] = DiskDict(bytes, list[bytes])
+        for key, value, *_ in self._iter_written(topic):
+            expected = table[_hash_record(key, value)]
+            if expected.found_count < expected.count:
+                digest = _hash_record(key, encode_without_wording(self._codec.decode(value)))
+                values[digest] = [*values.get(digest, ()), value]
+        return values
+
+    def _match_reworded(
+        self,
+        table: DiskDict[bytes, ExpectedRecord],
+        values: DiskDict[bytes, list[bytes]],
+        record: Record,
+        report: VerifyReport,
+    ) -> bool:
+        """Count a record as an expected one that differs only in our wording."""
+        if (event := self._codec.decode_or_none(record.value)) is None:
+            return False
+        for value in values.get(_hash_record(record.key, encode_without_wording(event)), ()):
+            digest, expected = _hash_record(record.key, value), self._codec.decode(value)
+            is_same = expected != event and self._log.is_reworded(self._codec, expected, event, table[digest].source)
+            if is_same and self._match(table, digest, record, report):
+                report.assume("wording")
+                return True
+        return False
 
     def _report_missing(
         self, topic: str, table: DiskDict[bytes, ExpectedRecord], report: VerifyReport
@@ -339,9 +421,11 @@ class Verifier:
     def _check_grants(self, topic: str, partition: int) -> _CheckResult:
         """Check the gate's signature on every grant that a step wrote."""
         report, physical_topic = VerifyReport(), to_kafka_name(self._tenant, topic)
-        get_expected = cache(partial(self._index_expected, topic))
+        get_expected, state = cache(partial(self._index_expected, topic)), self._history.latest
         for record in self._records.iter_records(topic, partition=partition):
-            keys = build_key_lookup(self._gates, self._history.members, record.timestamp_ms, "gate")
+            keys = build_key_lookup(
+                self._gates, state.members, record.timestamp_ms, "gate", renewals_ms=state.renewals_ms
+            )
             checked = check_signature(record.headers, physical_topic, record.key, record.value, keys)
             if checked.code is not None and _hash_record(record.key, record.value) in get_expected():
                 report.add_fault("signature", record, f"no worker would accept this grant: {checked.message}")

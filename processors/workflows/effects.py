@@ -251,7 +251,7 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
     except KeyErased:
         machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # reviewers could not read the request
         return
-    rule = make_ask_rule(LAYER, ask.step or "run", ask.reason)
+    rule = make_ask_rule(LAYER, ask.step or "run", ask.reason, topic)
     action, subject = policy.get_action(topic), RequestedAction(agent_id, topic, frozenset(), {})
     terms = policy.requests.resolve_settings(
         [rule], action, subject, timeout_may_approve=False, layer_settings={LAYER: _get_step_terms(step)}

@@ -41,10 +41,11 @@ from sluicegate.streams.settings import Settings
 
 NAME_CHARS_MAX: Final = 64
 ALL_ROLES: Final = tuple(PRINCIPALS_BY_ROLE)
-AUDIT_CLIENT_ROLES: Final = ("web", "operator")
+AUDIT_CLIENT_ROLES: Final = ("web", "operator", "auditor")
 """The roles that query the audit service."""
 ROLES_BY_FILE: Final[Mapping[str, tuple[str, ...]]] = {
-    **dict.fromkeys(keys.TRUST_FILES, ALL_ROLES),
+    **dict.fromkeys((*keys.TRUST_FILES, keys.LOG_KEYS), ALL_ROLES),
+    keys.LOG_KEY_FILE: ("projector",),
     keys.MASTER: AGENT_MASTER_HOLDERS,
     keys.AUDIT_MASTER: (*DRAWS, "oversight"),
     "keys.crt": ALL_ROLES,
@@ -63,7 +64,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     "handlers_max": ("worker",),
     "audit_epoch_sec": ("oversight",),
     **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
-    "archive_every_sec": ("projector",),
+    **dict.fromkeys(("archive_every_sec", "witness_url"), ("projector",)),
     "api_url": ("api",),
     "web_url": ("web", "notify"),
     "web_retention_days": ("web",),
@@ -106,6 +107,8 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
     if role == "reviewer" and not consent:
         del files[MEMBER_KEY]
         notes.append(f"{subject} keeps their own key, so the file has none: put it in `keys` of their run folder")
+    if role == "auditor":
+        del files[MEMBER_KEY]  # an auditor signs nothing
     if role == "web" and not control.policy.get_web_entry(member_id, name).model_fields_set:
         entry = f"pages: {{ {member_id}: {{ people: all }} }}"
         notes.append(f"nobody can log in yet: add `{entry}` to reviewers.yaml and publish it; see docs/login.md")
@@ -128,7 +131,9 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
 
 
 def _check_enrolment(control: Control, pools: list[str], role: str, name: str, subject: str) -> None:
-    if len(name) > NAME_CHARS_MAX or not re.fullmatch(PERSON if role in ("reviewer", "operator") else NAME, name):
+    if len(name) > NAME_CHARS_MAX or not re.fullmatch(
+        PERSON if role in ("reviewer", "operator", "auditor") else NAME, name
+    ):
         raise BadInput(f"`{name}` is not a valid name; use at most {NAME_CHARS_MAX} letters, digits, `.`, `_` and `-`")
     if not control.is_ready:
         raise BadInput("no policy is active; run `sluicegate init` first")
@@ -157,9 +162,14 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
         for file in ROLES_BY_FILE
         if role in ROLES_BY_FILE[file]
     }
+    for file in (keys.MASTER, keys.AUDIT_MASTER):
+        if file in files and (former := keys.load_former_masters(settings, file)):
+            files[f"{file}{keys.FORMER_SUFFIX}"] = b"".join(former)
     if role in ("agent", "api"):
         # A job that is sent again through another host must get the same hash. No agent's id contains a space.
-        salts = derive_agent_secret(keys.load_master(settings), "salts of members")
+        # That must hold across a renewal, too, so the first master key serves.
+        first_master = [*keys.load_former_masters(settings, keys.MASTER), keys.load_master(settings)][0]
+        salts = derive_agent_secret(first_master, "salts of members")
         files[SALTS] = salts if role == "api" else derive_agent_secret(salts, subject)
     if role in NAMES_KEY_HOLDERS:
         files[keys.NAMES_KEY] = keys.load_names_key(settings)

@@ -24,8 +24,10 @@ from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_docume
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
+from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -38,6 +40,7 @@ from sluicegate.streams.keys.logins import (
 from sluicegate.streams.keys.tls import make_service_secrets
 
 if TYPE_CHECKING:
+    from sluicegate.admin.renewal import RenewalPlan
     from sluicegate.infra.broker import EmbeddedBroker
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.control.state import ControlState
@@ -87,10 +90,11 @@ def prepare(
     advance: with `active` the folder is only needed if no policy is active. Otherwise PolicyFaults is raised before
     anything is started. Also raises Unavailable, or an error of the drift check.
     """
-    from sluicegate.admin.active_policy import load_control_state, to_bundle
+    from sluicegate.admin.renewal import install_planned_keys
     from sluicegate.infra.plan.check import is_self_managed
 
     check_run_dir(settings)
+    renewal = install_planned_keys(settings)
     _make_keys(settings, operator)
     try:
         folder_bundle = read_bundle(settings, folder, make_keys=True)
@@ -107,7 +111,7 @@ def prepare(
     with out.show_progress(lambda: "waiting for Kafka and its topics"):
         broker = start_broker(with_pools, agents, out)
     try:
-        state = load_control_state(with_pools)
+        state = _load_state(with_pools, renewal, operator, out)
         if state.active is None:
             folder_bundle = folder_bundle or read_bundle(settings, folder)  # raises the error that was suppressed above
         sync = None if folder_bundle is None else FolderSync(settings, state, folder, folder_bundle)
@@ -136,6 +140,26 @@ def prepare(
             broker.stop()
         raise
     return PreparedTenant(settings=with_pools, broker=broker, bundle=bundle, policy=policy, activated=activated)
+
+
+def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, out: Reporter) -> ControlState:
+    """Read the control state, after a renewal of the keys is finished. A new log gets this build's versions."""
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.admin.renewal import finish_renewal
+    from sluicegate.clients.operator import Operator
+
+    if renewal is not None:
+        finish_renewal(settings, renewal)
+    state = load_control_state(settings)
+    msgspec.structs.replace(state, unknown_at=None).check_understood()
+    if state.can_upgrade and state.active is None:
+        with Operator(settings, operator) as client:
+            client.command("upgrade", EVERYTHING, None, logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
+    elif state.can_upgrade:
+        out.note(
+            "this version behaves as the earlier one; when all processes are new, run `sluicegate control upgrade`"
+        )
+    return state
 
 
 def choose_policy_source(out: Reporter, sync: FolderSync) -> PolicySource:
@@ -193,6 +217,7 @@ def _make_keys(settings: Settings, operator: str) -> None:
     keys.make_audit_master(settings)
     make_service_secrets(settings)
     keys.create_oversight_key(settings)
+    keys.create_log_key(settings)
     for service in keys.SIGNING_SERVICES:
         keys.create_service_key(settings, service)
     keys.create_operator_key(settings, OPERATOR)

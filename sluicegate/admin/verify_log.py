@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,17 +11,21 @@ import msgspec
 
 from sluicegate.admin.reporter import Reporter
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.verify.checkpoint import Checkpoint, compare_chains, decode_checkpoint, encode_checkpoint
+from sluicegate.processors.verify.checkpoint import Checkpoint, decode_checkpoint, encode_checkpoint
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
-from sluicegate.processors.verify.verifier import PROCESSORS, WRITTEN_BY_STEPS, Verifier
-from sluicegate.schemas.codec import Codec
+from sluicegate.processors.verify.tree import compare_unsigned, find_listed_keys
+from sluicegate.processors.verify.verifier import PROCESSORS, READ_WHOLE, WRITTEN_BY_STEPS, Verifier
+from sluicegate.schemas.codec import Codec, Registry
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
+from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Verifier, parse_public_key
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.keys.seeds import SeedKeyring, create_auditor_keyring
 from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.log.notes import NoteKey, list_log_keys
 from sluicegate.streams.log.reading import (
     REFERENCE_TOPIC,
     Log,
@@ -46,35 +50,66 @@ CATCH_UP_SEC: Final = 10.0
 """How long to wait for the projector; what it has not written by then is counted, not a fault."""
 
 
-def build_verifier(
-    settings: Settings,
-    tenant: str,
-    partitions: int,
-    start_offsets: dict[PartitionId, int],
-    key_store: Path | None = None,
-) -> Verifier:
-    """A verifier with the keys of the run folder, for one run. Raises BadInput where they are missing.
+class Trust(msgspec.Struct, frozen=True):
+    """What a run believes besides the log.
 
-    ``key_store`` is a copy of the key store, to use instead of the key service.
+    ``log_keys`` are public keys of the log: with them, no file of the run folder and no secret is used. ``earlier`` are
+    signed checkpoints from elsewhere. ``key_store`` is a copy of the key store, to use instead of the key service.
     """
-    operators = keys.load_trusted_operators(settings)
-    if not operators:
-        raise BadInput(
-            f"`{keys.get_keys_dir(settings)}` trusts no operator; copy `operators.json` and `agents.master` of "
-            "the gate there"
-        )
+
+    log_keys: Sequence[NoteKey] = ()
+    earlier: Sequence[str] = ()
+    key_store: Path | None = None
+
+
+DEFAULT_TRUST: Final = Trust()
+
+
+def build_verifier(
+    settings: Settings, log: Log[StoredRecords], trust: Trust = DEFAULT_TRUST, registry: Registry | None = None
+) -> Verifier:
+    """A verifier for one run over a log, with the secrets that this host has. Raises BadInput without public keys."""
+    codec = Codec(registry or get_registry(settings.registry_url))
+    public = _read_listed_keys(codec, log, trust.log_keys) if trust.log_keys else keys.load_public_keys(settings)
+
+    def select(*kinds: str) -> dict[str, Ed25519Verifier]:
+        return {key_id: key for key_id, key in public.items() if key_id.partition("/")[0] in kinds}
+
+    def has(name: str) -> bool:
+        return not trust.log_keys and keys.has_secret(settings, name)
+
+    keyring: Keyring | None = None
+    if trust.key_store is not None:
+        keyring = SeedKeyring(KeyStore(trust.key_store).seed, log.tenant)
+    elif has(f"{AUDITOR_LOGIN}.{AUDITOR_LOGIN}.key"):
+        keyring = create_auditor_keyring(settings)
     return Verifier(
-        Codec(get_registry(settings.registry_url)),
-        tenant,
-        partitions,
-        keys.load_master(settings),
-        operators,
-        start_offsets,
-        keys.load_trusted_monitors(settings),
-        keys.load_trusted_services(settings),
-        create_auditor_keyring(settings) if key_store is None else SeedKeyring(KeyStore(key_store).seed, tenant),
-        audit_master=keys.load_audit_master(settings) if keys.has_audit_master(settings) else None,
+        codec,
+        log.tenant,
+        log.partitions,
+        keys.load_master(settings) if has(keys.MASTER) else None,
+        select("operator", keys.OVERSIGHT),
+        log.starts,
+        select("monitor"),
+        select("pool", *keys.SIGNING_SERVICES),
+        keyring,
+        audit_master=keys.load_audit_master(settings) if has(keys.AUDIT_MASTER) else None,
+        former_masters=keys.load_former_masters(settings, keys.MASTER) if has(keys.MASTER) else (),
+        log_keys=list_log_keys(log.tenant, public),
+        earlier=trust.earlier,
     )
+
+
+def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[NoteKey]) -> dict[str, Ed25519Verifier]:
+    """Return the public keys that the log lists under one of these keys. Raises BadInput."""
+    own_keys = [key for key in log_keys if key.tenant == log.tenant]
+    key, listed = find_listed_keys(codec, log.records.iter_records(TREE), own_keys) or (None, None)
+    public = {} if listed is None else {key_id: parse_public_key(text) for key_id, text in listed.keys.items()}
+    if LOG_KEY_ID not in public or list_log_keys(log.tenant, public)[-1] != key:
+        raise BadInput(
+            "nothing in this log is signed with that key: it is another log, or its tree was removed or made anew"
+        )
+    return public
 
 
 def run_timed(run: Callable[[], VerifyReport]) -> VerifyReport:
@@ -85,57 +120,66 @@ def run_timed(run: Callable[[], VerifyReport]) -> VerifyReport:
     return report
 
 
-def verify_whole(settings: Settings, out: Reporter) -> tuple[VerifyReport, Log[StoredRecords]]:
+def verify_whole(
+    settings: Settings, out: Reporter, trust: Trust = DEFAULT_TRUST
+) -> tuple[VerifyReport, Log[StoredRecords]]:
     """Verify the whole log on the broker; also returns what was read."""
 
     def verify_once() -> tuple[VerifyReport, Log[StoredRecords]]:
         with out.show_status("reading the log"):
             log = read_into(StoredRecords, settings)
         with out.show_status("recomputing"):
-            return run_timed(
-                lambda: build_verifier(settings, log.tenant, log.partitions, log.starts).run(log.records)
-            ), log
+            return run_timed(lambda: build_verifier(settings, log, trust).run(log.records)), log
 
     return _confirm_faults(verify_once)
 
 
 def verify_since(
-    settings: Settings, path: Path, whole: bool, out: Reporter
+    settings: Settings, path: Path, whole: bool, out: Reporter, trust: Trust = DEFAULT_TRUST
 ) -> tuple[VerifyReport, Log[StoredRecords] | None]:
     """Verify what is new since the checkpoint in a file, and write the next checkpoint when all is clean.
 
     Without a file, with ``whole``, and when anything new does not match, the whole log is verified and also returned:
-    its running hashes show what was changed before the checkpoint. Raises BadInput for an unusable checkpoint.
+    the signed checkpoint in the file shows what was changed before it. Raises BadInput for an unusable checkpoint.
 
     A mismatch alone is no fault, because after an erasure a replay may need records from before the checkpoint.
     """
-    master = keys.load_master(settings)
-    previous = _read_checkpoint(settings, path, master)
+    secret = _load_own_secret(settings)
+    previous = _read_checkpoint(settings, path, secret)
+    signed = [previous.tree.state.checkpoint] if previous is not None and previous.tree.state.checkpoint else []
     checkpoints: list[Checkpoint] = []
 
     def verify_once(since: Checkpoint | None = None) -> tuple[VerifyReport, Log[StoredRecords]]:
         with out.show_status("reading the log"):
             log = _read_since(settings, since)
         with out.show_status("recomputing"):
-            verifier = build_verifier(settings, log.tenant, log.partitions, log.starts)
+            earlier = () if since is not None else [*trust.earlier, *signed]
+            verifier = build_verifier(settings, log, msgspec.structs.replace(trust, earlier=earlier))
             report = run_timed(lambda: verifier.run(log.records, log.ends, since))
         if report.clean:
             checkpoints.append(verifier.checkpoint())
         return report, log
 
     log: Log[StoredRecords] | None = None
-    report = verify_once(previous)[0] if previous is not None and not whole else None
+    report = verify_once(previous)[0] if previous is not None and not whole and not trust.earlier else None
     if report is None or not report.clean:
         if report is not None:
             out.note("what is new does not match the checkpoint; reading the whole log")
         report, log = _confirm_faults(verify_once)
         if previous is not None:
-            compare_chains(previous, log.records, log.starts, report)
+            compare_unsigned(previous.tree, log.records, log.starts, report)
     if report.clean and checkpoints:
-        _write_checkpoint(path, encode_checkpoint(checkpoints[-1], master))
+        _write_checkpoint(path, encode_checkpoint(checkpoints[-1], secret))
     elif report.clean:
         out.note("the log grew while it was read, so no checkpoint was written; try again")
     return report, log
+
+
+def _load_own_secret(settings: Settings) -> bytes:
+    """Return what authenticates this host's checkpoint files. The first master key outlasts a renewal."""
+    if settings.enrolment is not None:
+        return settings.enrolment.password.encode()
+    return [*keys.load_former_masters(settings, keys.MASTER), keys.load_master(settings)][0]
 
 
 def _confirm_faults(
@@ -162,8 +206,8 @@ def _confirm_faults(
 def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecords]:
     """Read the records that a growing log holds after a checkpoint.
 
-    End offsets are fetched for what steps write first, then their journals, then their inputs. So nothing is read that
-    the journal does not mention yet. The control topics are short, and always read whole.
+    End offsets are fetched for the tree first, then for what steps write, their journals, and their inputs. So nothing
+    is read that the journal does not mention yet, and no leaf without its record.
     """
     topics = list_log_topics(settings)
     partition_ids = [(topic, partition) for topic, count in topics.items() for partition in range(count)]
@@ -176,26 +220,23 @@ def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecor
     journal_partitions = {partition_id for partition_id in partition_ids if partition_id[0] in journals}
     start_offsets: dict[PartitionId, int] = {}
     end_offsets: dict[PartitionId, int] = {}
-    for group in (output_partitions, journal_partitions, set(partition_ids) - output_partitions - journal_partitions):
+    inputs = set(partition_ids) - output_partitions - journal_partitions - {(TREE, 0)}
+    for group in ({(TREE, 0)}, output_partitions, journal_partitions, inputs):
         lows, highs = fetch_offset_ranges(settings, group, committed=True)
         start_offsets |= lows
         end_offsets |= highs
     begin = (
         {}
         if since is None
-        else {
-            partition_id: end
-            for partition_id, end in since.ends.items()
-            if partition_id[0] not in (COMMANDS, SNAPSHOTS)
-        }
+        else {partition_id: end for partition_id, end in since.ends.items() if partition_id[0] not in READ_WHOLE}
     )
     reached, records = read_with_archive(settings, begin, start_offsets, end_offsets)
     return Log(settings.tenant, topics[REFERENCE_TOPIC], reached, end_offsets, StoredRecords(records))
 
 
-def _read_checkpoint(settings: Settings, path: Path, master: bytes) -> Checkpoint | None:
+def _read_checkpoint(settings: Settings, path: Path, secret: bytes) -> Checkpoint | None:
     try:
-        checkpoint = decode_checkpoint(path.read_bytes(), master)
+        checkpoint = decode_checkpoint(path.read_bytes(), secret)
     except FileNotFoundError:
         return None
     except OSError as error:

@@ -98,6 +98,10 @@ class ToolServer:
             if ctx.job_id and code in ("unavailable", "internal", "wrong_token", "unknown_agent"):
                 why = message if isinstance(error, Declined) and code != "unavailable" else "Sluicegate does not answer"
                 return _to_error(f"The state of this call is not known: {why}. {_advise(ctx.job_id)}")
+            if code == "erased" and params.name == RESULT_TOOL:
+                return _to_error(
+                    "The data of this call was erased. It may have run; do not repeat it without checking."
+                )
             return _to_error(f"This call has not run: {message}")
         result, decision = _to_result(status), ctx.jobs.get_job(ctx.job_id).decision
         if status.done and decision is not None and decision.submitted_hash:

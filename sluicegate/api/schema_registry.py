@@ -15,11 +15,11 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sluicegate.schemas.avro import NAMESPACE, schema_json
+from sluicegate.schemas.avro import NAMESPACE
+from sluicegate.schemas.catalogue import SchemaVersion, compute_schema_id, list_versions, load_schema
 from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES
-from sluicegate.streams.contract.registry import compute_schema_id, get_registry
 from sluicegate.streams.contract.topics import get_topic_spec, list_topic_names, to_kafka_name
 
 PATH: Final = "/registry"
@@ -59,7 +59,7 @@ class SchemaCatalogue:
             case "GET", ["subjects"]:
                 return sorted(self._list_subjects())
             case "GET", ["subjects", subject, "versions"]:
-                return list(range(1, len(self._list_events(subject)) + 1))
+                return list(range(1, len(self._list_schemas(subject)) + 1))
             case "GET", ["subjects", subject, "versions", version]:
                 return self._describe_version(subject, version)
             case "GET", ["subjects", subject, "versions", version, "schema"]:
@@ -71,52 +71,56 @@ class SchemaCatalogue:
             case _:
                 raise RegistryError(40301, "this registry is read-only: it has the schemas of Sluicegate")
 
-    def _list_subjects(self) -> dict[str, tuple[str, ...]]:
+    def _list_subjects(self) -> dict[str, list[SchemaVersion]]:
         by_topic = {
             f"{to_kafka_name(self._tenant, topic)}-value": get_topic_spec(topic).types[::-1]
             for topic in list_topic_names(tuple(self._list_pools()))
             if get_topic_spec(topic).types
         }
-        return by_topic | {f"{NAMESPACE}.{name}": (name,) for name in EVENT_TYPES}
+        subjects = by_topic | {f"{NAMESPACE}.{name}": (name,) for name in EVENT_TYPES}
+        return {
+            subject: [version for name in names for version in list_versions(name)]
+            for subject, names in subjects.items()
+        }
 
-    def _list_events(self, subject: str) -> tuple[str, ...]:
-        if (events := self._list_subjects().get(subject)) is None:
+    def _list_schemas(self, subject: str) -> list[SchemaVersion]:
+        if (schemas := self._list_subjects().get(subject)) is None:
             raise RegistryError(40401, f"there is no subject `{subject[:200]}`; `GET /subjects` lists them")
-        return events
+        return schemas
 
     def _describe_id(self, number: str, part: str) -> Any:
         try:
-            schema = self._registry.get_schema(int(number))
+            found = self._registry.get_version(int(number))
         except (ValueError, Undecodable):
             raise RegistryError(40403, f"no schema of Sluicegate has the id `{number[:20]}`") from None
         versions = [
-            {"subject": subject, "version": events.index(schema["name"]) + 1}
-            for subject, events in self._list_subjects().items()
-            if schema["name"] in events
+            {"subject": subject, "version": schemas.index(found) + 1}
+            for subject, schemas in self._list_subjects().items()
+            if found in schemas
         ]
-        subjects = [version["subject"] for version in versions]
+        schema, subjects = load_schema(found), [version["subject"] for version in versions]
         parts = {"": {"schema": json.dumps(schema)}, "schema": schema, "versions": versions, "subjects": subjects}
         if part not in parts:
             raise RegistryError(404, "this registry has no such resource")
         return parts[part]
 
     def _describe_version(self, subject: str, version: str) -> dict[str, Any]:
-        events = self._list_events(subject)
-        numbers = {str(number): number for number in range(1, len(events) + 1)}
-        if (number := len(events) if version in ("latest", "-1") else numbers.get(version)) is None:
-            raise RegistryError(40402, f"`{subject}` has the versions 1 to {len(events)}")
-        schema, schema_id = schema_json(events[number - 1]), self._registry.get_id(events[number - 1])
+        schemas = self._list_schemas(subject)
+        numbers = {str(number): number for number in range(1, len(schemas) + 1)}
+        if (number := len(schemas) if version in ("latest", "-1") else numbers.get(version)) is None:
+            raise RegistryError(40402, f"`{subject}` has the versions 1 to {len(schemas)}")
+        schema, schema_id = load_schema(schemas[number - 1]), self._registry.get_id(schemas[number - 1])
         return {"subject": subject, "version": number, "id": schema_id, "schema": json.dumps(schema)}
 
     def _find_version(self, subject: str, body: bytes) -> dict[str, Any]:
         """Registering one of our own schemas is looking it up. Comments and defaults may differ."""
-        events = self._list_events(subject)
+        schemas = self._list_schemas(subject)
         try:
             wanted = compute_schema_id(json.loads(json.loads(body)["schema"]))
         except Exception:  # noqa: BLE001  # fastavro raises many kinds of errors for an invalid schema
             raise RegistryError(42201, "the body has no valid Avro `schema`") from None
-        for number, name in enumerate(events, 1):
-            if get_registry("").get_id(name) == wanted:
+        for number, version in enumerate(schemas, 1):
+            if version.id == wanted:
                 return self._describe_version(subject, str(number))
         raise RegistryError(40403, f"this is none of the schemas of `{subject}`, and no other can be registered")
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import from_builtins
-from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, NoSuchJob, SluicegateError, Unavailable
 from sluicegate.streams.contract.topics import is_allowed_on_topic
 from sluicegate.streams.keys.tls import create_client_context, create_connection, read_audit_token
 
@@ -131,6 +131,35 @@ class Auditor:
         """
         return self._fetch_table("/coverage?" + urllib.parse.urlencode({"wait_sec": wait_sec}), wait_sec=wait_sec)
 
+    def proof(self, job_id: str, agent_id: str = "", *, with_content: bool = False) -> bytes:
+        """Return the file that proves one job to somebody who has only the log's public key.
+
+        Args:
+            job_id: The id of the job.
+            agent_id: Its agent; needed only if several have used the id.
+            with_content: Whether the file may show a payload and an output that the log does not encrypt.
+
+        Returns:
+            The content of the file, for `sluicegate verify --proof`.
+
+        Raises:
+            BadInput: There is no such job, there are several, or it is not encrypted.
+            Unavailable: The audit service does not answer.
+        """
+        query = {"job": job_id, "agent": agent_id, "content": "yes" if with_content else ""}
+        return self._send("/proof?" + urllib.parse.urlencode(query, errors="replace"), None, 0)
+
+    def checkpoint(self) -> str:
+        """Return a signed checkpoint of everything that the log has now.
+
+        Returns:
+            A signed note, for `sluicegate verify --against`.
+
+        Raises:
+            Unavailable: The audit service does not answer.
+        """
+        return str(self._request("/checkpoint", None, 0)["checkpoint"])
+
     def health(self) -> dict[str, Any]:
         """Return the status of the projector.
 
@@ -156,6 +185,12 @@ class Auditor:
             raise Unavailable(f"the audit service does not run here ({missing}); {_START_HINT}") from None
 
     def _request(self, path: str, body: bytes | None, wait_sec: float) -> Any:
+        try:
+            return json.loads(self._send(path, body, wait_sec))
+        except ValueError:
+            raise Unavailable(f"the audit service sent no JSON; {_START_HINT}") from None
+
+    def _send(self, path: str, body: bytes | None, wait_sec: float) -> bytes:
         endpoint, token = self._remote or (self._read_run_file("audit-endpoint"), self._read_run_file("audit-token"))
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "text/plain"}
         try:
@@ -164,7 +199,7 @@ class Auditor:
                 response = connection.getresponse()
                 if response.status != http.HTTPStatus.OK:
                     raise _to_error(response)
-                return json.loads(response.read())
+                return response.read()
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise Unavailable(f"the audit service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
 
@@ -174,4 +209,4 @@ def _to_error(response: http.client.HTTPResponse) -> SluicegateError:
         text = str(json.loads(response.read())["error"])
     except (OSError, ValueError, KeyError, TypeError):
         text = f"the audit service failed with HTTP status {response.status}; see its log"
-    return BadInput(text) if response.status == 400 else Unavailable(text)
+    return {400: BadInput, 404: NoSuchJob}.get(response.status, Unavailable)(text)

@@ -22,9 +22,10 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
+from sluicegate.schemas.versions import CLIENT_ID_SUFFIX
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, SNAPSHOTS, to_kafka_name
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, DECISIONS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.fold import AWAITING_SIGN_OFF
 from sluicegate.streams.control.scopes import EVERYTHING
@@ -96,6 +97,8 @@ class CommandFields(TypedDict, total=False):
         commitment: For `epoch`: the SHA-256 of the period's key, in hex.
         scale: For `epoch`: a factor for all sampling rates, as a decimal.
         revealed: For `reveal`: the period's key, in hex.
+        logic_version: For `upgrade`: the version of the steps' logic from now on.
+        detector_version: For `upgrade`: the oldest version of detectors that may still run.
     """
 
     policy_snapshot: str | None
@@ -111,6 +114,8 @@ class CommandFields(TypedDict, total=False):
     commitment: str | None
     scale: str | None
     revealed: str | None
+    logic_version: int | None
+    detector_version: int | None
 
 
 class MemberFields(TypedDict, total=False):
@@ -350,7 +355,23 @@ def listen_for_acks(settings: Settings, user: str = "") -> Iterator[AckListener]
 
 
 def list_group_members(settings: Settings, user: str = OPERATOR, *, application: str = "gate") -> list[str]:
-    """List the running processes of the gate or another ``application``. Raises Unavailable if Kafka is down.
+    """List the running processes of the gate or another ``application``. Raises Unavailable if Kafka is down."""
+    return sorted(_describe_group(settings, user, application))
+
+
+def list_other_builds(settings: Settings) -> list[str]:
+    """List the running steps whose logic or detectors are not those of this build. Raises Unavailable."""
+    return [
+        f"{name}.{instance}"
+        for name, application in APPLICATIONS.items()
+        if application.exactly_once
+        for instance, client_id in sorted(_describe_group(settings, OPERATOR, name).items())
+        if not client_id.endswith(CLIENT_ID_SUFFIX)
+    ]
+
+
+def _describe_group(settings: Settings, user: str, application: str) -> dict[str, str]:
+    """Return the client id of each running instance of an application.
 
     Kafka creates the group coordinator on first use, and moves it to another broker when its broker
     stops. Until that is done it returns an error, and the request is retried.
@@ -379,5 +400,7 @@ def list_group_members(settings: Settings, user: str = OPERATOR, *, application:
             if error.args[0].code() not in retriable_codes or time.monotonic() > deadline:
                 raise translate_error(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
-    ids = [member.group_instance_id or member.client_id for member in description.members]
-    return sorted([name.removeprefix(f"{group}.") for name in ids])
+    return {
+        (member.group_instance_id or member.client_id).removeprefix(f"{group}."): member.client_id
+        for member in description.members
+    }

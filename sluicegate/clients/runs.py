@@ -223,7 +223,7 @@ def follow_run(
     deadline = math.inf if timeout_sec is None else time.monotonic() + timeout_sec
 
     def decode(records: Iterable[Record]) -> list[RunEvent]:
-        decoded = (codec.decode_or_none(record.value) for record in records if record.key == key)
+        decoded = (codec.decode_known_fields(record.value, record.headers) for record in records if record.key == key)
         return [event for event in decoded if isinstance(event, RunEvent)]
 
     events: list[RunEvent] = []
@@ -276,7 +276,7 @@ def send_run_command(
         deadline = time.monotonic() + COMMAND_TIMEOUT_SEC
         while time.monotonic() <= deadline:
             for record in tail.poll(POLL_SEC):
-                response = codec.decode_or_none(record.value)
+                response = codec.decode_known_fields(record.value, record.headers)
                 if isinstance(response, (RunChanged, Refused)) and (
                     response.cause.partition,
                     response.cause.offset,

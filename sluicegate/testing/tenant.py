@@ -23,6 +23,7 @@ from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Event, SnapshotPublished, TimerFired, TimerRequest
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, get_topic_spec, list_topic_names
@@ -102,7 +103,7 @@ class ControlSource:
 
     def __init__(self, tenant: Tenant, processor: str) -> None:
         self._tenant = tenant
-        self._master = tenant.master if processor in ("gate", "workflows") else None
+        self._has_master = processor in ("gate", "workflows")
         self._signer = {"gate": tenant.gate_key, "desk": DESK}.get(processor)
         self._cached: Control | None = None
 
@@ -112,7 +113,15 @@ class ControlSource:
             trusted = {**tenant.trusted, **SERVICES}
             names_key = derive_names_key(tenant.master)
             self._cached = Control(
-                state, TENANT, self._master, trusted, self._signer, tenant.keys, tenant.epoch_key, names_key=names_key
+                state,
+                TENANT,
+                tenant.master if self._has_master else None,
+                trusted,
+                self._signer,
+                tenant.keys,
+                tenant.epoch_key,
+                names_key=names_key,
+                former_masters=tenant.former_masters,
             )
         return self._cached
 
@@ -122,6 +131,8 @@ class Tenant:
 
     master = MASTER
     """The master key from which the agents' keys are derived."""
+    former_masters: tuple[bytes, ...] = ()
+    """Those from before each renewal."""
     audit_master = AUDITS
     """The master key from which the sampling keys of audits are derived."""
     operator: Signer = OPERATOR
@@ -150,6 +161,8 @@ class Tenant:
         self._decoded: dict[str, list[tuple[Record, Event]]] = {}
         self._timers: list[TimerRequest] = []
         self._timers_read = 0
+        if self.state().can_upgrade:
+            self.command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
 
     def epoch_key(self, number: int) -> bytes | None:
         """Return the gate's key for an epoch of sampled audit."""

@@ -67,15 +67,15 @@ def _render_login(
 
 def log_in(ctx: RequestContext) -> Response:
     """Log somebody in, or say why that failed."""
-    next_url = ctx.form_field("next")
-    wait_sec = ctx.app_state.logins.get_lockout_sec(ctx.now_ms)
+    next_url, address = ctx.form_field("next"), "" if ctx.request.client is None else ctx.request.client.host
+    wait_sec = ctx.app_state.logins.get_lockout_sec(address, ctx.now_ms)
     if wait_sec:
         fault = _("Too many failed attempts. Try again in {seconds} seconds.", seconds=wait_sec)
         response = _render_login(ctx, next_url, fault=fault, status=HTTPStatus.TOO_MANY_REQUESTS)
         response.headers["retry-after"] = str(wait_sec)
         return response
     credentials = Credentials(token=ctx.form_field("secret"), code=ctx.form_field("code"))
-    person_id = ctx.app_state.logins.authenticate(credentials, ctx.policy.tokens, ctx.now_ms)
+    person_id = ctx.app_state.logins.authenticate(credentials, ctx.policy.tokens, address, ctx.now_ms)
     person = None if person_id is None else ctx.policy.find_link_user(person_id)
     if person is None:
         fault = (

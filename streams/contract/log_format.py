@@ -6,39 +6,26 @@ Kafka, and in a header of the tenant's first policy snapshot. A log without a st
 
 from __future__ import annotations
 
-import hashlib
-import json
 import re
 from functools import cache
 from importlib.metadata import version
 from pathlib import Path
 from typing import Final
 
-from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.engine import Record
 
-RELEASED_FORMAT: Final[str] = ""
-"""Release 0.3.0 fixes this permanently. Until then every change of a schema makes a new format."""
+LOG_FORMAT: Final = "0.3"
+"""Later versions only add to it; see `schemas/versions.py`."""
 FORMAT_HEADER: Final = "sluicegate-format"
 FORMAT_FILE: Final = "log-format"
 _STAMP: Final = re.compile(rb"([\w.]{1,40}) ([\w.+]{1,40})\s*")
 
 
 @cache
-def get_log_format() -> str:
-    """The name of the format that this version reads and writes."""
-    if RELEASED_FORMAT:
-        return RELEASED_FORMAT
-    schemas = json.dumps([schema_json(name) for name in sorted(EVENT_TYPES)])
-    return hashlib.sha256(schemas.encode()).hexdigest()[:12]
-
-
-@cache
 def get_format_stamp() -> bytes:
     """The stamp that this version writes."""
-    return f"{get_log_format()} {version('sluicegate')}".encode()
+    return f"{LOG_FORMAT} {version('sluicegate')}".encode()
 
 
 def check_folder_format(kafka_folder: Path) -> None:
@@ -60,7 +47,7 @@ def _check_stamp(stamp: bytes | None, subject: str, remedy: str) -> None:
         reader = "Sluicegate 0.2.0 (commit 8118a3c)"
     elif (parts := _STAMP.fullmatch(stamp)) is None:
         reader = "the version that wrote it (its stamp is damaged)"
-    elif parts[1].decode() == get_log_format():
+    elif parts[1].decode() == LOG_FORMAT:
         return
     else:
         reader = f"the build of Sluicegate {parts[2].decode()} that wrote it (format {parts[1].decode()})"

@@ -6,19 +6,17 @@ and no schema of a server is ever parsed: what a record means does not depend on
 
 from __future__ import annotations
 
-import hashlib
 import json
 import ssl
 import threading
+from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-import fastavro.schema
-
-from sluicegate.schemas.avro import NAMESPACE, parsed_schema, schema_json
-from sluicegate.schemas.codec import Registry
+from sluicegate.schemas.avro import NAMESPACE
+from sluicegate.schemas.catalogue import SchemaVersion, list_all_versions, load_schema
+from sluicegate.schemas.codec import Registry, read_schema_id
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
-from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.schemas.urls import mask_passwords, mask_url, split_login
 
 if TYPE_CHECKING:
@@ -30,19 +28,10 @@ _READ_ONLY_STATUSES: Final = (401, 403, 405, 422)
 _ID_MAX: Final = 2**32 - 1
 
 
-def compute_schema_id(schema: dict[str, Any]) -> int:
-    """A deterministic id: 31 bits of the SHA-256 of the schema's parsing canonical form (Avro specification).
-
-    So a released schema cannot change, not even by a field with a default: old records would have an unknown id.
-    """
-    canonical = fastavro.schema.to_parsing_canonical_form(schema)
-    return int.from_bytes(hashlib.sha256(canonical.encode()).digest()[:4], "big") >> 1
-
-
 def has_own_id(value: bytes) -> bool:
     """Whether a record's value begins with an id of `FileRegistry`, and so was written without a server."""
     try:
-        get_registry("").get_schema(int.from_bytes(value[1:5], "big"))
+        get_registry("").get_version(read_schema_id(value))
     except Undecodable:
         return False
     return True
@@ -54,24 +43,35 @@ def _to_text(schema: dict[str, Any]) -> str:
 
 
 class FileRegistry:
-    """The schemas of this package; their ids are computed from their content."""
+    """The schemas of this package; their ids are computed from their content.
 
-    def __init__(self) -> None:
-        self._ids = {name: compute_schema_id(schema_json(name)) for name in EVENT_TYPES}
-        self._schemas = {schema_id: schema_json(name) for name, schema_id in self._ids.items()}
-        if len(self._schemas) != len(self._ids):
+    ``aliases`` maps the ids that a server gave them to these ids, to read a copy of a log without that server.
+    """
+
+    def __init__(self, aliases: Mapping[int, int] | None = None) -> None:
+        versions = list_all_versions()
+        self._versions = {version.id: version for version in versions}
+        if len(self._versions) != len(versions):
             raise InvariantBroken("two schemas have the same id; rename one event or use a schema registry")
+        self._aliases = {alias: own for alias, own in (aliases or {}).items() if alias not in self._versions}
+        self._written_ids = {own: alias for alias, own in self._aliases.items()}
 
-    def get_id(self, name: str) -> int:
-        """The id of an event's schema; raises KeyError for an unknown name."""
-        return self._ids[name]
+    def get_id(self, version: SchemaVersion) -> int:
+        """The id of a schema, or its alias."""
+        return self._written_ids.get(version.id, version.id)
 
-    def get_schema(self, schema_id: int) -> dict[str, Any]:
+    def get_version(self, schema_id: int) -> SchemaVersion:
         """The schema with this id. Raises Undecodable for an unknown id."""
         try:
-            return self._schemas[schema_id]
+            return self._versions[self._aliases.get(schema_id, schema_id)]
         except KeyError:
             raise Undecodable(f"this version does not know schema id `{schema_id}`") from None
+
+
+def list_aliases(registry: Registry) -> dict[int, int]:
+    """Return the ``aliases`` with which a `FileRegistry` stands in for this registry. Raises Unavailable."""
+    ids = {registry.get_id(version): version.id for version in list_all_versions()}
+    return {alias: own for alias, own in ids.items() if alias != own}
 
 
 class ServerRegistry:
@@ -85,39 +85,38 @@ class ServerRegistry:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._names: dict[int, str] = {}
+        self._versions: dict[int, SchemaVersion] = {}
         self._lock = threading.Lock()
 
-    def get_id(self, name: str) -> int:
-        """The server's id for an event's schema; raises KeyError for an unknown name."""
-        return {event: schema_id for schema_id, event in self._load_names().items()}[name]
+    def get_id(self, version: SchemaVersion) -> int:
+        """The server's id for a schema."""
+        return {known: schema_id for schema_id, known in self._load_versions().items()}[version]
 
-    def get_schema(self, schema_id: int) -> dict[str, Any]:
+    def get_version(self, schema_id: int) -> SchemaVersion:
         """Our schema with this id. Raises Undecodable for any other id."""
-        name = self._load_names().get(schema_id)
-        return get_registry("").get_schema(schema_id) if name is None else schema_json(name)
+        return self._load_versions().get(schema_id) or get_registry("").get_version(schema_id)
 
-    def _load_names(self) -> dict[int, str]:
+    def _load_versions(self) -> dict[int, SchemaVersion]:
         with self._lock:
-            self._names = self._names or self._register_all()
-            return self._names
+            self._versions = self._versions or self._register_all()
+            return self._versions
 
-    def _register_all(self) -> dict[int, str]:
+    def _register_all(self) -> dict[int, SchemaVersion]:
         from confluent_kafka.schema_registry import (
             SchemaRegistryClient,
         )  # slow to import, and most setups have no server
 
+        own = {version.id: version for version in list_all_versions()}
         try:
             with SchemaRegistryClient(self._build_config()) as client:
-                names = {self._register(client, name): name for name in EVENT_TYPES}
+                versions = {self._register(client, version): version for version in own.values()}
         except Unavailable:
             raise
         except Exception as error:  # noqa: BLE001  # the client does not validate responses, so it may raise anything
             raise self._make_error(f"does not answer ({mask_passwords(str(error), self._url)})") from None
-        own_names = {get_registry("").get_id(name): name for name in EVENT_TYPES}
-        if len(names) != len(EVENT_TYPES) or any(own_names.get(key, name) != name for key, name in names.items()):
+        if len(versions) != len(own) or any(own.get(key, version) != version for key, version in versions.items()):
             raise self._make_error("gave two schemas the same id")
-        return names
+        return versions
 
     def _build_config(self) -> dict[str, Any]:
         address, login = split_login(self._url)
@@ -130,10 +129,10 @@ class ServerRegistry:
             **({} if login is None else {"basic.auth.user.info": ":".join(login)}),
         }
 
-    def _register(self, client: SchemaRegistryClient, name: str) -> int:
+    def _register(self, client: SchemaRegistryClient, version: SchemaVersion) -> int:
         from confluent_kafka.schema_registry import Schema, SchemaRegistryError
 
-        subject, schema = f"{NAMESPACE}.{name}", Schema(_to_text(schema_json(name)))
+        subject, schema = f"{NAMESPACE}.{version.name}", Schema(_to_text(load_schema(version)))
         schema_id: object
         try:
             schema_id = client.register_schema(subject, schema)
@@ -158,5 +157,4 @@ class ServerRegistry:
 @cache
 def get_registry(url: str) -> Registry:
     """The registry for the setting `registry_url`; the schemas of this package if it is empty."""
-    parsed_schema("Intent")
     return ServerRegistry(url) if url else FileRegistry()

@@ -52,6 +52,7 @@ SNAPSHOTS: Final = "policy.snapshots"
 KEY_EVENTS: Final = "key.events"
 KEY_ISSUES: Final = "key.issues"
 DEAD_LETTERS: Final = "dead.letters"
+TREE: Final = "log.tree"
 GRANTS_PREFIX: Final = "job.grants."
 """Followed by a pool, the topic of its grants. The gate signs them, because workers check its signature."""
 
@@ -178,7 +179,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
-        "RequestTitled Alarmed LoginAccepted PermitCommandAccepted Refused Noted",
+        "RequestTitled Alarmed LoginAccepted AliasMatched PermitCommandAccepted Refused Noted",
     ),
     _define_topic(
         "approval.resolutions",
@@ -214,7 +215,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "scope",
         "operator oversight web",
         "gate outputs desk workflows worker timers keys oversight reviewer web agent api",
-        "Command TokenChanged MemberEnrolled MemberRevoked",
+        "Command TokenChanged MemberEnrolled MemberRevoked KeysRenewed",
         single_partition=True,
     ),
     _define_topic(
@@ -231,6 +232,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),
+    _define_topic(TREE, "tenant", "projector", "", "TreeExtended CheckpointSigned KeysListed", single_partition=True),
 )
 
 COPY_TOPICS: Final = frozenset({"workflow.replies", LOGINS})

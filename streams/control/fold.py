@@ -11,6 +11,7 @@ lease, which do not depend on a policy, but know no active snapshot.
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import re
 from collections.abc import Callable, Mapping
@@ -22,6 +23,7 @@ from sluicegate.schemas.codec import MAGIC, Codec, from_json
 from sluicegate.schemas.errors import BadInput, InvariantBroken
 from sluicegate.schemas.events import (
     Command,
+    KeysRenewed,
     LoginAccepted,
     MemberEnrolled,
     MemberRevoked,
@@ -38,7 +40,7 @@ from sluicegate.streams.contract.topics import LOGINS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control import epochs as control_epochs
 from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control.logins import with_login
-from sluicegate.streams.control.members import apply_member_event, can_issue_command
+from sluicegate.streams.control.members import ROOT_OPERATOR, apply_member_event, can_issue_command
 from sluicegate.streams.control.scopes import (
     BREAK_GLASS_MAX,
     EVERYTHING,
@@ -85,6 +87,7 @@ from sluicegate.streams.keys.identity import (
     verify_record,
 )
 from sluicegate.streams.keys.members import build_key_lookup
+from sluicegate.streams.keys.renewals import build_former_id, list_keys_ever, select_keys
 
 OVERSIGHT_PREFIX: Final = "oversight/"
 """Prefix of the key id of oversight; see `can_issue_command` for what it may do."""
@@ -154,13 +157,17 @@ class ControlFold:
         return None if result.principal is not None and result.principal.key_id == by else "wrong_signer"
 
     def _build_command_keys(self, state: ControlState, record: Record) -> VerifierLookup:
-        return build_key_lookup(self._operators, state.members, record.timestamp_ms, "operator", "oversight")
+        # Commands and renewals are in one order, so their times do not matter.
+        operators = select_keys(self._operators, len(state.renewals_ms))
+        return build_key_lookup(operators, state.members, record.timestamp_ms, "operator", "oversight")
 
     def _apply_snapshot(self, state: ControlState, record: Record) -> ControlState:
         event = self._codec.decode_or_none(record.value)
         if not isinstance(event, SnapshotPublished):
             return msgspec.structs.replace(state, last_snapshot=FoldResult("", False, "malformed"))
-        code = self._verify_signer(record, event.publisher, self._operators.get)
+        # A former key counts, too: the topics have no common order, and only a command gives a snapshot an effect.
+        codes = [self._verify_signer(record, event.publisher, keys.get) for keys in list_keys_ever(self._operators)]
+        code = None if None in codes else codes[0]
         if code is None and event.publisher.startswith(OVERSIGHT_PREFIX):
             code = "wrong_signer"
         if code is None and record.key != event.digest.encode():
@@ -177,7 +184,9 @@ class ControlFold:
         return msgspec.structs.replace(state, snapshots={**state.snapshots, key: entry}, last_snapshot=result)
 
     def _apply_record(self, state: ControlState, record: Record) -> ControlState:
-        event = self._codec.decode_or_none(record.value)
+        event = self._codec.decode_or_none(record.value, state.logic_version)
+        if isinstance(event, KeysRenewed):
+            return self._apply_renewal(state, record, event)
         if isinstance(event, TokenChanged):
             return self._apply_token(state, record, event)
         if isinstance(event, MemberEnrolled | MemberRevoked):
@@ -220,7 +229,7 @@ class ControlFold:
             if isinstance(new_epochs, str):
                 return _refuse(state, event.command_id, new_epochs)
             return _accept(state, event.command_id, epochs=new_epochs)
-        return _apply_scoped_command(state, record, event)
+        return _upgrade(state, event) if event.kind == "upgrade" else _apply_scoped_command(state, record, event)
 
     def _apply_membership(
         self, state: ControlState, record: Record, event: MemberEnrolled | MemberRevoked
@@ -231,10 +240,31 @@ class ControlFold:
             return _refuse(state, event.command_id, members)
         return _accept(state, event.command_id, members=members)
 
+    def _apply_renewal(self, state: ControlState, record: Record, event: KeysRenewed) -> ControlState:
+        """The local file says which keys are next, so a thief of the former ones cannot put in their own."""
+        number = len(state.renewals_ms) + 1
+        code = self._verify_signer(record, event.by, select_keys(self._operators, number - 1).get)
+        if code is not None or event.by != ROOT_OPERATOR or event.number != number:
+            return _refuse(
+                state, event.command_id, code or ("repeated" if event.by == ROOT_OPERATOR else "wrong_signer")
+            )
+        if build_former_id(ROOT_OPERATOR, number) not in self._operators:
+            return _refuse(msgspec.structs.replace(state, has_newer_keys=True), event.command_id, "unknown_key")
+        if base64.b64encode(select_keys(self._operators, number)[ROOT_OPERATOR].public).decode() != event.operator_key:
+            return _refuse(state, event.command_id, "unknown_key")
+        members = {
+            member_id: msgspec.structs.replace(member, revoked_at_ms=member.revoked_at_ms or record.timestamp_ms)
+            for member_id, member in state.members.items()
+        }
+        renewals_ms = (*state.renewals_ms, record.timestamp_ms)
+        return _accept(state, event.command_id, renewals_ms=renewals_ms, members=members, proposed=None)
+
     def _apply_login(self, state: ControlState, record: Record) -> ControlState:
         """Apply a login that the desk has accepted. Its age does not matter: a desk that was down writes it late."""
         event = self._codec.decode_or_none(record.value)
-        keys = build_key_lookup(self._desk_keys, state.members, record.timestamp_ms, "desk")
+        keys = build_key_lookup(
+            self._desk_keys, state.members, record.timestamp_ms, "desk", renewals_ms=state.renewals_ms
+        )
         checked = check_signature(record.headers, to_kafka_name(self._tenant, LOGINS), record.key, record.value, keys)
         if not isinstance(event, LoginAccepted) or checked.principal is None or checked.principal.kind != "desk":
             return state
@@ -340,7 +370,7 @@ class ControlFold:
         proposed = state.proposed
         if proposed is None or (event.ref, event.policy_digest) != (proposed.command_id, proposed.snapshot.digest):
             return _refuse(state, event.command_id, "no_proposal")
-        requester = self._operators.get(proposed.by)
+        requester = select_keys(self._operators, len(state.renewals_ms)).get(proposed.by)
         signed = {
             key_id: active.persons[key_id] for key_id in proposed.signed
         }  # the active policy stays active while it waits
@@ -455,6 +485,14 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
             level_key: LevelOverride(record.offset, event.level, event.by, event.reason),
         }
     return _accept(state, event.command_id, **changes)
+
+
+def _upgrade(state: ControlState, event: Command) -> ControlState:
+    """Raise the versions; neither ever falls. A build that lacks them accepts this too, and then stops."""
+    logic, detectors = event.logic_version or 0, event.detector_version or 0
+    if logic < state.logic_version or detectors < state.detector_version_min:
+        return _refuse(state, event.command_id, "older_version")
+    return _accept(state, event.command_id, logic_version=logic, detector_version_min=detectors)
 
 
 def _activate_snapshot(

@@ -23,10 +23,8 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 import msgspec
 from confluent_kafka import (
     OFFSET_BEGINNING,
-    OFFSET_END,
     Consumer,
     KafkaError,
-    KafkaException,
     Message,
     Producer,
     TopicPartition,
@@ -35,7 +33,7 @@ from confluent_kafka import (
 from sluicegate.schemas.errors import InvariantBroken, LoginRefused, SluicegateError, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, DEFAULT_TENANT, SNAPSHOTS, to_kafka_name, to_logical_name
-from sluicegate.streams.kafka.client import RETRY_SEC, refresh_leaders
+from sluicegate.streams.control.ends import EndOffsets
 from sluicegate.streams.kafka.connection import (
     LOGGER,
     QUIET_AFTER_SEC,
@@ -51,7 +49,8 @@ log = logging.getLogger(__name__)
 
 QUIET_SEC: Final = 3.0
 """How often the state is confirmed while nobody requests it: the health endpoint shows how old it is."""
-CONFIRM_SEC_MAX: Final = 1.0
+BEHIND_SEC_MAX: Final = 3.0
+"""If records are known to exist and none comes for this long, the consumer may be asking a leader that was replaced."""
 SAVE_EVERY_SEC: Final = 10.0
 """The shortest time between two checkpoints."""
 _POLL_SEC: Final = 0.02
@@ -131,9 +130,8 @@ class ControlReader(Generic[S]):
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
-        # By default one request that times out closes the connection, even during a login that is only slow.
-        self._metadata_consumer = Consumer({**self._build_consumer_config(), "socket.max.fails": 6}, logger=LOGGER)
-        """Queries end offsets. On the fetching connection, each query would wait for the current fetch to finish."""
+        self._ends = EndOffsets(self._build_consumer_config())
+        self._behind_since = math.inf
         self._metadata_lock = threading.Lock()
         self._changed = threading.Condition()
         self._thread = threading.Thread(target=self._run, name="control-reader", daemon=True)
@@ -151,7 +149,7 @@ class ControlReader(Generic[S]):
         if self._thread.ident is not None:
             self._thread.join()
         with self._metadata_lock:
-            self._metadata_consumer.close()
+            self._ends.close()
 
     @property
     def age_ms(self) -> float:
@@ -246,7 +244,7 @@ class ControlReader(Generic[S]):
                 self._check_beginnings(consumer)
                 self._handle_messages(consumer, messages)
                 now = _clock()
-                if now >= quiet_at and not self._pending_commands:
+                if self._is_stuck(now, has_messages=bool(messages)) or (now >= quiet_at and not self._pending_commands):
                     consumer, quiet_at = self._reopen_for_quiet(consumer), math.inf
                 if self._pending_commands:
                     self._fold_pending()
@@ -294,10 +292,17 @@ class ControlReader(Generic[S]):
             behind = any(self._next_offsets[topic] < offset for topic, offset in end_offsets.items())
             if behind or self._pending_commands or not self._is_complete(self._folded_state):
                 return False
-            self._state = self._folded_state
+            self._state, self._behind_since = self._folded_state, math.inf
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
             self._changed.notify_all()
         return True
+
+    def _is_stuck(self, now: float, *, has_messages: bool) -> bool:
+        """Check whether the consumer should be replaced; a new one asks another broker for the leaders."""
+        is_stuck = self._caught_up and not has_messages and now > self._behind_since + BEHIND_SEC_MAX
+        if is_stuck or has_messages:
+            self._behind_since = math.inf
+        return is_stuck
 
     def _reopen_for_quiet(self, consumer: Consumer) -> Consumer:
         """Replace the consumer by one with a longer wait for each fetch. That would only have slowed the first read."""
@@ -379,28 +384,16 @@ class ControlReader(Generic[S]):
     def _fetch_end_offsets(self, names: Sequence[str]) -> dict[str, int]:
         """Fetch the committed ends of topics; empty if Kafka does not respond or another thread is querying."""
         tenant = self._config.tenant
-        # Kafka takes this time to mean the end.
-        partitions = [TopicPartition(to_kafka_name(tenant, name), 0, OFFSET_END) for name in names]
         if not self._metadata_lock.acquire(blocking=False):  # after waiting for the lock, the answer would be stale
             return {}
         try:
-            if self._stopping:
-                return {}
-            ends = self._metadata_consumer.offsets_for_times(partitions, timeout=CONFIRM_SEC_MAX)
-        except KafkaException as exc:
-            if is_login_refused(exc.args[0]):
-                raise LoginRefused(describe_refused_login(self._config.connection)) from exc
-            log.warning("the end of `%s` is unknown: %s", "`, `".join(names), exc.args[0].str())
-            time.sleep(RETRY_SEC)
-            for partition in partitions:
-                refresh_leaders(self._metadata_consumer, partition.topic)
-            self._metadata_consumer.poll(0)  # its log lines pile up otherwise
-            return {}
+            ends = {} if self._stopping else self._ends.fetch([to_kafka_name(tenant, name) for name in names])
         finally:
             self._metadata_lock.release()
-        if any(end.error is not None or end.offset < 0 for end in ends):
-            return {}
-        return {to_logical_name(tenant, end.topic): end.offset for end in ends}
+        for topic, end in ends.items():
+            if self._next_offsets[to_logical_name(tenant, topic)] < end:
+                self._behind_since = min(self._behind_since, _clock())
+        return {to_logical_name(tenant, topic): end for topic, end in ends.items()}
 
     def _check_beginnings(self, consumer: Consumer) -> None:
         """Raise InvariantBroken if a topic has lost its first records. Each fetch tells where a topic begins."""
@@ -416,11 +409,13 @@ class ControlReader(Generic[S]):
     def _create_consumer(self, fetch_wait_ms: int) -> Consumer:
         config = {**self._build_consumer_config(), "enable.partition.eof": True, "fetch.wait.max.ms": fetch_wait_ms}
         consumer = Consumer(config, logger=LOGGER)
-        start_offsets = {
-            to_kafka_name(self._config.tenant, name): offset or OFFSET_BEGINNING
-            for name, offset in self._next_offsets.items()
-        }
-        consumer.assign([TopicPartition(topic, 0, offset) for topic, offset in start_offsets.items()])
+        offsets = dict(self._next_offsets)
+        for record in self._pending_commands:
+            offsets[record.topic] = max(offsets[record.topic], record.offset + 1)
+        names = {name: to_kafka_name(self._config.tenant, name) for name in offsets}
+        consumer.assign(
+            [TopicPartition(names[name], 0, offset or OFFSET_BEGINNING) for name, offset in offsets.items()]
+        )
         return consumer
 
     def _build_consumer_config(self) -> dict[str, Any]:

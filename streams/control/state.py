@@ -10,8 +10,9 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.schemas.errors import NewerVersion
+from sluicegate.schemas.errors import BadInput, NewerVersion
 from sluicegate.schemas.events import LoginAccepted
+from sluicegate.schemas.versions import DETECTOR_VERSION, FIRST_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.epochs import Epoch
@@ -122,12 +123,36 @@ class ControlState(msgspec.Struct, frozen=True):
     last_snapshot: FoldResult | None = None
     unknown_at: int | None = None
     """The offset of an operator's command that this version cannot read."""
+    logic_version: int = FIRST_VERSION
+    """How steps behave, and which schemas count."""
+    detector_version_min: int = FIRST_VERSION
+    """Findings of older detectors no longer count."""
+    renewals_ms: tuple[int, ...] = ()
+    """When the tenant's keys were renewed, in ms since the epoch."""
+    has_newer_keys: bool = False
+    """Whether the log has a renewal that this host's files lack."""
+
+    @property
+    def can_upgrade(self) -> bool:
+        """Whether this build has newer logic or detectors than the log demands."""
+        return self.logic_version < LOGIC_VERSION or self.detector_version_min < DETECTOR_VERSION
 
     def check_understood(self) -> bool:
         """Return True, or raise NewerVersion: an unreadable command may forbid what this process is about to do.
 
         Only an operator's command stops a process. If an unknown input did, one forged record would block a partition.
+        Raises BadInput if this host's keys are out of date.
         """
+        if self.has_newer_keys:
+            raise BadInput(
+                "the log says that the tenant's keys were renewed; enrol this host again, or restore a newer backup. "
+                "If nobody has renewed them, they are stolen: run `sluicegate keys renew`"
+            )
+        if self.logic_version > LOGIC_VERSION or self.detector_version_min > DETECTOR_VERSION:
+            raise NewerVersion(
+                f"the log needs logic {self.logic_version} and detectors {self.detector_version_min}, and this "
+                f"version has {LOGIC_VERSION} and {DETECTOR_VERSION}; upgrade this process"
+            )
         if self.unknown_at is not None:
             raise NewerVersion(
                 f"this version does not know the command at offset {self.unknown_at} of `{COMMANDS}`; upgrade this "

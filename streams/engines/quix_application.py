@@ -44,6 +44,7 @@ from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
+from sluicegate.schemas.versions import CLIENT_ID_SUFFIX
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import (
     ABORTING_SEC_MAX,
@@ -246,7 +247,7 @@ class StepApplication(QuixApplication):
             commit_interval=CHECKPOINT_SEC_MAX,  # `commit_if_due` commits sooner
             consumer_extra_config={
                 **extra_config,
-                "client.id": config.member,
+                "client.id": f"{config.member}{CLIENT_ID_SUFFIX}",
                 "group.instance.id": config.member,
                 "session.timeout.ms": config.session_timeout_ms,
                 "heartbeat.interval.ms": min(config.session_timeout_ms, SESSION_TIMEOUT_MS) // 3,

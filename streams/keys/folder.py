@@ -5,6 +5,8 @@ own secret, in ``agent.<id>.key`` (base64), or an Ed25519 key (``ed25519:`` and 
 and monitors have ``<kind>.<id>.key`` (base64 of a 32-byte Ed25519 seed). ``operators.json`` maps key ids to public keys
 in base64. It decides whose commands count, so every process reads it from the disk and never from the log. In the same
 way ``gates.json`` tells workers whose grants count, and with ``pools.json`` which services the steps trust.
+``log.json`` has the public key of the log's checkpoints. After a renewal these files keep the former keys, too
+(`renewals.py`).
 
 An enrolled host has these files in its one settings file instead, and signs with a key of its own (`members.py`).
 """
@@ -22,6 +24,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.streams.keys.enrolment import MEMBER_KEY, SALTS, is_private_mode
 from sluicegate.streams.keys.identity import (
+    LOG_KEY_ID,
     MEMBER_SEPARATOR,
     Ed25519Signer,
     Ed25519Verifier,
@@ -40,13 +43,19 @@ ID_CHARS_MAX: Final = 128
 ED25519_PREFIX: Final = "ed25519:"
 MASTER: Final = "agents.master"
 AUDIT_MASTER: Final = "audits.master"
+FORMER_SUFFIX: Final = ".former"
+"""After the name of a master key: the file with those that it has replaced, one after the other."""
 NAMES_KEY: Final = "names.key"
 """Encrypts names and addresses in logins. Only enrolments have this file; other hosts derive it."""
 OPERATORS: Final = "operators.json"
 MONITORS: Final = "monitors.json"
 GATES: Final = "gates.json"
 POOLS: Final = "pools.json"
+LOG_KEYS: Final = "log.json"
 TRUST_FILES: Final = (OPERATORS, MONITORS, GATES, POOLS)
+LOG_KEY_FILE: Final = "log.log.key"
+PENDING_RENEWAL: Final = "renewal.json"
+"""This file exists while `sluicegate keys renew` has not finished."""
 ENROLLED_MARKER: Final = "enrolled"
 """This file says that other hosts have a copy of `operators.json`. They would not trust a newly added operator."""
 OIDC_SECRET: Final = "oidc-client.secret"
@@ -151,6 +160,15 @@ def make_master(settings: Settings) -> bytes:
 def load_master(settings: Settings) -> bytes:
     """The master key for agents. Raises BadInput if there is none. Only the gate and `agents add` need it."""
     return _load_master(settings, MASTER)
+
+
+def load_former_masters(settings: Settings, name: str) -> list[bytes]:
+    """The master keys of this name from before each renewal, oldest first. Raises BadInput for a damaged file."""
+    file = f"{name}{FORMER_SUFFIX}"
+    content = read_secret(settings, file, "restore it from a backup") if has_secret(settings, file) else b""
+    if len(content) % KEY_BYTES:
+        raise BadInput(f"key file `{get_keys_dir(settings) / file}` is damaged; restore it from a backup")
+    return [content[at : at + KEY_BYTES] for at in range(0, len(content), KEY_BYTES)]
 
 
 def load_names_key(settings: Settings) -> bytes:
@@ -292,6 +310,16 @@ def create_pool_key(settings: Settings, pool: str) -> str:
     return _create_trusted_key(settings, "pool", pool, POOLS)
 
 
+def create_log_key(settings: Settings) -> str:
+    """Make the key that signs the log's checkpoints on first use; return its base64 public key."""
+    return _create_trusted_key(settings, "log", "log", LOG_KEYS)
+
+
+def load_log_signer(settings: Settings) -> Ed25519Signer:
+    """The signer of the log's checkpoints and proofs; raises BadInput when there is no key file."""
+    return _load_signer(settings, "log", "log")
+
+
 def create_monitor_key(settings: Settings, monitor_id: str) -> str:
     """Make a monitor's key on first use and trust it for incidents; return its base64 public key."""
     return _create_trusted_key(settings, "monitor", monitor_id, MONITORS)
@@ -299,7 +327,7 @@ def create_monitor_key(settings: Settings, monitor_id: str) -> str:
 
 def _create_trusted_key(settings: Settings, kind: str, name: str, file: str) -> str:
     """Make a key on first use and trust it in ``file``; return its base64 public key."""
-    key_id, public, trusted = f"{kind}/{name}", _create_key(settings, kind, name), _read_trust_file(settings, file)
+    key_id, public, trusted = f"{kind}/{name}", _create_key(settings, kind, name), read_trust_file(settings, file)
     if trusted.get(key_id) != public:
         if file == OPERATORS and has_secret(settings, ENROLLED_MARKER):
             raise BadInput(
@@ -311,7 +339,11 @@ def _create_trusted_key(settings: Settings, kind: str, name: str, file: str) -> 
     return public
 
 
-def _read_trust_file(settings: Settings, file: str) -> dict[str, str]:
+def read_trust_file(settings: Settings, file: str) -> dict[str, str]:
+    """Key id to public key in base64, from one of the lists of trusted keys; empty if it is missing.
+
+    Raises BadInput.
+    """
     path = get_keys_dir(settings) / file
     if not has_secret(settings, file):
         return {}
@@ -327,14 +359,16 @@ def _read_trust_file(settings: Settings, file: str) -> dict[str, str]:
 
 def _load_verifiers(settings: Settings, file: str, *kinds: str) -> dict[str, Ed25519Verifier]:
     """Load verifiers by key id for these kinds of principal. Other kinds are ignored, even if they are in the file."""
-    trusted = _read_trust_file(settings, file).items()
+    trusted = read_trust_file(settings, file).items()
     return {key_id: parse_public_key(text) for key_id, text in trusted if key_id.partition("/")[0] in kinds}
 
 
 def check_trust(settings: Settings) -> None:
     """Raise BadInput if a list of trusted keys is missing or empty: steps would refuse correctly signed records."""
+    if has_secret(settings, PENDING_RENEWAL):
+        raise BadInput("a renewal of the keys was interrupted; run `sluicegate init` to finish it")
     for file in TRUST_FILES:
-        if not _read_trust_file(settings, file):
+        if not read_trust_file(settings, file):
             raise BadInput(
                 f"`{get_keys_dir(settings) / file}` is missing or empty; run `sluicegate init`, "
                 "or on another host use a file of `sluicegate enrol`"
@@ -349,9 +383,20 @@ def load_trusted_operators(settings: Settings) -> dict[str, Ed25519Verifier]:
     return _load_verifiers(settings, OPERATORS, "operator", OVERSIGHT)
 
 
-def load_trusted_keys(settings: Settings) -> dict[str, str]:
-    """Key id to public key in base64 of the keys that no policy names: operators, monitors and services."""
-    return {key_id: key for file in TRUST_FILES for key_id, key in _read_trust_file(settings, file).items()}
+def load_public_keys(settings: Settings) -> dict[str, Ed25519Verifier]:
+    """Key id to verifier of the keys that no policy names: operators, monitors, services, and the log's own.
+
+    Raises BadInput if the log's is missing.
+    """
+    trusted = load_trusted_operators(settings) | load_trusted_monitors(settings) | load_trusted_services(settings)
+    trusted |= _load_verifiers(settings, LOG_KEYS, "log")
+    if LOG_KEY_ID not in trusted:
+        raise BadInput(
+            f"`{get_keys_dir(settings) / LOG_KEYS}` is missing; run `sluicegate init`, "
+            "use a file of `sluicegate enrol`, "
+            "or give the log's public key with --key"
+        )
+    return trusted
 
 
 def load_trusted_pools(settings: Settings) -> dict[str, Ed25519Verifier]:

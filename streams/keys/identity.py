@@ -31,10 +31,12 @@ STALE_AFTER_MS: Final = 24 * 60 * 60 * 1000
 AHEAD_MAX_MS: Final = 5 * 60 * 1000
 """How far the signer's clock may be ahead of Kafka's clock."""
 
+LOG_KEY_ID: Final = "log/log"
+"""The key that signs the log's tree. It counts for nothing else."""
 MEMBER_SEPARATOR: Final = "#"
 """In a key id, separates the principal from the enrolled member that signs for it."""
 
-PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web"]
+PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log"]
 
 
 def strip_member(key_id: str) -> str:

@@ -8,7 +8,7 @@ A host does not get a copy of its role's key, because a copy could not be revoke
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -23,6 +23,7 @@ from sluicegate.streams.keys.identity import (
     parse_principal,
     parse_public_key,
 )
+from sluicegate.streams.keys.renewals import count_renewals, find_key, get_grace_ms
 
 ANY: Final = "*"
 TICKETS: Final = "tickets"
@@ -36,12 +37,9 @@ PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
     "web": (f"person/{ANY}", "web/web"),
     TICKETS: (f"person/{ANY}",),
     **{name: (f"{name}/{name}",) for name in ("gate", "outputs", "desk", "workflows", "oversight", "notify")},
-    **dict.fromkeys(("timers", "keys", "projector"), ()),
+    **dict.fromkeys(("timers", "keys", "projector", "auditor"), ()),
 }
 """The principals of each role; `{}` is the member's subject. The policy limits agents and people further."""
-REVOCATION_GRACE_MS: Final = 1_000
-"""A gate or desk that still runs needs a moment to learn of its revocation. What it writes until then counts, because
-its state says that it is written: the job would otherwise wait forever."""
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +57,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
         """Check whether a record that Kafka appended at this time is accepted from this member; None means now."""
         if self.revoked_at_ms is None:
             return True
-        return at_ms is not None and at_ms < self.revoked_at_ms + REVOCATION_GRACE_MS * (self.role in ("gate", "desk"))
+        return at_ms is not None and at_ms < self.revoked_at_ms + get_grace_ms(self.role)
 
 
 def can_sign_for(role: str, subject: str, kind: str, name: str) -> bool:
@@ -81,15 +79,22 @@ def find_signing_member(members: Mapping[str, Member], key_id: str, at_ms: int |
 
 
 def build_key_lookup(
-    trusted: Mapping[str, Verifier], members: Mapping[str, Member], at_ms: int, *roles: str
+    trusted: Mapping[str, Verifier],
+    members: Mapping[str, Member],
+    at_ms: int,
+    *roles: str,
+    renewals_ms: Sequence[int] = (),
 ) -> VerifierLookup:
-    """Return a lookup of the keys in ``trusted``, and of members with these roles that are valid at ``at_ms``."""
+    """Return a lookup of the keys in ``trusted``, and of members with these roles, that are valid at ``at_ms``.
+
+    ``at_ms`` and ``renewals_ms``, the times at which the tenant's keys were renewed, are in milliseconds.
+    """
 
     def find(key_id: str) -> Verifier | None:
         member = find_signing_member(members, key_id, at_ms)
-        return (
-            parse_public_key(member.public_key) if member is not None and member.role in roles else trusted.get(key_id)
-        )
+        if member is not None and member.role in roles:
+            return parse_public_key(member.public_key)
+        return find_key(trusted, key_id, count_renewals(renewals_ms, key_id, at_ms))
 
     return find
 

@@ -35,7 +35,6 @@ class ArchiveResult(msgspec.Struct):
     segments: int = 0
     lost: list[str] = []
     differing: list[str] = []
-    head: str = ""
 
 
 def archive_log(
@@ -93,7 +92,6 @@ def archive_log(
     for tp, start in list(start_offsets.items()):
         if start < end_offsets[tp]:
             add(tp, end_offsets[tp])
-    result.head = segments.record_head()
     return result
 
 

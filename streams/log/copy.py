@@ -1,6 +1,7 @@
 """A copy of the log in one file of JSON lines, for auditors and independent checkers.
 
-The first line is ``{"tenant", "partitions", "starts"}``. Each other line is one record with ``topic`` (logical name),
+The first line is ``{"tenant", "partitions", "starts", "schema_ids"}``; the last maps the ids of a schema registry to
+those that `docs/protocol.md` computes. Each other line is one record with ``topic`` (logical name),
 ``partition``, ``offset``, ``timestamp_ms``, and ``key``, ``value`` and header values in base64. A record whose
 output the archive has removed also has ``original_sha256``, in hex.
 """
@@ -11,10 +12,14 @@ import base64
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
+import msgspec
+
+from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.registry import FileRegistry, list_aliases
 
 
 def _b64(value: bytes) -> str:
@@ -22,13 +27,19 @@ def _b64(value: bytes) -> str:
 
 
 def write_copy(
-    path: Path, tenant: str, partitions: int, start_offsets: Mapping[tuple[str, int], int], records: Iterable[Record]
+    path: Path,
+    tenant: str,
+    partitions: int,
+    start_offsets: Mapping[tuple[str, int], int],
+    records: Iterable[Record],
+    registry: Registry | None = None,
 ) -> int:
-    """Write a copy and return how many records it holds."""
+    """Write a copy and return how many records it holds. ``registry`` gave the records their schema ids."""
     count = 0
     with path.open("w", encoding="utf-8") as file:
         starts_by_name = {f"{topic}/{partition}": start for (topic, partition), start in start_offsets.items()}
-        file.write(json.dumps({"tenant": tenant, "partitions": partitions, "starts": starts_by_name}) + "\n")
+        head = {"tenant": tenant, "partitions": partitions, "starts": starts_by_name}
+        file.write(json.dumps({**head, "schema_ids": {} if registry is None else list_aliases(registry)}) + "\n")
         for record in records:
             file.write(to_json_line(record))
             count += 1
@@ -67,13 +78,27 @@ def parse_record(line: Any) -> Record:
 
 def read_header(path: Path) -> tuple[str, int, dict[tuple[str, int], int]]:
     """The (tenant, partitions, starts) of a copy. Raises BadInput for any other file."""
-    head = next(_read_json_lines(path), None)
-    if not isinstance(head, dict) or not {"tenant", "partitions", "starts"} <= head.keys():
-        raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`")
-    start_offsets = {}
-    for name, start in head["starts"].items():
-        start_offsets[parse_partition_name(name)] = int(start)
-    return str(head["tenant"]), int(head["partitions"]), start_offsets
+    head = _read_head(path)
+    return head.tenant, head.partitions, {parse_partition_name(name): start for name, start in head.starts.items()}
+
+
+def read_registry(path: Path) -> Registry:
+    """The schemas of a copy, with no need for the server that gave them their ids. Raises as `read_header`."""
+    return FileRegistry(_read_head(path).schema_ids)
+
+
+class _Head(msgspec.Struct):
+    tenant: str
+    partitions: Annotated[int, msgspec.Meta(ge=1)]
+    starts: dict[Annotated[str, msgspec.Meta(pattern=r"^.+/[0-9]{1,9}$")], int]
+    schema_ids: dict[int, int] = {}
+
+
+def _read_head(path: Path) -> _Head:
+    try:
+        return msgspec.convert(next(_read_json_lines(path), None), _Head, str_keys=True)
+    except msgspec.ValidationError:
+        raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`") from None
 
 
 def parse_partition_name(name: str) -> tuple[str, int]:

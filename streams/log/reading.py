@@ -12,7 +12,14 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
-from sluicegate.streams.contract.topics import DECISIONS, TOPICS_BY_NAME, get_topic_spec, to_kafka_name, to_logical_name
+from sluicegate.streams.contract.topics import (
+    DECISIONS,
+    TOPICS_BY_NAME,
+    TREE,
+    get_topic_spec,
+    to_kafka_name,
+    to_logical_name,
+)
 from sluicegate.streams.kafka.client import (
     METADATA_TIMEOUT_SEC,
     BrokerErrors,
@@ -26,6 +33,8 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.log.segments import SegmentArchive
 
 if TYPE_CHECKING:
+    from confluent_kafka import Consumer
+
     from sluicegate.streams.settings import Settings
 
 POLL_SEC: Final = 0.2
@@ -49,25 +58,25 @@ def list_log_topics(settings: Settings, user: str = AUDITOR_LOGIN) -> dict[str, 
 
     Raises Unavailable when there is none, before the first `up`.
     """
+    with closing(create_consumer(settings, user, BrokerErrors(user))) as consumer:
+        return fetch_topics(consumer, settings.tenant, user)
+
+
+def fetch_topics(consumer: Consumer, tenant: str, user: str) -> dict[str, int]:
+    """As `list_log_topics`, with an open consumer of the login ``user``."""
     from confluent_kafka import KafkaException
 
-    errors = BrokerErrors(user)
-    consumer = create_consumer(settings, user, errors)
     try:
         cluster_topics = consumer.list_topics(timeout=METADATA_TIMEOUT_SEC).topics
     except KafkaException as error:
         raise translate_error(error.args[0], user, "list the topics") from None
-    finally:
-        consumer.close()
     topics: dict[str, int] = {}
     for kafka_name, metadata in cluster_topics.items():
-        name = _match_tenant_topic(settings.tenant, kafka_name)
+        name = _match_tenant_topic(tenant, kafka_name)
         if name is not None:
             topics[name] = len(metadata.partitions)
     if REFERENCE_TOPIC not in topics:
-        raise Unavailable(
-            f"`{user}` sees no topic of tenant `{settings.tenant}`; start `sluicegate up` once to create them"
-        )
+        raise Unavailable(f"`{user}` sees no topic of tenant `{tenant}`; start `sluicegate up` once to create them")
     return topics
 
 
@@ -128,7 +137,10 @@ def read_into(
     topics = list_log_topics(settings)
     selected_topics = {topic: count for topic, count in topics.items() if only is None or topic in only}
     partitions = [(topic, partition) for topic, count in selected_topics.items() for partition in range(count)]
+    # The tree's end comes first, so that all its leaves are among the records.
+    tree_ends = fetch_offset_ranges(settings, [(TREE, 0)])[1] if TREE in selected_topics else {}
     start_offsets, end_offsets = fetch_offset_ranges(settings, partitions)
+    end_offsets |= tree_ends
     first_offsets, records = read_with_archive(settings, {}, start_offsets, end_offsets, progress)
     return Log(settings.tenant, topics[REFERENCE_TOPIC], first_offsets, end_offsets, collect(records))
 

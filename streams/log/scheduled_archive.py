@@ -60,7 +60,7 @@ class ArchiveSchedule:
         except (SluicegateError, OSError) as error:
             log.error("cannot archive to `%s`: %s", folder, error)  # noqa: TRY400  # its text says what to do
             return
-        log.info("archived %s records in `%s`; hash of the archive: %s", run.records, folder, run.head)
+        log.info("archived %s records in `%s`", run.records, folder)
         for offsets in run.lost:
             log.error("Kafka deleted %s before it was archived; `verify` will report it", offsets)
 

@@ -197,6 +197,16 @@ class StoredRecords(_Database):
                     for (record,) in self._iter_rows(sql, topic, stored_partition):
                         yield self._record(record)
 
+    def iter_range(self, topic: str, partition: int, start: int, end: int) -> Iterator[Record]:
+        """The records of a partition from offset ``start`` to before ``end``."""
+        sql = "SELECT record FROM records WHERE topic = ? AND part = ? AND at >= ? AND at < ? ORDER BY at"
+        return (self._record(record) for (record,) in self._iter_rows(sql, topic, partition, start, end))
+
+    def list_ends(self) -> dict[tuple[str, int], int]:
+        """The offset after the last record of each partition."""
+        rows = self._iter_rows("SELECT topic, part, max(at) + 1 FROM records GROUP BY topic, part")
+        return {(topic, partition): end for topic, partition, end in rows}
+
     def count(self, topic: str, partition: int, start: int = 0) -> int:
         """How many records a partition has from offset ``start`` on."""
         sql = "SELECT count(*) FROM records WHERE topic = ? AND part = ? AND at >= ?"

@@ -17,7 +17,7 @@ from typing import Any, Final, get_args
 import msgspec
 
 from sluicegate.schemas.avro import schema_json
-from sluicegate.schemas.events import EVENT_TYPES, Event
+from sluicegate.schemas.events import EVENT_TYPES, Event, TreeExtended
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 
 EVENTS: Final = "events"
@@ -112,6 +112,8 @@ def to_text(value: bytes) -> str:
 
 def to_stored_body(event: Event) -> dict[str, Any]:
     """The fields of an event for storage; see `strip_ciphertext`."""
+    if isinstance(event, TreeExtended):  # no query can use them, and as text they would be a fifth of the database
+        event = msgspec.structs.replace(event, gaps=[], hashes=b"")
     body: dict[str, Any] = strip_ciphertext(msgspec.to_builtins(event, builtin_types=(bytes,)))
     return body
 

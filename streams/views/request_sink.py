@@ -14,9 +14,9 @@ import msgspec
 from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Resolved
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import get_log_format
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS
 from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets, Tail
@@ -149,7 +149,7 @@ class RequestsSink:
         if not self._settings.run_dir.is_dir():  # a client must not create a run folder
             return {}
         name = f"{self._settings.tenant}.{self._user}.{'history' if self._history else 'open'}"
-        layout = (_VERSION, get_log_format(), self._view.detail, RequestState.__struct_fields__)
+        layout = (_VERSION, LOGIC_VERSION, self._view.detail, RequestState.__struct_fields__)
         try:
             self._store = store = SqliteStore(self._settings.run_dir / "state" / "requests" / name, _TABLES, layout)
             offsets = store.resume(source.name, source.spans)

@@ -30,11 +30,11 @@ from bench.page.history import DAY_MS, History
 from sluicegate.admin.active_policy import to_snapshot
 from sluicegate.clients.operator import read_control_state
 from sluicegate.policies.snapshot.load import parse_documents
-from sluicegate.processors.base.context import LOGIC_VERSION
 from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.schemas import events as e
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.topics import TOPICS_BY_NAME, to_kafka_name
 from sluicegate.streams.control.logins import Names, seal_names
 from sluicegate.streams.control.scopes import EVERYTHING

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import age, api, desk, figures, gate, hooks, jobs, latency, peer, projection, review, trust, verify
+from bench import age, api, desk, figures, gate, hooks, jobs, latency, peer, projection, review, tree, trust, verify
 from bench.bench_cluster import BenchCluster
 from bench.figures import BenchResults
 from bench.honest import alterations
@@ -102,6 +102,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
         cluster, results, rounds=size.rounds, count=10 * size.events
     ),
     "verify": lambda cluster, results, size: verify.measure(cluster, results, count=size.intents // 2),
+    "tree": lambda cluster, results, size: tree.measure(
+        cluster, results, rounds=size.rounds, jobs=size.jobs, records=10 * size.events, idle_sec=size.idle_sec
+    ),
     "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
     "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),

@@ -1,4 +1,4 @@
-"""The README's worker and agent as programs: `user.py worker`, `user.py agent`.
+"""The README's worker and agent as programs: `user.py worker [INSTANCE]`, `user.py agent`.
 
 They use only what every commit that is compared has, and run with that commit's Python. Both print a line when they are
 ready and end with their standard input. The agent answers each line, such as `flood COUNT`, with one of JSON.
@@ -66,7 +66,8 @@ def _expect_success(pending: Any) -> None:
 def main() -> None:
     """Run as the worker or as the agent."""
     if sys.argv[1] == "worker":
-        worker = Worker(Settings(), handlers={"job.report.*": lambda call: {"read": call.payload["report"]}})
+        handlers: Any = {"job.report.*": lambda call: {"read": call.payload["report"]}}
+        worker = Worker(Settings(), handlers=handlers, instance="".join(sys.argv[2:]))
         worker.start()
         print("null", flush=True)
         sys.stdin.read()

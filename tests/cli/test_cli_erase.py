@@ -105,5 +105,5 @@ def test_verify_says_what_it_recomputed_without_a_payload(capsys: pytest.Capture
     output = capsys.readouterr().out
     assert "recomputed: 3 Granted\n" in output
     assert "recomputed from recorded facts, because the payload is erased: 2 Decision\n" in output
-    assert "not recomputed, because the content is erased or has expired: 1 Result\n" in output
+    assert "recomputed in part: 1 Result\n" in output
     assert "clean" in output

@@ -383,10 +383,10 @@ def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Pat
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 
-def test_an_auditor_verifies_archives_and_exports_evidence(
+def test_an_auditor_verifies_archives_and_exports_a_proof(
     cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log and ClickHouse agree, a second `verify` reads only new records, and archive and evidence work."""
+    """The log and ClickHouse agree, a second `verify` reads only new records, and archive and proof work."""
     job, request = cli.submit_held_job()
     assert cli("approvals", "deny", request, "--reason", "not today", "--as", "ken").code == 0
     whole = cli("verify", "--checkpoint", "verified", "--clickhouse", "--json").json()
@@ -396,8 +396,9 @@ def test_an_auditor_verifies_archives_and_exports_evidence(
     monkeypatch.setenv("SLUICEGATE_ARCHIVE_DIR", str(tmp_path / "archive"))
     assert cli("archive", "--json").json()["records"] >= whole["records"]
     assert cli("archive", "--check").code == 0
-    assert cli("audit", "job", job, "--evidence", "evidence").code == 0
-    assert "Nothing ran" in (tmp_path / "evidence" / "explanation.html").read_text()
+    assert cli("audit", "job", job, "--proof", "proof.json").code == 0
+    (tmp_path / "key").write_text(cli("keys", "public").out)
+    assert "ended: denied by ken, not today" in cli("verify", "--proof", "proof.json", "--key", "key").out
 
 
 def test_a_killed_processor_comes_back(cli: Cli, up: Tenant) -> None:

@@ -1,6 +1,6 @@
-"""An upgrade as docs/upgrade.md describes it, from an earlier commit to this one, while agents work.
+"""An upgrade as docs/upgrade.md describes it, while agents work: to a next version, and from an earlier commit.
 
-`UPGRADE_SEC` is how long both versions run side by side, and `UPGRADE_FROM` the earlier commit.
+For the second, `UPGRADE_SEC` is how long both versions run side by side, and `UPGRADE_FROM` the earlier commit.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,9 +23,9 @@ from urllib.request import ProxyHandler, build_opener
 
 import psutil
 import pytest
-from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from flood_kafka import agent_names
+from next_version import LATER_MS, NEXT_LOGIC, build_next_version
 from project_sources import ROOT
 from waiting import until
 
@@ -32,20 +33,18 @@ from bench.checkout import Checkout
 from bench.jobs import USER_COMMAND
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import build_health_url
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Decision, Granted, Intent, Result, Started
+from sluicegate.schemas.events import Command, Decision, Grant, Granted, Intent, Result, Started
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
+from sluicegate.streams.log.copy import read_records
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 
-pytestmark = pytest.mark.campaign
-
 OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
-"""No release has this format of the log yet. Once 0.3.0 is released, the default is its commit."""
+"""Give it the commit of the last release."""
 SIDE_BY_SIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
 WAIT_SEC: Final = 180.0
 AGENTS: Final = agent_names()[1:]
@@ -74,7 +73,8 @@ POLICY: Final = {
 def folder(broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The working folder of both versions. The old one makes the run folder and the tenant."""
     monkeypatch.chdir(tmp_path)
-    Path("sluicegate.yaml").write_text(f"tenant: upgraded\nbootstrap: {broker.bootstrap}\ncontrol_age_ms_max: 2000\n")
+    tenant = f"upgraded{uuid.uuid4().hex[:6]}"
+    Path("sluicegate.yaml").write_text(f"tenant: {tenant}\nbootstrap: {broker.bootstrap}\ncontrol_age_ms_max: 2000\n")
     Path("policies").mkdir()
     for name, document in POLICY.items():
         Path("policies", f"{name}.yaml").write_text(json.dumps(document))
@@ -88,12 +88,12 @@ def announced(name: str, instance: str) -> Any:
 
 
 @contextmanager
-def new_processes(*names: str) -> Iterator[None]:
-    """Processes of this version, ready. Nobody restarts them, and none may end."""
+def new_processes(new: Checkout, *names: str) -> Iterator[None]:
+    """Processes of the new version, ready. Nobody restarts them, and none may end."""
     with ExitStack() as stack:
         started = {}
         for name in names:
-            words = [f"{ROOT}/.venv/bin/sluicegate", "run", name, "--instance", "new"]
+            words = [str(new.bin_dir / "sluicegate"), "run", name, "--instance", "new"]
             log = stack.enter_context(Path(f"{name}.new.log").open("w"))
             started[name] = stack.enter_context(subprocess.Popen(words, stderr=log))
             stack.callback(started[name].kill)
@@ -160,9 +160,17 @@ def five_jobs(agent: Agent, reviewer: Reviewer) -> None:
         finish(submit(agent, verb), reviewer)
 
 
-def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Both versions work in the same groups. An old agent keeps working, and requests from before can be approved."""
-    old, cli, settings = Checkout(OLD), Cli(capsys), Settings()
+def try_command(version: Checkout, *args: str) -> subprocess.CompletedProcess[str]:
+    command = [str(version.bin_dir / "sluicegate"), *args]
+    return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SEC, check=False)
+
+
+def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float) -> Any:
+    """Upgrade under load, and return the report of the new `verify`.
+
+    Both versions work in the same groups. An old agent keeps working, and requests from before can be approved.
+    """
+    settings = Settings()
     with ExitStack() as staying, ExitStack() as leaving:
         up = leaving.enter_context(old.running(folder, "sluicegate", "up", "--json"))
         old_worker = leaving.enter_context(old.running(folder, *USER_COMMAND, "worker"))
@@ -173,34 +181,64 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path, capsys: p
         works = [partial(five_jobs, agent, reviewer) for agent in agents]
         with repeating(lambda: old_agent.ask("calls 1"), *works) as failed:
             await_work("0")
-            prepared = cli("init")
-            assert prepared.code == 0, prepared
-            staying.enter_context(new_processes("keys"))
-            staying.enter_context(new_processes(*SHARED))
-            worker = Worker(settings, handlers={"job.report.*": lambda _: "done"}, instance="new")
-            worker.start()
-            staying.callback(worker.stop)
+            new.run_command(folder, "init")
+            staying.enter_context(new_processes(new, "keys"))
+            staying.enter_context(new_processes(new, *SHARED))
+            staying.enter_context(new.running(folder, *USER_COMMAND, "worker", "new"))
             first = await_work("0", "new")
-            assert not failed.wait(SIDE_BY_SIDE_SEC)
+            early = try_command(new, "control", "upgrade")
+            assert "run another version" in early.stderr or "already" in early.stdout, early
+            assert not failed.wait(side_by_side_sec)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
             assert all(psutil.pid_exists(process["pid"]) for process in up.first_output["processes"].values())
             left_ms = time.time() * 1000
             old_worker.finish()
             leaving.close()
-            staying.enter_context(new_processes(*SINGLE))
+            staying.enter_context(new_processes(new, *SINGLE))
+            await_work("new")
+            until(lambda: not try_command(new, "control", "upgrade").returncode, str, WAIT_SEC)
             await_work("new")
             for pending in waiting:
                 finish(pending, reviewer)
-        verified = cli("verify", "--clickhouse", "--json")
-    assert (verified.code, verified.json()["faults"]) == (0, []), verified
+        verified = try_command(new, "verify", "--clickhouse", "--copy", "log.jsonl", "--json")
+    assert (verified.returncode, json.loads(verified.stdout)["faults"]) == (0, []), verified
     sys.stdout.write(f"inputs side by side: {beside}; {each_job_once(settings, left_ms)}\n")
+    return json.loads(verified.stdout)
+
+
+@pytest.mark.campaign
+def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path) -> None:
+    """From an earlier commit to this one."""
+    upgrade(folder, Checkout(OLD), Checkout(str(ROOT)), SIDE_BY_SIDE_SEC)
+
+
+@pytest.mark.system
+def test_one_verify_covers_the_log_of_this_version_and_the_next(folder: Path) -> None:
+    """The next one adds a field, changes a step and a detector, and rewords. This one refuses the log afterwards."""
+    this, following = Checkout(str(ROOT)), build_next_version(folder / "next")
+    report = upgrade(folder, this, following, 0)
+    assert {"older_detectors", "wording"} <= {*report["assumed"]}
+    codec, records = Codec(get_registry("")), list(read_records(folder / "log.jsonl"))
+    events = [(record, codec.decode_or_none(record.value)) for record in records]
+    (upgraded_at,) = [record.offset for record, one in events if isinstance(one, Command) and one.kind == "upgrade"]
+    intents = {one.job_id: record.timestamp_ms for record, one in events if isinstance(one, Intent)}
+    later = {
+        (grant.control_offset >= upgraded_at, (grant.start_by_ms - intents[grant.job_id]) % 1000)
+        for _, grant in events
+        if isinstance(grant, Grant) and grant.request_id is None
+    }
+    assert sum(event is None for _, event in events) > INPUTS_MIN, "no event has the new field"
+    assert later == {(False, 0), (True, LATER_MS % 1000)}
+    refused = try_command(this, "verify", "--log", "log.jsonl")
+    assert (refused.returncode, f"needs logic {NEXT_LOGIC}" in refused.stderr) == (3, True), refused
 
 
 def each_job_once(settings: Settings, left_ms: float) -> str:
     """Check in the log, without `verify`, that each job ran once. Return latency figures, which are not asserted."""
     codec = Codec(get_registry(""))
     events: list[tuple[Any, int]] = [
-        (codec.decode(record.value), record.timestamp_ms) for record in read_log(settings).records
+        (codec.decode_known_fields(record.value, record.headers), record.timestamp_ms)
+        for record in read_log(settings).records
     ]
     submitted = {event.job_id: at_ms for event, at_ms in events if isinstance(event, Intent)}
     for kind in (Decision, Granted, Started, Result):

@@ -1,10 +1,9 @@
-"""The archive: records are archived once and read together with Kafka's log, and any change is detected."""
+"""The archive: records are archived once and read together with Kafka's log, and damage is detected."""
 
 from __future__ import annotations
 
 import gzip
 import os
-import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -58,9 +57,8 @@ def test_a_reopened_archive_can_be_read_and_extended(sealed: Path) -> None:
         segment_archive.find_contiguous_start(TOPIC_PARTITION, 6),
         segment_archive.find_contiguous_start(TOPIC_PARTITION, 9),
     ) == (8, 0, 0, 9)
-    before = segment_archive.record_head()
     segment_archive.add(TOPIC_PARTITION, 8, 9, records([8]))
-    assert SegmentArchive(sealed).record_head() == segment_archive.record_head() != before
+    assert list(SegmentArchive(sealed).records(TOPIC_PARTITION, 7, 9)) == records([7, 8])
 
 
 def test_the_contiguous_range_stops_at_a_gap(sealed: Path) -> None:
@@ -70,9 +68,9 @@ def test_the_contiguous_range_stops_at_a_gap(sealed: Path) -> None:
     assert segment_archive.find_contiguous_start(TOPIC_PARTITION, 22) == 20
 
 
-@pytest.mark.parametrize("what", ["segment", "line", "missing line", "missing segment"])
-def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
-    """A changed or missing segment or manifest line raises an error, and nothing is read."""
+@pytest.mark.parametrize("what", ["segment", "line", "missing segment"])
+def test_a_damaged_archive_is_refused(sealed: Path, what: str) -> None:
+    """A changed or missing segment raises an error. What is changed on purpose, the tree finds: `test_verify_tree`."""
     folder = sealed / "job.outputs" / "0"
     manifest, segment = folder / "manifest.jsonl", folder / f"{0:020}.jsonl.gz"
     lines = manifest.read_text().splitlines(keepends=True)
@@ -80,29 +78,10 @@ def test_a_changed_archive_is_refused(sealed: Path, what: str) -> None:
         segment.write_bytes(gzip.compress(gzip.decompress(segment.read_bytes()).replace(b"1001", b"1002"), mtime=0))
     elif what == "missing segment":
         segment.unlink()
-    elif what == "line":
-        manifest.write_text(lines[0].replace('"records":3', '"records":2') + lines[1])
     else:
-        manifest.write_text(lines[1])
+        manifest.write_text(lines[1] + lines[0])
     with pytest.raises(BadInput, match=r"does not match|was changed|cannot be read"):
         list(SegmentArchive(sealed).records(TOPIC_PARTITION, 0, 8))
-
-
-def test_a_saved_head_hash_detects_a_later_rewrite(sealed: Path) -> None:
-    """The hash still verifies after an append. It fails after the archive is rewritten with new hashes."""
-    kept = SegmentArchive(sealed).record_head()
-    SegmentArchive(sealed).add(TOPIC_PARTITION, 8, 9, records([8]))
-    assert SegmentArchive(sealed).verify_head(kept)
-    content = (sealed / "heads.jsonl").read_text()
-    shutil.rmtree(sealed / "job.outputs")
-    forged = SegmentArchive(sealed)
-    forged.add(TOPIC_PARTITION, 0, 4, records([0, 2]))
-    forged.add(TOPIC_PARTITION, 4, 9, records(range(4, 9)))
-    forged.record_head()
-    assert not SegmentArchive(sealed).verify_head(kept)
-    (sealed / "heads.jsonl").write_text(content.replace(kept, "0" * 64))
-    with pytest.raises(BadInput, match="does not contain"):
-        SegmentArchive(sealed).verify_head(kept)
 
 
 def test_an_incomplete_manifest_line_is_ignored_and_overwritten(sealed: Path) -> None:
@@ -129,24 +108,8 @@ def test_an_interrupted_first_run_leaves_an_empty_archive(tmp_path: Path) -> Non
     (folder / "manifest.jsonl").write_text('{"file":"000')
     broken = SegmentArchive(tmp_path)
     assert broken.get_end_offset(TOPIC_PARTITION) == 0
-    kept = broken.record_head()
-    assert SegmentArchive(tmp_path).verify_head(kept)
     broken.add(TOPIC_PARTITION, 0, 4, records(range(3)))
     assert list(SegmentArchive(tmp_path).records(TOPIC_PARTITION, 0, 4)) == records(range(3))
-    assert SegmentArchive(tmp_path).verify_head(broken.record_head())
-
-
-def test_a_half_written_head_hash_is_overwritten(sealed: Path) -> None:
-    """A power loss cut it off before anybody received it. Earlier hashes still verify."""
-    kept, path = SegmentArchive(sealed).record_head(), sealed / "heads.jsonl"
-    whole = path.read_bytes()
-    path.write_bytes(whole + b'{"head":"00')
-    assert SegmentArchive(sealed).verify_head(kept)
-    SegmentArchive(sealed).add(TOPIC_PARTITION, 8, 9, records([8]))
-    later = SegmentArchive(sealed).record_head()
-    assert SegmentArchive(sealed).verify_head(kept)
-    assert SegmentArchive(sealed).verify_head(later)
-    assert path.read_bytes().startswith(whole + b'{"head":"' + later.encode())
 
 
 def cut(settings: Settings, topic: str, offset: int) -> None:

@@ -23,7 +23,7 @@ from fixtures_kafka import RunningBroker
 from project_sources import ROOT
 
 from sluicegate.admin.prepare import PreparedTenant
-from sluicegate.admin.verify_log import verify_audit_store
+from sluicegate.admin.verify_log import Trust, verify_audit_store
 from sluicegate.cli.audit.verify import verify_copy
 from sluicegate.clients.auditor import Auditor
 from sluicegate.infra.supervisor import Supervisor
@@ -84,7 +84,7 @@ def check_log(world: World, folder: Path) -> Found:
     log = read_log(world.settings)
     write_copy(copy, log.tenant, log.partitions, log.starts, log.records)
     store = None if world.settings.sealing == "none" else get_key_store_path(world.settings)  # its service has ended
-    report = verify_copy(world.settings, copy, store)
+    report = verify_copy(world.settings, copy, Trust(key_store=store))
     effects = effects_of(world.effects_dir())
     records = [record for record in log.records if record.topic not in COPY_TOPICS]
     # A workflow run passes released outputs on to its reviewers and to whoever started it.

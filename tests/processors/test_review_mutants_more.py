@@ -8,7 +8,6 @@ import msgspec
 import pytest
 from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, ids
 
-from sluicegate.processors.base.context import LOGIC_VERSION
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.events import (
     AttemptEnded,
@@ -28,6 +27,7 @@ from sluicegate.schemas.events import (
     TimerFired,
     TimerRequest,
 )
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS, STALE_AFTER_MS, sign_record, verify_record
 
@@ -297,7 +297,7 @@ def test_verify_names_what_is_wrong(world: World) -> None:
     world.log.advance(30_000)
     world.submit("j1", "job.crm.read")
     assert "seq" in replaced(world, ("job.decisions", 1), seq=7)
-    assert "logic_version" in replaced(world, ("job.decisions", 0), logic_version=LOGIC_VERSION + 1)
+    assert "differs" in replaced(world, ("job.decisions", 0), logic_version=LOGIC_VERSION + 1)
     assert "control_offset" in replaced(world, ("job.decisions", 1), control_offset=0)
     assert "control_offset" in replaced(world, ("job.decisions", 0), control_offset=99)
 

@@ -20,8 +20,6 @@ from test_audits import run
 from world import CODEC, TENANT, policy_files
 
 from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.cli.audit.evidence import build_files
-from sluicegate.cli.audit.evidence_page import render_explanation
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
@@ -36,7 +34,6 @@ from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.processors.notify.titles import TitleResolver
-from sluicegate.processors.verify.evidence import add_title, collect_evidence
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
     TITLED_EVENTS,
@@ -277,19 +274,6 @@ def test_a_message_has_the_title_while_it_is_true(title_world: TitleWorld) -> No
     assert title_world.headings()[0] == "Approval needed: job.pay.out"
 
 
-def test_evidence_has_the_latest_title(title_world: TitleWorld) -> None:
-    """As a quotation on its page, and as JSON; not after an erasure."""
-    pay(title_world.world, to="<b>")
-    title_world.edit()
-    case = collect_evidence(title_world.world.records(), CODEC, TENANT, "j1")
-    assert case is not None
-    titled = add_title(case, title_world.reader)
-    assert 'Pay <q dir="auto">40</q> to <q dir="auto">&lt;b&gt;</q>' in render_explanation(titled, TENANT)
-    assert msgspec.json.decode(build_files(titled)["title.json"], type=Title).text == "Pay 40 to <b>"
-    title_world.world.erase("j1")
-    assert add_title(case, title_world.reader).title is None
-
-
 def test_audits_emergencies_and_lost_attempts_have_titles() -> None:
     """Each kind of request that the gate opens about a job."""
     world = audit_world(**{"actions.yaml": 'actions: [{ topics: ["*"], title: Work, facts: { amount_usd: amount } }]'})
@@ -313,7 +297,7 @@ def test_an_edit_under_a_policy_without_titles_removes_the_title(title_world: Ti
 
 
 def test_an_id_that_is_used_again_does_not_keep_its_title(title_world: TitleWorld) -> None:
-    """Neither in evidence nor in `job status`."""
+    """Not in `job status`."""
     world, fold = title_world.world, JobFold(Handle.of_job("deployer", "j1"))
     pay(world, amount=999)
     world.advance(31 * 86_400)
@@ -321,6 +305,4 @@ def test_an_id_that_is_used_again_does_not_keep_its_title(title_world: TitleWorl
     for record in world.records():
         if record.topic == "job.decisions":
             fold.apply(CODEC.decode(record.value))
-    case = collect_evidence(world.records(), CODEC, TENANT, "j1")
-    assert case is not None
-    assert (add_title(case, title_world.reader).title, fold.title) == (None, None)
+    assert fold.title is None

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from sluicegate.schemas.catalogue import list_versions
 from sluicegate.schemas.codec import MAGIC, Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Event, TimerFired
@@ -31,6 +32,7 @@ NUMBERS = (0, 1, -1, 63, 64, 2**31, -(2**31), 2**63 - 1, -(2**63))
 FIRST_USES = """
 import sys, threading
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.catalogue import list_versions
 from sluicegate.streams.contract.registry import get_registry
 sys.setswitchinterval(1e-6)
 codec, together = Codec(get_registry("")), threading.Barrier(4, timeout=60)
@@ -169,8 +171,8 @@ def test_ids_follow_from_the_schemas_content() -> None:
     """An id on the wire means the same forever: a changed schema gets another, an unchanged one keeps its own."""
     registry = FileRegistry()
     pinned = {"Intent": PINNED_INTENT, "TimerFired": PINNED_TIMER}
-    assert {name: registry.get_id(name) for name in pinned} == pinned
-    assert len({registry.get_id(name) for name in NAMES}) == len(NAMES)
+    assert {name: registry.get_id(list_versions(name)[-1]) for name in pinned} == pinned
+    assert len({registry.get_id(list_versions(name)[-1]) for name in NAMES}) == len(NAMES)
 
 
 def test_a_derived_id_tells_its_parts_apart() -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from sluicegate.adapters.connection import make_connection
+from sluicegate.schemas.catalogue import list_versions
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.registry import ServerRegistry
 from sluicegate.streams.log.clickhouse import AuditStore
@@ -31,7 +32,7 @@ def setting(name: str) -> Callable[[str], object]:
 
 
 USES: dict[str, Callable[[str], Any]] = {
-    "registry": lambda url: ServerRegistry(url).get_id("Intent"),
+    "registry": lambda url: ServerRegistry(url).get_id(list_versions("Intent")[-1]),
     "clickhouse": lambda url: AuditStore(url, "default"),
     "api": lambda url: make_connection(url, "token", None),
     "a list": lambda url: Settings(registry_url=[url]),

@@ -9,11 +9,10 @@ from cli_runner import Cli
 from control_log_world import OLGA, OPERATORS
 from world import CODEC, TENANT
 
-from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp, get_log_format
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp
 from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
@@ -70,10 +69,3 @@ def test_a_registry_with_other_ids_stops_the_process() -> None:
     """Otherwise a registry that has lost its data would turn every record into a dead letter."""
     with pytest.raises(BadInput, match="other schema ids"):
         fold_snapshot(OLGA, get_format_stamp(), value=b"\0\0\0\0\x07" + SNAPSHOT[5:])
-
-
-def test_a_changed_schema_is_a_new_format(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Until 0.3.0 the format is derived from the schemas, so nobody has to bump a version number."""
-    before = get_log_format()
-    monkeypatch.setitem(schema_json("Result"), "fields", [])
-    assert get_log_format.__wrapped__() != before

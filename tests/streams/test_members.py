@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tree_world import SignedLog
 from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
 from sluicegate.cli.operate.enrol import ROLES
 from sluicegate.clients.grants.consumer import find_signature_fault
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import StepControl
-from sluicegate.processors.verify.evidence import collect_evidence
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import Command, Decision, MemberEnrolled, MemberRevoked, Refused, Started, TokenChanged
 from sluicegate.streams.contract.services import SERVICES
@@ -110,7 +110,7 @@ def test_a_member_signs_only_for_its_own_principals(role: str, subject: str, all
 
 @pytest.mark.parametrize("agreed", ["ken", "rosa"])
 def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(agreed: str) -> None:
-    """Another person's consent is not valid. The evidence holds the key and the enrolment that authorizes it."""
+    """Another person's consent is not valid. The proof holds the key and the enrolment that authorizes it."""
     world, own = Hosts(), host("person/ken")
     world.enrol("reviewer", "ken", consent=PEOPLE[agreed].sign(build_consent_message(TENANT, public(own))))
     world.submit("j", "job.deploy.web")
@@ -118,14 +118,9 @@ def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(a
     world.signed(own, "approval.verdicts", verdict.desk, verdict)
     world.run()
     assert len(world.grants("j")) == (agreed == "ken")
-    job_evidence = collect_evidence(world.records(), CODEC, TENANT, "j", trusted={ROOT.key_id: public(ROOT)})
-    assert job_evidence is not None
-    keys = {
-        evidence_record.kind: evidence_record.signature.public_key
-        for evidence_record in job_evidence.of("Verdict", "MemberEnrolled")
-        if evidence_record.signature
-    }
-    assert keys == {"Verdict": public(own), "MemberEnrolled": public(ROOT)}
+    proof = SignedLog(world).check("j")
+    assert proof.faults == []
+    assert any("signed by the enrolled reviewer" in line for line in proof.checked) == (agreed == "ken")
 
 
 def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_after_its_revocation() -> None:

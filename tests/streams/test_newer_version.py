@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 from control_log_world import OLGA, PEOPLE, ControlLog
+from msgspec import msgpack
 
 from bench.offline import OfflineGate
-from sluicegate.processors.base import context
+from sluicegate.processors.base.context import STATE_ENTRY
 from sluicegate.schemas.errors import NewerVersion
+from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.state import IGNORE_UNKNOWN
@@ -16,18 +18,32 @@ from sluicegate.streams.keys.identity import Ed25519Signer, sign_record
 UNKNOWN = b"\0\0\0\0\1an event of a schema that does not exist yet"
 
 
-def test_a_step_takes_over_older_state_but_never_newer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_step_never_takes_over_state_of_newer_logic() -> None:
     """It neither judges nor refuses the input, and leaves the state as it is, for a newer process."""
     gate = OfflineGate()
-    first, second, third = (gate.make_records(series, 1)[0] for series in "abc")
+    first, second = (gate.make_records(series, 1)[0] for series in "ab")
     gate.process(first)
-    with monkeypatch.context() as later:
-        later.setattr(context, "LOGIC_VERSION", context.LOGIC_VERSION + 1)
-        assert "job.grants.default" in [out.topic for out in gate.process(second)]
-    before = dict(gate.store.entries[third.key])
-    with pytest.raises(NewerVersion, match=f"version {context.LOGIC_VERSION + 1} of the steps"):
-        gate.process(third)
-    assert gate.store.entries[third.key] == before
+    entries = gate.store.entries[first.key]
+    entries[STATE_ENTRY] = msgpack.encode(msgpack.decode(entries[STATE_ENTRY]) | {"logic_version": LOGIC_VERSION + 1})
+    before = dict(entries)
+    with pytest.raises(NewerVersion, match=f"version {LOGIC_VERSION + 1} of the steps"):
+        gate.process(second)
+    assert gate.store.entries[second.key] == before
+
+
+@pytest.mark.parametrize(
+    ("logic", "detectors"), [(LOGIC_VERSION + 1, DETECTOR_VERSION), (LOGIC_VERSION, DETECTOR_VERSION + 1)]
+)
+def test_an_upgrade_stops_older_builds_and_cannot_be_undone(logic: int, detectors: int) -> None:
+    """It stops workers, too. Neither a lower version nor a `resume` lets them go on."""
+    log = ControlLog()
+    log.send_command("upgrade", logic_version=logic, detector_version=detectors)
+    log.send_command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
+    assert log.refused() == "older_version"
+    log.send_command("resume", reason=IGNORE_UNKNOWN)
+    for state in (log.state, log.state_without_bundles):
+        with pytest.raises(NewerVersion, match=f"needs logic {logic} and detectors {detectors}"):
+            state.check_understood()
 
 
 def after_unknown(signer: Ed25519Signer) -> ControlLog:

@@ -13,6 +13,7 @@ import pytest
 from world import World
 
 from sluicegate.schemas.avro import schema_json
+from sluicegate.schemas.catalogue import list_versions
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Intent
@@ -128,14 +129,6 @@ def test_no_record_makes_a_process_ask_the_server(server: Server, intent: Intent
     assert len(server.logins) == requests_count
 
 
-@pytest.mark.parametrize("schema", FOREIGN)
-def test_a_codec_refuses_every_foreign_schema(schema: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This holds for any registry."""
-    monkeypatch.setattr(FileRegistry, "get_schema", lambda *_: schema)
-    with pytest.raises(Undecodable, match="is not an event"):
-        Codec(FileRegistry()).decode(b"\0\0\0\0\x01" + HUGE_COUNT)
-
-
 def test_a_huge_count_under_our_own_schema_ends_with_the_record(intent: Intent) -> None:
     """Every item of our lists takes at least a byte."""
     codec = Codec(FileRegistry())
@@ -167,8 +160,10 @@ def test_an_outage_makes_no_record_malformed(server: Server, intent: Intent, ans
 @pytest.mark.parametrize("password", ["p%40ss%2Fword", "p@ss/word"])
 def test_a_login_in_the_url_is_used(server: Server, password: str) -> None:
     """A read-only login works too."""
-    schema_id, server.read_only = ServerRegistry(server.url).get_id("Intent"), True
-    assert ServerRegistry(server.url.replace("//", f"//ann:{password}@")).get_id("Intent") == schema_id
+    schema_id, server.read_only = ServerRegistry(server.url).get_id(list_versions("Intent")[-1]), True
+    assert (
+        ServerRegistry(server.url.replace("//", f"//ann:{password}@")).get_id(list_versions("Intent")[-1]) == schema_id
+    )
     assert server.logins[-1] == "Basic " + base64.b64encode(b"ann:p@ss/word").decode()
 
 
@@ -186,7 +181,7 @@ def test_the_error_names_an_unavailable_server(server: Server) -> None:
     server.thread = threading.Thread(target=server.http.serve_forever, args=(0.02,), daemon=True)
     server.thread.start()
     with pytest.raises(Unavailable, match="does not answer"):
-        ServerRegistry(server.url).get_id("Intent")
+        ServerRegistry(server.url).get_id(list_versions("Intent")[-1])
 
 
 def test_the_url_setting_selects_the_registry() -> None:

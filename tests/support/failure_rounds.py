@@ -17,16 +17,20 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from crash_process import effects_dir, victim_file
-from failure_world import SECOND, World, run
+from failure_world import SECOND, START_SEC_MAX, World, run
 from waiting import until
+
+from sluicegate.clients.operator import Operator
+from sluicegate.streams.contract.topics import COMMANDS
 
 APART: Final = "unshare --net --mount --pid --fork --kill-child --mount-proc"
 JUMP_SEC: Final = 20
+READERS: Final = 4
 
 
 def rolling_restart(world: World) -> None:
@@ -70,6 +74,24 @@ def cut_broker(world: World) -> None:
     _cut(world, world.leader().number)
 
 
+def isolate_leader(world: World) -> None:
+    """The leader of `control.commands` loses the other brokers, but not its clients. It must not hide a pause."""
+    old, cluster = world.leader_of(COMMANDS), world.cluster
+    assert old is not None
+    others = [node for node in cluster.nodes if node is not old]
+    with ExitStack() as stack:
+        readers = [stack.enter_context(world.reading_commands()) for _ in range(READERS)]
+        run(*[f"ip -n host{old.number} route add blackhole {node.host.address}" for node in others])
+        stack.callback(run, *[f"ip -n host{old.number} route delete blackhole {node.host.address}" for node in others])
+        until(lambda: world.leader_of(COMMANDS) in others, wait_sec=START_SEC_MAX)
+        settings = world.settings.model_copy(update={"bootstrap": ",".join(node.bootstrap for node in others)})
+        with closing(Operator(settings)) as operator:
+            pause = operator.command("pause", "agent:nobody", "a broker is cut off").encode()
+        missed = sum(pause not in reader.refresh() for reader in readers)
+    assert not missed, f"{missed} of {READERS} readers confirmed a state without the pause"
+    world.load.await_flow()
+
+
 def cut_gate(world: World) -> None:
     _cut(world, SECOND)
 
@@ -110,7 +132,7 @@ def clock_jump(world: World) -> None:
 ORDERLY: Final = (rolling_restart, stop)
 SUDDEN: Final = (
     *(kill_leader, kill_coordinator, kill_group_coordinator, hang),
-    *(cut_broker, cut_gate, cut_and_kill, full_disk),
+    *(cut_broker, isolate_leader, cut_gate, cut_and_kill, full_disk),
 )
 KINDS: Final[dict[str, Callable[[World], None]]] = {kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump)}
 

@@ -10,8 +10,8 @@ import subprocess
 import sys
 import threading
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from waiting import until
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
+from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.streams.settings import settings_to_env
 
@@ -139,6 +140,23 @@ class World:
         topics = self.cluster.admin().list_topics(timeout=30).topics.values()
         counts = Counter(part.leader for topic in topics for part in topic.partitions.values())
         return max(self.cluster.nodes, key=lambda node: counts[node.number])
+
+    def leader_of(self, topic: str) -> Node | None:
+        """The broker that leads a topic of one partition, as any one broker believes."""
+        leader = self.cluster.admin().list_topics(topic, timeout=30).topics[topic].partitions[0].leader
+        return next((node for node in self.cluster.nodes if node.number == leader), None)
+
+    @contextmanager
+    def reading_commands(self) -> Iterator[ControlReader[bytes]]:
+        """Read the control topics as every process does. The state is the bytes of all records."""
+        config = ControlConfig(self.cluster.connection, "admin", "probe")
+        reader = ControlReader(config, lambda state, record: state + record.value, b"")
+        reader.start()
+        try:
+            reader.current()
+            yield reader
+        finally:
+            reader.stop()
 
     def coordinator(self, topic: str, name: str) -> Node:
         """The broker that coordinates a group or a transactional id; Kafka chooses by Java's hash of the name."""

@@ -133,7 +133,7 @@ def _sample_of(kind: Any, name: str, named: dict[str, Any]) -> Any:
         return kind["symbols"][0]
     if kind["type"] == "array":
         return [_sample_of(kind["items"], name, named)]
-    return {"name": b"value"}
+    return {"name": b"value" if kind["values"] == "bytes" else "value"}
 
 
 def record(topic: str, offset: int, event: Event | bytes, *, key: str = "agent-1", partition: int = 0) -> Record:

@@ -17,9 +17,9 @@ class MemoryKeyLog:
         self._events, self._next = events, 0
         self.issued: list[KeyIssued] = []
 
-    def read(self) -> list[KeyEvent]:
+    def read(self) -> list[tuple[int, KeyEvent]]:
         found, self._next = self._events[self._next :], len(self._events)
-        return found
+        return [(0, event) for event in found]
 
     def write(self, event: KeyEvent | KeyIssued) -> None:
         if isinstance(event, KeyIssued):

@@ -21,6 +21,7 @@ from sluicegate.clients.auditor import Table
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
+from sluicegate.schemas.errors import NoSuchJob
 from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
@@ -285,6 +286,11 @@ class FakeAuditor:
 
     def query(self, sql: str, *, raw: bool = False) -> Table:
         return Table(self.columns, [], self.rows)
+
+    def proof(self, job_id: str, agent_id: str) -> bytes:
+        if job_id == "unknown":
+            raise NoSuchJob("no such job")
+        return msgspec.json.encode({"job_id": job_id, "agent_id": agent_id})
 
     def timeline(self, job_id: str) -> Table:
         return Table(

@@ -48,8 +48,8 @@ OPERATORS = {OPERATOR.key_id: Ed25519Verifier(OPERATOR.public()), **SERVICES}
 T = TypeVar("T")
 
 
-def agent_key(agent_id: str) -> HmacKey:
-    return HmacKey(f"agent/{agent_id}", derive_agent_secret(MASTER, agent_id))
+def agent_key(agent_id: str, master: bytes = MASTER) -> HmacKey:
+    return HmacKey(f"agent/{agent_id}", derive_agent_secret(master, agent_id))
 
 
 def policy_files(**extra: str) -> dict[str, str]:
@@ -113,7 +113,7 @@ class World(Tenant):
     def intent(
         self, job_id: str, topic: str, payload: bytes = b'{"n":1}', agent: str = "deployer", **fields: Any
     ) -> Intent:
-        salt = agent_key(agent).salt(job_id)
+        salt = agent_key(agent, self.master).salt(job_id)
         tags = fields.pop("risk_tags", [])
         return Intent(
             job_id=job_id,
@@ -131,13 +131,16 @@ class World(Tenant):
         self, job_id: str, topic: str, payload: bytes = b'{"n":1}', agent: str = "deployer", **fields: Any
     ) -> Intent:
         intent = self.intent(job_id, topic, payload, agent, **fields)
-        self.signed(agent_key(agent), "job.intents", agent, intent)
+        self.signed(agent_key(agent, self.master), "job.intents", agent, intent)
         self.run()
         return intent
 
     def withdraw(self, job_id: str, agent: str = "deployer") -> None:
         self.signed(
-            agent_key(agent), "job.intents", agent, Withdrawal(job_id=job_id, agent_id=agent, reason="not needed")
+            agent_key(agent, self.master),
+            "job.intents",
+            agent,
+            Withdrawal(job_id=job_id, agent_id=agent, reason="not needed"),
         )
         self.run()
 
@@ -235,6 +238,9 @@ class World(Tenant):
             "approval.logins",
             "agent.audits",
             "agent.permits",
+            "approval.notices",
+            "key.events",
+            "key.issues",
         ]
         topics += [f"timer.fired.{owner}" for owner in TIMER_OWNERS]
         return [record for topic in dict.fromkeys(topics) for record in self.log.records(topic)]
@@ -245,11 +251,12 @@ class World(Tenant):
             CODEC,
             TENANT,
             3,
-            MASTER,
+            self.master,
             dict(self.trusted),
             services=services,
             keys=self.keys,
             audit_master=self.audit_master,
+            former_masters=self.former_masters,
         )
         return verifier.run(self.records() if records is None else records)
 

@@ -62,11 +62,13 @@ def test_nobody_sees_anything_without_a_login(web_ui: WebUi) -> None:
 
 
 def test_wrong_tokens_are_refused_and_rate_limited(web_ui: WebUi) -> None:
-    """Guessing is slowed down for everybody; the answer says for how long."""
+    """Guessing is slowed down, and the answer says for how long. It locks out nobody at another address."""
     browser = web_ui.browser()
     answers = [browser.post("/login", data={"secret": f"guess-{number}"}) for number in range(FAILURES_MAX + 1)]
     assert [answer.status_code for answer in answers] == [403] * FAILURES_MAX + [429]
     assert int(answers[-1].headers["retry-after"]) > 0
+    elsewhere = TestClient(browser.app, str(browser.base_url), headers=dict(browser.headers), client=("10.0.0.2", 1))
+    assert elsewhere.post("/login", data={"secret": "guess"}).status_code == 403
 
 
 def test_a_login_link_works_once_and_survives_a_preview(web_ui: WebUi) -> None:

@@ -1,4 +1,4 @@
-"""The list of jobs, a job's timeline and its evidence."""
+"""The list of jobs, a job's timeline and its proof."""
 
 from __future__ import annotations
 
@@ -162,33 +162,19 @@ def test_a_timeline_shows_each_step_of_this_job_only(auditor: TestClient) -> Non
     assert re.search("Before this job.*/jobs/raised.*After this job.*/jobs/permit", text, re.DOTALL)
 
 
-def test_every_job_has_evidence_without_its_payload(auditor: TestClient) -> None:
-    """It agrees with the log, also where an id was used twice, and does not claim more."""
+def test_every_job_offers_its_proof(auditor: TestClient) -> None:
+    """The file is the audit service's, for this agent's job. `tests/web/browser` checks a real one."""
     addresses = re.findall(r'class="name" href="(.*?)"', auditor.get("/jobs").text.replace("&amp;", "&"))
     assert len(addresses) == 18
     for address in addresses:
-        document, printed = (auditor.get(f"{address}&as={form}") for form in ("json", "print"))
-        assert document.json()["comparison"] == "same", address
-        assert document.json()["records"]["rows"][0]["hash"] in printed.text
-        assert all(
-            "No signature was checked" in response.text and "Secret" not in response.text
-            for response in (document, printed)
-        )
-
-
-@pytest.mark.parametrize("lost", ["Decision", "VerdictAccepted", "Closed"])
-def test_evidence_says_when_records_are_missing(
-    web_ui: WebUi, auditor: TestClient, monkeypatch: Any, lost: str
-) -> None:
-    """ClickHouse may be behind."""
-    whole = timeline("person")
-    rows = [row for row in whole.rows if lost not in row]
-    monkeypatch.setattr(web_ui.auditor, "timeline", lambda _: Table(whole.columns, [], rows))
-    assert auditor.get("/jobs/person?agent=deployer&as=json").json()["comparison"] == "different"
+        (link,) = re.findall(r'href="([^"]*)">Download the proof', auditor.get(address).text.replace("&amp;", "&"))
+        asked = auditor.get(link).json()
+        assert address.startswith(f"/jobs/{asked['job_id']}?agent={asked['agent_id']}"), address
+    assert auditor.get("/jobs/unknown?as=json").status_code == 404
 
 
 def test_without_clickhouse_the_timeline_is_shorter(web_ui: WebUi, auditor: TestClient, monkeypatch: Any) -> None:
-    """Page and evidence say so."""
+    """The page says so."""
 
     def away(job_id: str) -> Table:
         raise Unavailable("no audit service")
@@ -197,7 +183,6 @@ def test_without_clickhouse_the_timeline_is_shorter(web_ui: WebUi, auditor: Test
     text = auditor.get("/jobs/raised?events=yes").text
     assert "Approved by Ken Adeyemi" in steps(text)
     assert "ClickHouse does not answer" in text
-    assert auditor.get("/jobs/raised?as=json").json()["comparison"] == "not_compared"
 
 
 def test_each_filter_finds_its_jobs(web_ui: WebUi) -> None:
@@ -262,7 +247,6 @@ def test_an_agent_cannot_write_into_a_timeline(
         table.rows.append([table.rows[0][0], "job.intents", 0, 99, kind, "deployer", "", "", "the boss", "", body, ""])
     text = auditor.get(f"{path}print").text
     assert (steps(text), text.count("<b>misplaced</b>"), "the boss" in text) == (before, 3, False)
-    assert auditor.get(f"{path}json").json()["comparison"] == "same"
 
 
 def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) -> None:
@@ -272,7 +256,8 @@ def test_a_second_reviewer_learns_nothing_of_the_first_verdict(web_ui: WebUi) ->
     web_ui.desk.open_second_review("r-supporter-blind", "s1", "ken", "looks right")
     marks = {
         **dict.fromkeys(("/jobs", "/jobs?reviewer=ken", "/api/jobs", "/jobs/near"), r'jobs/blind|"blind"'),
-        **dict.fromkeys((f"/jobs/blind?{item}" for item in ("", "as=json", "as=print&agent=supporter")), "looks right"),
+        **dict.fromkeys((f"/jobs/blind?{item}" for item in ("", "as=print&agent=supporter")), "looks right"),
+        "/jobs/blind?as=json": "job_id",
     }
     for person, sees in (("mei", False), ("ken", True), ("ada", True)):
         browser = web_ui.browser(person)

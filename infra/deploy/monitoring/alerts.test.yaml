@@ -188,3 +188,17 @@ tests:
             exp_annotations:
               summary: The log is not archived, and Kafka will delete records that `verify` needs.
               runbook: docs/monitor.md#sluicegatearchivelate
+
+  - interval: 1m
+    input_series:
+      - {series: 'sluicegate_checkpoint_delay_seconds{application="projector"}', values: 3x20}
+      - {series: 'sluicegate_witness_delay_seconds{application="projector"}', values: 0+60x20}
+    alert_rule_test:
+      - {alertname: SluicegateCheckpointLate, eval_time: 4m}
+      - alertname: SluicegateCheckpointLate
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The log gets no signed checkpoint, or the witness does not take it.
+              runbook: docs/monitor.md#sluicegatecheckpointlate

@@ -89,6 +89,15 @@ groups:
           summary: The desk has raised an alarm for the leads of reviewers.
           runbook: docs/monitor.md#sluicegatedeskalarm
 
+      - alert: SluicegateCheckpointLate
+        expr: >-
+          min by (tenant) (sluicegate_checkpoint_delay_seconds) > 300
+          or min by (tenant) (sluicegate_witness_delay_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The log gets no signed checkpoint, or the witness does not take it.
+          runbook: docs/monitor.md#sluicegatecheckpointlate
+
       - alert: SluicegateArchiveLate
         expr: min by (tenant) (max_over_time(sluicegate_archive_due[10m])) > 0
         for: 2h

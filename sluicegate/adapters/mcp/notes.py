@@ -20,7 +20,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.files.locks import try_lock
 
 RETENTION_SEC: Final = 3 * 86_400
-"""How long a note is kept; it equals the agent API's retention for an ended job."""
+"""How long a note is kept. An equal call after that is a new job."""
 POLL_SEC: Final = 0.05
 
 

@@ -260,8 +260,8 @@ class AgentJobs:
     async def _judge(self, job: Job) -> Judgement:
         """Judge the job's grant as a worker would."""
         grant, record = _require_grant(job)
-        members = (await self._backend.get_control()).members
-        if (fault := find_signature_fault(record, self.tenant, self._backend.gates, members)) is not None:
+        state = await self._backend.get_control()
+        if fault := find_signature_fault(record, self.tenant, self._backend.gates, state.members, state.renewals_ms):
             return Refuse(*fault)
         pool_args: dict[str, Any] = {"tenant": self.tenant, "pool": AGENT_POOL, "keys": self._keys}
         at_ms = wall_clock.now_ms() - (PERMISSION_DELIVERY_MS_MAX if job.state == "running" else 0)

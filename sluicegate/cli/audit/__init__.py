@@ -1,1 +1,1 @@
-"""Commands for auditors: evidence, samples, reports and `verify`."""
+"""Commands for auditors: proofs, samples, reports and `verify`."""

@@ -9,12 +9,13 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli import output
-from sluicegate.cli.audit.evidence import write_evidence
+from sluicegate.cli.audit.proof import write_proof
 from sluicegate.cli.audit.report import report_confidence, report_errors
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -26,26 +27,27 @@ app = typer.Typer(no_args_is_help=True, help="See what happened: one job, SQL ov
 @app.command()
 def job(
     job: Annotated[str, Argument(help="The job's id.", show_default=False)],
-    evidence: Annotated[
-        Path | None,
-        Option(metavar="FOLDER", help="Export the job's records, signatures and policy into this new folder."),
-    ] = None,
-    agent: Annotated[str, Option(help="With --evidence: whose job, if several agents used the id.")] = "",
+    proof: Annotated[Path | None, Option(metavar="FILE", help="Write the job's proof into this new file.")] = None,
+    payload: Annotated[bool, Option("--payload", help="With --proof: add the payload, in clear.")] = False,
+    agent: Annotated[str, Option(help="With --proof: whose job, if several agents used the id.")] = "",
+    evidence: Annotated[Path | None, Option(hidden=True)] = None,  # the former name of --proof
     log: LogOption = None,
     wait: WaitOption = 0.0,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what happened to a job, oldest first, or write it into a folder for others.
+    """Show what happened to a job, oldest first, or write its proof for somebody else.
 
     Each event is one sentence, with its topic, partition and offset. --json has every field, and internal events.
 
-    The folder is readable without Sluicegate: `explanation.html` tells what happened, and how to check hashes and
-    signatures with sha256sum and openssl. Exit code 1: there is no event about the job.
+    Whoever has the proof and the key from `sluicegate keys public` can check the job with `sluicegate verify --proof`,
+    without Kafka and without a secret. Exit code 1: there is no event about the job.
     """
     out = Output(as_json)
-    if evidence is not None:
-        write_evidence(out, job, evidence, agent, log)
+    if (file := proof or evidence) is not None:
+        write_proof(out, job, file, agent, log, with_payload=payload)
         return
+    if payload:
+        raise BadInput("--payload goes with --proof; to see a payload, use `sluicegate approvals show`")
     from sluicegate.clients.auditor import Auditor
 
     auditor = Auditor(load_settings())
@@ -56,7 +58,20 @@ def job(
     _print_freshness(out, timeline)
     if not timeline.rows:
         raise typer.Exit(output.NEGATIVE)
-    out.suggest(f"sluicegate audit job {job} --evidence FOLDER")
+    out.suggest(f"sluicegate audit job {job} --proof FILE")
+
+
+@app.command()
+def checkpoint(as_json: JsonOption = False) -> None:
+    """Print a signed checkpoint of the whole log, to keep where its operator cannot change it.
+
+    With it, `sluicegate verify --against` later finds a log that was rewritten, shortened or replaced.
+    """
+    from sluicegate.clients.auditor import Auditor
+
+    out, note = Output(as_json), Auditor(load_settings()).checkpoint()
+    out.print_json({"checkpoint": note})
+    out.say(note.removesuffix("\n"))
 
 
 @app.command()

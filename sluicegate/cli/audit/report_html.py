@@ -34,7 +34,7 @@ SCALE: Final = 320
 
 def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str:
     """Render the HTML. ``source`` says where the log was read from. Untrusted text is escaped and made visible."""
-    template = load_template(
+    template = _load_template(
         TEMPLATE,
         when=format_time,
         percent=_with_no_break_percent(format_percent),
@@ -60,7 +60,7 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
     )
 
 
-def load_template(name: str, **filters: Callable[..., Any]) -> Template:
+def _load_template(name: str, **filters: Callable[..., Any]) -> Template:
     """Load a template of this package. It escapes HTML and makes invisible characters visible."""
     from jinja2 import Environment, StrictUndefined
 

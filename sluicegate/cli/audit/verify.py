@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -9,14 +11,17 @@ import typer
 from typer import Option
 
 from sluicegate.cli import output
+from sluicegate.cli.audit.proof import read_file, read_keys, verify_proof
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.formatting import format_count, format_time
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.processors.verify.report import VerifyReport
+    from sluicegate.admin.verify_log import Trust
+    from sluicegate.processors.verify.report import TreeReport, VerifyReport
     from sluicegate.processors.verify.rows import RowReport
     from sluicegate.streams.log.reading import Log
     from sluicegate.streams.log.scratch import StoredRecords
@@ -28,6 +33,7 @@ ENDPOINT_FILE: Final = "audit-endpoint"
 
 
 def verify(
+    *,
     log: LogOption = None,
     copy: Annotated[Path | None, Option(metavar="FILE", help="Also write a copy of the log to this file.")] = None,
     use_clickhouse: Annotated[
@@ -39,38 +45,47 @@ def verify(
     ] = None,
     whole: Annotated[bool, Option("--whole", help="With --checkpoint: verify the whole log again.")] = False,
     key_store: Annotated[Path | None, Option(metavar="FILE", help="With --log: a copy of the key store.")] = None,
+    proof: Annotated[Path | None, Option(metavar="FILE", help="Check only this proof of one job. Needs --key.")] = None,
+    key: Annotated[
+        Path | None, Option(metavar="KEY_FILE", help="Trust only this key, from `sluicegate keys public`.")
+    ] = None,
+    against: Annotated[
+        list[Path] | None,
+        Option(metavar="PATH", help="A file or folder with earlier checkpoints or proofs; the log must continue them."),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check the whole log by recomputing every decision.
+    """Check the whole log by recomputing every decision, or check the proof of one job.
 
-    Grants, approvals and results are recomputed, too, and each row in ClickHouse is compared. It trusts the keys in
-    this run folder: `agents.master` and `operators.json` must be those of the gate. With --checkpoint only new records
-    are read, and ClickHouse is not compared. Exit code 1: something does not match.
+    The log's signed checkpoints, grants, approvals and results are checked, too, and each row in ClickHouse is
+    compared. It trusts the public keys of this run folder or enrolment, or the one in --key. It needs no secret, and
+    says what it had to take as recorded without one. With --checkpoint only new records are read, and ClickHouse is not
+    compared. Exit code 1: something does not match.
     """
-    _check_options(log, copy, checkpoint, clickhouse=bool(use_clickhouse))
-    if key_store is not None and log is None:
-        raise BadInput("--key-store goes with --log; for the live log the key service is asked")
     out = Output(as_json)
+    if proof is not None:
+        if key is None or any((log, copy, use_clickhouse, checkpoint, whole, key_store, against)):
+            raise BadInput("--proof goes with --key and nothing else; a key inside the file is never trusted")
+        verify_proof(out, proof, key)
+        return
+    from sluicegate.admin.verify_log import Trust, verify_since, verify_whole
+
+    _check_options(log, copy, checkpoint, key, key_store, clickhouse=bool(use_clickhouse))
     settings = load_settings()
+    trust = Trust(() if key is None else read_keys(key), _read_checkpoints(against or ()), key_store)
     store_report: RowReport | None = None
-    live_log: Log[StoredRecords] | None = None
     kafka_gaps: list[str] = []
     if log is None:
-        from sluicegate.admin.verify_log import verify_since, verify_whole
-
+        live_log: Log[StoredRecords] | None
         kafka_gaps = _warn_of_kafka_gaps(out, settings)
         if checkpoint is None:
-            report, live_log = verify_whole(settings, out)
+            report, live_log = verify_whole(settings, out, trust)
         else:
-            report, live_log = verify_since(settings, checkpoint, whole or bool(use_clickhouse), out)
+            report, live_log = verify_since(settings, checkpoint, whole or bool(use_clickhouse), out, trust)
         if copy is not None and live_log is not None:
-            _write_log_copy(out, copy, live_log)
-        compares_clickhouse = (
-            (settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists())
-            if use_clickhouse is None
-            else use_clickhouse
-        )
-        if live_log is not None and compares_clickhouse:
+            _write_log_copy(out, settings, copy, live_log)
+        has_clickhouse = settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists()
+        if live_log is not None and (has_clickhouse if use_clickhouse is None else use_clickhouse):
             try:
                 store_report = _compare_clickhouse(out, settings, live_log, report)
             except Unavailable as error:
@@ -78,22 +93,57 @@ def verify(
                     raise
                 out.note(f"ClickHouse was not compared: {escape_line(str(error))}")
     else:
-        report = verify_copy(settings, log, key_store)
+        report = verify_copy(settings, log, trust)
     out.print_json({**_report_to_dict(report, store_report), "kafka": kafka_gaps})
     _print_report(out, report, store_report)
     if not report.clean:
         raise typer.Exit(output.NEGATIVE)
-    out.suggest("sluicegate verify --copy log.jsonl" if copy is None and log is None else "give the copy to an auditor")
+    if key is None and settings.enrolment is None:
+        out.suggest(
+            "sluicegate verify --copy log.jsonl" if copy is None and log is None else "give the copy to an auditor"
+        )
 
 
-def _check_options(log: Path | None, copy: Path | None, checkpoint: Path | None, *, clickhouse: bool) -> None:
+def _check_options(
+    log: Path | None,
+    copy: Path | None,
+    checkpoint: Path | None,
+    key: Path | None,
+    key_store: Path | None,
+    *,
+    clickhouse: bool,
+) -> None:
     """Raises BadInput for options that do not go together."""
     if log is not None and copy is not None:
         raise BadInput("--copy and --log exclude each other: copy the live log first, then verify the copy")
-    if checkpoint is not None and (log is not None or copy is not None):
-        raise BadInput("--checkpoint needs the live log; remove --log and --copy")
+    if checkpoint is not None and (log is not None or copy is not None or key is not None):
+        raise BadInput("--checkpoint needs the live log and this host's keys; remove --log, --copy and --key")
     if log is not None and clickhouse:
         raise BadInput("ClickHouse is compared with the live log; remove --log")
+    if key_store is not None and log is None:
+        raise BadInput("--key-store goes with --log; for the live log the key service is asked")
+
+
+def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
+    """Return the signed checkpoints in these files and folders. Raises BadInput for a path without any."""
+    from sluicegate.streams.log.notes import find_checkpoints
+
+    notes: list[str] = []
+    for path in paths:
+        files = sorted(file for file in path.rglob("*") if file.is_file()) if path.is_dir() else [path]
+        found = [note for file in files for note in find_checkpoints(_to_text(read_file(file)))]
+        if not found:
+            raise BadInput(f"`{path}` holds no checkpoint; give a proof, or what `sluicegate audit checkpoint` printed")
+        notes += found
+    return list(dict.fromkeys(notes))
+
+
+def _to_text(content: bytes) -> str:
+    """Return a file's text; of a JSON object, such as a proof, its field `checkpoint`."""
+    try:
+        return str(json.loads(content)["checkpoint"])
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return content.decode("utf-8-sig", "replace")
 
 
 def _warn_of_kafka_gaps(out: Output, settings: Settings) -> list[str]:
@@ -121,7 +171,10 @@ def _report_to_dict(report: VerifyReport, store_report: RowReport | None) -> dic
         "pending": report.pending,
         "recomputed": report.recomputed,
         "erased": report.erased,
+        "without_key": report.without_key,
         "as_recorded": report.as_recorded,
+        "assumed": report.assumed,
+        "tree": report.tree,
         "reading_room": store_report,
         "faults_count": report.faults_count,
         "faults": report.faults,
@@ -135,13 +188,18 @@ def verify_live(settings: Settings) -> VerifyReport:
     return verify_whole(settings, Output(as_json=True))[0]
 
 
-def verify_copy(settings: Settings, path: Path, key_store: Path | None = None) -> VerifyReport:
-    """Verify a copy of a log in a file, with the keys of the run folder. Raises BadInput if it is no log copy."""
-    from sluicegate.admin.verify_log import build_verifier, run_timed
-    from sluicegate.streams.log.copy import read_header, read_records
+def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> VerifyReport:
+    """Verify a copy of a log in a file. Raises BadInput if it is no log copy."""
+    from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, run_timed
+    from sluicegate.streams.log.copy import read_header, read_records, read_registry
+    from sluicegate.streams.log.reading import Log
+    from sluicegate.streams.log.scratch import StoredRecords
 
-    head, records = read_header(path), read_records(path)
-    return run_timed(lambda: build_verifier(settings, *head, key_store).run(records))
+    def run() -> VerifyReport:
+        log = Log(*read_header(path), {}, StoredRecords(read_records(path)))
+        return build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path)).run(log.records)
+
+    return run_timed(run)
 
 
 def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords], report: VerifyReport) -> RowReport:
@@ -163,23 +221,37 @@ def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords]
         )
 
 
-def _write_log_copy(out: Output, file: Path, log: Log[StoredRecords]) -> None:
+def _write_log_copy(out: Output, settings: Settings, file: Path, log: Log[StoredRecords]) -> None:
+    from sluicegate.streams.contract.registry import get_registry
     from sluicegate.streams.log.copy import write_copy
 
     try:
-        count = write_copy(file, log.tenant, log.partitions, log.starts, log.records)
+        count = write_copy(
+            file, log.tenant, log.partitions, log.starts, log.records, get_registry(settings.registry_url)
+        )
     except OSError as error:
         raise BadInput(f"copy `{file}` cannot be written ({error.strerror}); give another file") from None
     out.note(f"{count} records copied to {escape_line(str(file))}")
 
 
 def _print_report(out: Output, report: VerifyReport, store_report: RowReport | None = None) -> None:
+    from sluicegate.processors.verify.report import ASSUMPTIONS
+
     speed = f", {report.records / report.elapsed_sec:,.0f} events/s" if report.elapsed_sec else ""
     out.say(f"{report.records} records read{speed}; recomputed: {_format_counts(report.recomputed) or 'nothing'}")
     if report.erased:
         out.say(f"recomputed from recorded facts, because the payload is erased: {_format_counts(report.erased)}")
+    if report.without_key:
+        out.say(f"recomputed from recorded facts, because no key is here: {_format_counts(report.without_key)}")
     if report.as_recorded:
-        out.say(f"not recomputed, because the content is erased or has expired: {_format_counts(report.as_recorded)}")
+        out.say(f"recomputed in part: {_format_counts(report.as_recorded)}")
+    for code, explanation in ASSUMPTIONS.items():
+        if code in report.assumed:
+            out.say(f"taken as recorded, {format_count(report.assumed[code], 'time')}: {explanation}")
+    if report.can_upgrade:
+        out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
+    if report.tree is not None:
+        _print_tree(out, report.tree)
     if report.pending:
         out.say(f"{report.pending} recent inputs are not answered yet")
     if store_report is not None:
@@ -196,6 +268,25 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
         out.say(f"fault [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
     out.say("clean: everything matches" if report.clean else f"{report.faults_count} faults")
+
+
+def _print_tree(out: Output, tree: TreeReport) -> None:
+    signed_at = f", of {format_time(tree.signed_at_ms)}," if tree.signed_at_ms else ""
+    out.say(
+        f"the last checkpoint{signed_at} covers {tree.size} records" if tree.size else "NO CHECKPOINT covers this log"
+    )
+    if tree.unsigned:
+        since = f", the oldest of {format_time(tree.unsigned_since_ms)}" if tree.unsigned_since_ms else ""
+        out.say(f"no checkpoint covers {format_count(tree.unsigned, 'record')} yet{since}")
+    if tree.expired:
+        out.say(f"Kafka has deleted {tree.expired} of its records by age, and no archive here has them")
+    if tree.earlier_count:
+        out.say(
+            f"it continues {format_count(tree.earlier_count, 'earlier checkpoint')}: "
+            f"its first {tree.earlier_size} records are as they were"
+        )
+    elif tree.size:
+        out.say("whoever has the log's key could have signed it all anew; --against an earlier checkpoint shows that")
 
 
 def _format_counts(counts: dict[str, int]) -> str:

@@ -1,4 +1,4 @@
-"""`sluicegate archive`: keeps the log beyond Kafka's retention, in files whose changes are detectable."""
+"""`sluicegate archive`: keeps the log beyond Kafka's retention."""
 
 from __future__ import annotations
 
@@ -22,21 +22,18 @@ LINES_SHOWN: Final = 20
 def archive(
     to: Annotated[Path | None, Option(metavar="FOLDER", help="The folder. Default: the setting `archive_dir`.")] = None,
     check: Annotated[bool, Option("--check", help="Also compare the archive with Kafka, record by record.")] = False,
-    since: Annotated[
-        str,
-        Option(
-            metavar="HASH", help="A hash that an earlier run printed: check that the archive up to it is unchanged."
-        ),
-    ] = "",
+    since: Annotated[str, Option(hidden=True)] = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Copy new records from Kafka into a tamper-evident archive.
+    """Copy new records from Kafka into the archive.
 
     The projector does this each day for the topics that Kafka deletes by age, without the content of raw outputs; this
-    command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The printed hash
-    covers the whole archive: keep it elsewhere, and check it later with --since. Exit code 1: records were lost before
-    this run, or archived records were changed.
+    command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The log's
+    checkpoints cover the archive, too, so `verify` finds a change in it. Exit code 1: records were lost before this
+    run, or differ from Kafka's.
     """
+    if since:
+        raise BadInput("the archive has no hash of its own any more; use `sluicegate verify --against CHECKPOINT`")
     out = Output(as_json)
     settings = load_settings()
     folder = to or settings.archive_path.parent
@@ -45,20 +42,16 @@ def archive(
 
     try:
         with SegmentArchive.open_for_append(folder / settings.tenant) as segments, out.show_status("reading the log"):
-            is_unchanged = segments.verify_head(since) if since else None
             result = archive_log(settings, segments, check)
     except OSError as error:
         raise BadInput(f"`{folder}` cannot be written ({error.strerror}); give another folder") from None
-    out.print_json({**msgspec.structs.asdict(result), "stands": is_unchanged})
-    out.say(f"archived {result.records} records in {result.segments} segments; hash of the archive: {result.head}")
-    if is_unchanged is not None:
-        status_text = "unchanged since that run" if is_unchanged else "changed since that run"
-        out.say(f"{escape_line(since)}: {status_text}")
+    out.print_json(msgspec.structs.asdict(result))
+    out.say(f"archived {result.records} records in {result.segments} segments")
     for text in result.lost[:LINES_SHOWN]:
         out.say(f"lost, because Kafka had deleted it: {escape_line(text)}")
     for text in result.differing[:LINES_SHOWN]:
         out.say(f"different in log and archive: {escape_line(text)}")
-    if result.lost or result.differing or is_unchanged is False:
+    if result.lost or result.differing:
         raise typer.Exit(output.NEGATIVE)
     if to is not None and settings.archive_dir is None:
         out.suggest(f"set `archive_dir: {folder}`, so that `verify` reads it")

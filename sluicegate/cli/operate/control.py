@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from sluicegate.clients.stops import RunningAttempt, StopReport
     from sluicegate.streams.control.state import ControlState
 
-app = typer.Typer(no_args_is_help=True, help="Pause, stop and revoke jobs, and grant emergency access.")
+app = typer.Typer(
+    no_args_is_help=True, help="Pause, stop and revoke jobs, grant emergency access, and finish an upgrade."
+)
 
 SCOPES: Final = "`everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`"
 ScopeArgument = Annotated[str, Argument(help=f"{SCOPES}.", show_default=False)]
@@ -113,6 +115,34 @@ def revoke(
     """
     message = f"revoked every grant of {escape_line(scope)} so far; running jobs continue"
     send_scope_command("revoke", scope, reason, operator, as_json, message)
+
+
+@app.command()
+def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
+    """Turn on the logic of this version, once every process runs it. There is no way back.
+
+    From then on the findings of earlier detectors no longer count. It refuses while a gate, outputs, desk or workflows
+    of another version runs. A worker, agent API or web UI of an earlier version stops.
+    """
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.clients.operator import list_other_builds
+    from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
+
+    settings, out = load_settings(), Output(as_json)
+    state = load_control_state(settings)
+    state.check_understood()
+    fields: dict[str, Any] = {"logic_version": LOGIC_VERSION, "detector_version": DETECTOR_VERSION}
+    text = f"the log is at logic {LOGIC_VERSION} and detectors {DETECTOR_VERSION}"
+    if not state.can_upgrade:
+        out.print_json({"kind": "upgrade", **fields, "command_id": None})
+        out.say(f"{text} already")
+    elif others := list_other_builds(settings):
+        raise BadInput(
+            f"these processes run another version: {escape_line(', '.join(others))}; replace them, "
+            "and try again in 20 s"
+        )
+    else:
+        send_scope_command("upgrade", "everything", reason, operator, as_json, text, "verify", **fields)
 
 
 def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool) -> None:
@@ -251,6 +281,9 @@ def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any
         },
         "policy_snapshot": None if state.active is None else state.active.name,
         "control_offset": state.offset,
+        "logic_version": state.logic_version,
+        "detector_version_min": state.detector_version_min,
+        "key_renewals_ms": state.renewals_ms,
         "settings": state.settings,
     }
 

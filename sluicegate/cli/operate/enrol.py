@@ -25,7 +25,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-ROLES: Final = ("agent", "worker", "reviewer", "tickets", "operator", *SERVICES)
+ROLES: Final = ("agent", "worker", "reviewer", "tickets", "operator", "auditor", *SERVICES)
 
 
 def _parse_role(text: str) -> str:
@@ -37,7 +37,9 @@ def _parse_role(text: str) -> str:
 
 RoleArgument = Annotated[
     str,
-    Argument(metavar="ROLE", callback=_parse_role, help="agent, worker, reviewer, tickets, operator, or a process."),
+    Argument(
+        metavar="ROLE", callback=_parse_role, help="agent, worker, reviewer, tickets, operator, auditor, or a process."
+    ),
 ]
 FIRST_COMMANDS: Final = {
     "agent": "python your_agent.py",
@@ -45,6 +47,7 @@ FIRST_COMMANDS: Final = {
     "reviewer": "sluicegate approvals list",
     "tickets": "python your_service.py",
     "operator": "sluicegate control show",
+    "auditor": "sluicegate verify",
 }
 
 

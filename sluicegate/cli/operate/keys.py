@@ -12,7 +12,7 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.options import AsOperator, JsonOption
+from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
@@ -28,7 +28,7 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-app = typer.Typer(no_args_is_help=True, help="Manage the key store and the TLS certificates.")
+app = typer.Typer(no_args_is_help=True, help="Print the log's public key, renew keys, and manage the key store.")
 
 BACKUP_BYTES_MAX: Final = 1_000_000_000
 BACKUP_SEC_MAX: Final = 120.0
@@ -137,6 +137,57 @@ def _read_backup(file: Path) -> dict[str, bytes]:
     }:
         raise BadInput(f"`{file}` was not made by `sluicegate backup`; give another file")
     return files
+
+
+@app.command()
+def public(as_json: JsonOption = False) -> None:
+    """Print the public key of the log. With it, anybody can check a proof, a checkpoint or a copy of the log."""
+    out, key = Output(as_json), _format_log_key(load_settings())
+    out.print_json({"key": key})
+    out.say(key)
+
+
+def _format_log_key(settings: Settings) -> str:
+    from sluicegate.streams.keys.folder import load_public_keys
+    from sluicegate.streams.log.notes import list_log_keys
+
+    return str(list_log_keys(settings.tenant, load_public_keys(settings))[-1])
+
+
+@app.command()
+def renew(
+    yes: Annotated[bool, Option("--yes", help="Do it. Without this, it only says what would happen.")] = False,
+    reason: ReasonOption = "",
+    as_json: JsonOption = False,
+) -> None:
+    """Replace the master keys, the keys of operators, services and the log, the certificates and Kafka's passwords.
+
+    Stop all processes first. The former keys count no more, but still verify what was written before. Every enrolled
+    host needs a new file, every agent with a derived key its new key and password, and every auditor the new public
+    key.
+    """
+    from sluicegate.admin.renewal import list_kept_keys, plan_renewal
+    from sluicegate.cli.operate.up import prepare_for_command
+    from sluicegate.infra.plan.check import is_self_managed
+
+    out, settings = Output(as_json), load_settings()
+    if not yes:
+        raise BadInput(
+            "this ends every enrolment, and changes the keys and passwords of agents and workers; "
+            "stop all processes, then add --yes"
+        )
+    plan_renewal(settings, reason or None)
+    prepared = prepare_for_command(out, settings, "", OPERATOR, "active")
+    if prepared.broker is not None:
+        prepared.broker.stop()
+    key, kept = _format_log_key(settings), list_kept_keys(settings)
+    out.print_json({"key": key, "passwords_renewed": is_self_managed(settings), "kept": kept})
+    out.say(f"the keys are renewed; the log's public key is now\n{key}")
+    if not is_self_managed(settings):
+        out.note("Kafka's passwords are as before: have its administrators change them")
+    if kept:
+        out.note(f"the policy names these keys, so they are as before: {escape_line(', '.join(kept))}")
+    out.suggest("sluicegate backup FILE; enrol your hosts again; after a theft, go on as docs/keys.md says")
 
 
 @app.command()

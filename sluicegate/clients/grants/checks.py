@@ -51,7 +51,7 @@ def judge_waiting_grant(
     revoked = describe_revocation(grant, control)
     if not has_slot and revoked is None and now_ms <= grant.start_by_ms:
         return Wait("no room")
-    fault = find_signature_fault(waiting.record, tenant, gates, control.members)
+    fault = find_signature_fault(waiting.record, tenant, gates, control.members, control.renewals_ms)
     if fault is not None:
         return Refuse(*fault)
     paused = control.find_pause(*get_grant_scope(grant))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -41,11 +41,18 @@ _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, Kaf
 
 
 def find_signature_fault(
-    record: Record, tenant: str, gates: Mapping[str, Verifier], members: Mapping[str, Member]
+    record: Record,
+    tenant: str,
+    gates: Mapping[str, Verifier],
+    members: Mapping[str, Member],
+    renewals_ms: Sequence[int] = (),
 ) -> tuple[str, str] | None:
-    """Return (code, message) if a grant is not signed by a gate that this worker trusts, else None."""
+    """Return (code, message) if a grant is not signed by a gate that this worker trusts, else None.
+
+    ``renewals_ms`` are the times at which the tenant's keys were renewed, in milliseconds.
+    """
     topic = to_kafka_name(tenant, record.topic)
-    keys = build_key_lookup(gates, members, record.timestamp_ms, "gate")
+    keys = build_key_lookup(gates, members, record.timestamp_ms, "gate", renewals_ms=renewals_ms)
     result = check_signature(record.headers, topic, record.key, record.value, keys)
     if result.code is None and result.principal is not None and result.principal.kind == "gate":
         return None

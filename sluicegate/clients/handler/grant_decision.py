@@ -32,6 +32,9 @@ class WorkerControl(Protocol):
     @property
     def members(self) -> Mapping[str, Member]: ...
 
+    @property
+    def renewals_ms(self) -> tuple[int, ...]: ...
+
     def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None: ...
 
     def find_revocation(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
+from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Cause, Closed, Event, Result, SubmissionEvent
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
@@ -99,7 +99,7 @@ class AgentEventReader:
                 self._drop_released_jobs()
                 for record in self._tail.poll(POLL_SEC):
                     if record.key == self._key:
-                        self._dispatch(record.value)
+                        self._dispatch(record)
                 self._report_caught_up()
         except Exception as error:  # noqa: BLE001  # every listener must get the error, whatever it is
             text = f"cannot read the answers of agent `{self._agent_id}` any more ({type(error).__name__}: {error})"
@@ -142,11 +142,9 @@ class AgentEventReader:
         with self._lock:
             return [listener for job_listeners in self._listeners.values() for listener in job_listeners]
 
-    def _dispatch(self, value: bytes) -> None:
-        try:
-            event = self._codec.decode(value)
-        except Undecodable as error:  # an event of a newer version; go on with the events this one knows
-            _LOGGER.warning("skipped an event that this version cannot read: %s", error)
+    def _dispatch(self, record: Record) -> None:
+        if (event := self._codec.decode_known_fields(record.value, record.headers)) is None:
+            _LOGGER.warning("skipped an event that this version cannot read, at %s/%d", record.topic, record.offset)
             return
         with self._lock:
             listeners = list(self._listeners.get(getattr(event, "job_id", None) or "", ()))
@@ -169,7 +167,11 @@ class AgentEventReader:
                 return None
             tail.assign({topic_partition: cause.offset})
             record = next(tail.read_before({topic_partition: cause.offset + 1}), None)
-        event = None if record is None or record.key != self._key else self._codec.decode_or_none(record.value)
+        event = (
+            None
+            if record is None or record.key != self._key
+            else self._codec.decode_known_fields(record.value, record.headers)
+        )
         if isinstance(event, Result) and (event.agent_id, event.job_id) == (self._agent_id, job_id):
             return event
         return None
@@ -212,7 +214,11 @@ def _search_decisions(
         if record.timestamp_ms < oldest_ms:
             return
         # Searching the raw bytes is much faster than decoding.
-        event = codec.decode_or_none(record.value) if record.key == key and encoded_id in record.value else None
+        event = (
+            codec.decode_known_fields(record.value, record.headers)
+            if record.key == key and encoded_id in record.value
+            else None
+        )
         if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):
             oldest_ms = 0  # the job's first event may be older
             yield record, event

@@ -21,6 +21,7 @@ from sluicegate.schemas.ids import token_sha256
 
 LINK_SEC_MAX: Final = 15 * 60
 """How long a one-time link is valid."""
+ADDRESSES_MAX: Final = 10_000
 FAILURES_MAX: Final = 10
 FAILURE_WINDOW_SEC: Final = 60
 """After this many failed logins in this many seconds, nobody can log in until some of them leave the window."""
@@ -63,16 +64,18 @@ class Logins:
     def __init__(self, run_dir: Path) -> None:
         self._folder = get_links_dir(run_dir)
         self._lock = threading.Lock()
-        self._failures: deque[int] = deque(maxlen=FAILURES_MAX)
+        self._failures: dict[str, deque[int]] = {}
 
-    def get_lockout_sec(self, now_ms: int) -> int:
-        """Return how long all logins stay locked after too many failures; 0 if they are not locked."""
+    def get_lockout_sec(self, address: str, now_ms: int) -> int:
+        """Return how long logins from a network address stay locked after too many failures; 0 if they are not."""
         with self._lock:
-            if len(self._failures) < FAILURES_MAX:
+            if len(failures := self._failures.get(address, deque())) < FAILURES_MAX:
                 return 0
-            return max(0, (self._failures[0] + FAILURE_WINDOW_SEC * 1000 - now_ms + 999) // 1000)
+            return max(0, (failures[0] + FAILURE_WINDOW_SEC * 1000 - now_ms + 999) // 1000)
 
-    def authenticate(self, credentials: Credentials, tokens: Mapping[str, str], now_ms: int) -> str | None:
+    def authenticate(
+        self, credentials: Credentials, tokens: Mapping[str, str], address: str, now_ms: int
+    ) -> str | None:
         """Return the person with these credentials, or None. ``tokens`` maps people to their token's SHA-256."""
         person_id = (
             self._redeem_link(credentials.code, now_ms)
@@ -81,7 +84,10 @@ class Logins:
         )
         if person_id is None:
             with self._lock:
-                self._failures.append(now_ms)
+                self._failures[address] = self._failures.pop(address, deque(maxlen=FAILURES_MAX))
+                self._failures[address].append(now_ms)
+                if len(self._failures) > ADDRESSES_MAX:
+                    del self._failures[next(iter(self._failures))]
         return person_id
 
     def find_by_token(self, token: str, tokens: Mapping[str, str]) -> str | None:

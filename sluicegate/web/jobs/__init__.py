@@ -1,1 +1,1 @@
-"""The list of jobs, the timeline of one job, and its evidence."""
+"""The list of jobs, the timeline of one job, and its proof."""

@@ -1,7 +1,7 @@
-"""One job: its timeline, its agent's neighbouring jobs, and its evidence.
+"""One job: its timeline, its agent's neighbouring jobs, and its proof.
 
 The page comes from the index at once. ClickHouse may be slow or down, so it is queried only with `events=yes`, as the
-script does afterwards, for evidence, and for a job that the index does not know.
+script does afterwards, and for a job that the index does not know.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.clients.auditor import blank_misplaced_events
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, NoSuchJob
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_job_details
 from sluicegate.web.index.search import Job, JobQuery
-from sluicegate.web.jobs.evidence import AuditRecords, build_evidence, fetch_audit_records
+from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof
 from sluicegate.web.jobs.timeline import build_timeline
 from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
 from sluicegate.web.site.language import N_, _
@@ -39,13 +39,15 @@ def fetch_events(ctx: RequestContext, job_id: str) -> list[dict[str, Any]]:
 
 
 def show_job(ctx: RequestContext) -> Response:
-    """Show a job, or with `as=json` or `as=print` its evidence. If several agents used the id, list their jobs."""
+    """Show a job, or with `as=json` give its proof. If several agents used the id, list their jobs."""
     job_id, agent = ctx.query_param("job") or ctx.path_param("job_id"), ctx.query_param("agent")
     export_format, index = ctx.query_param("as"), ctx.app_state.index
     if not job_id:
         return ctx.redirect("/jobs")
-    if export_format not in ("", "json", "print"):
-        raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=export_format, known="json, print"))
+    if export_format not in ("", "json", "print"):  # `print` was a page of its own, and now is the job's
+        raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=export_format, known="json"))
+    if export_format == "json":
+        return _download_proof(ctx, job_id, agent)
     jobs = find_jobs_by_id(index, job_id, agent, ctx.query_param("at"))
     ctx.app_state.titles.attach_titles(jobs)
     details = load_job_details(index, jobs[0]) if len({job.agent for job in jobs}) == 1 else None
@@ -56,15 +58,7 @@ def show_job(ctx: RequestContext) -> Response:
     is_hidden = any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in hidden)
     jobs = [job for job in jobs if (job.agent, job.job_id) not in hidden]
     if details and not is_hidden:
-        return (
-            _render_evidence(ctx, details, records)
-            if export_format and records
-            else _render_job(ctx, details, records, jobs[1:], hidden)
-        )
-    if export_format and is_hidden:
-        raise HttpError(HTTPStatus.FORBIDDEN, _(BLIND_REVIEW_NOTICE))
-    if export_format:
-        raise HttpError(HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list"))
+        return _render_job(ctx, details, records, jobs[1:], hidden)
     records = None if is_hidden else records
     pools = [decision.get("pool") for decision in records.get_bodies("Decision")] if records else []
     return ctx.render(
@@ -110,10 +104,19 @@ def _render_job(
     )
 
 
-def _render_evidence(ctx: RequestContext, details: JobDetails, records: AuditRecords) -> Response:
-    evidence = build_evidence(ctx, details, records)
-    if ctx.query_param("as") == "print":
-        return ctx.render("job_evidence.html", **_build_context(ctx, details, records), evidence=evidence)
-    name = re.sub(r"[^A-Za-z0-9-]", "_", f"{details.job.agent}-{details.job.job_id}")[:120]
-    headers = {"content-disposition": f'attachment; filename="evidence-{name}.json"'}
-    return Response(msgspec.json.format(msgspec.json.encode(evidence)), media_type="application/json", headers=headers)
+def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:
+    try:
+        proof = fetch_proof(ctx, job_id, agent)
+    except NoSuchJob:
+        raise HttpError(
+            HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list")
+        ) from None
+    # After the proof is made, and with all that it can have: a first verdict may have come meanwhile.
+    if any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in find_hidden_jobs(ctx)):
+        raise HttpError(HTTPStatus.FORBIDDEN, _(BLIND_REVIEW_NOTICE))
+    name = re.sub(r"[^A-Za-z0-9-]", "_", f"{agent}-{job_id}" if agent else job_id)[:120]
+    return Response(
+        proof,
+        media_type="application/json",
+        headers={"content-disposition": f'attachment; filename="proof-{name}.json"'},
+    )

@@ -9,7 +9,7 @@ import msgspec
 
 from sluicegate.web.index.job_details import JobDetails
 from sluicegate.web.index.search import Job
-from sluicegate.web.jobs.evidence import AuditRecords
+from sluicegate.web.jobs.records import AuditRecords
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.job_text import BASIS_LABELS, DECISIONS, OUTCOMES, TONES
 from sluicegate.web.site.language import N_, _

@@ -3,13 +3,6 @@
 
 (() => {
   const byId = (id) => document.getElementById(id);
-  const printButton = byId("job-print");
-  if (printButton) {
-    printButton.hidden = false;
-    printButton.addEventListener("click", () => print());
-    return;
-  }
-
   const content = byId("jobs") || byId("job"), form = byId("job-filters"), newsButton = byId("job-news"), liveCheckbox = byId("job-live");
   const EVERY_MS = form ? 3000 : 10000, TYPING_MS = 300, ANSWER_MS_MAX = 60000;
   let currentRequest = null, typing = 0;

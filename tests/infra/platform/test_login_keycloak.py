@@ -158,7 +158,7 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
 
 
 def test_a_group_member_can_review_until_removed_from_the_group(company: Company, tmp_path: Path) -> None:
-    """This needs no policy change. The evidence says who signed, and `verify` agrees."""
+    """This needs no policy change. The proof says who signed, and `verify` agrees."""
     request, membership = company.ask("by-noor"), "/acme/users/id-of-noor/groups/reviewers"
     page = company.log_in("noor")
     assert "no group that may review" in page.get_by_role("alert").inner_text()
@@ -173,10 +173,12 @@ def test_a_group_member_can_review_until_removed_from_the_group(company: Company
     page.locator("#outbox", has_text="Approved.").wait_for()  # after the ten seconds for an undo
     company.keycloak.admin("DELETE", membership)
     until(lambda: company.get(page, "/me") == 401)
-    run(company.tenant.environment, "audit", "job", "by-noor", "--evidence", str(tmp_path / "case"))
-    (evidence,) = [path.read_text() for path in (tmp_path / "case").glob("*.html")]
-    assert "by the page page1 for id-of-noor" in evidence
-    assert "knows id-of-noor, in the groups /reviewers" in evidence
+    proof, key, environment = tmp_path / "proof.json", tmp_path / "key", company.tenant.environment
+    run(environment, "audit", "job", "by-noor", "--proof", str(proof))
+    key.write_text(run(environment, "keys", "public"))
+    story = run(environment, "verify", "--proof", str(proof), "--key", str(key))
+    assert "signed by the enrolled web page1, for id-of-noor" in story
+    assert "login of id-of-noor, in the groups /reviewers" in story
     run(company.tenant.environment, "verify")
 
 

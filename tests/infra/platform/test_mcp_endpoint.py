@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
@@ -151,7 +152,10 @@ def test_an_existing_server_works_and_its_errors_reach_the_model(site: Site) -> 
 
 
 def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -> None:
-    """An equal call at the same time joins it. The model is told of an edit."""
+    """An equal call at the same time joins it.
+
+    The model is told of an edit, and never that an erased job has not run.
+    """
     messages: list[str] = []
 
     async def note(progress: float, total: float | None, message: str | None) -> None:
@@ -168,6 +172,14 @@ def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -
             for _ in range(2):
                 result = await client.call_tool("sluicegate_result", {"handle": handle})
                 assert read_text(result).startswith("paid A reviewer changed the arguments")
+            await asyncio.to_thread(site.tenant.run, "erase", "--job", handle, "--reason=asked to", "--yes")
+            deadline = time.monotonic() + WAIT_SEC
+            while (text := read_text(await client.call_tool("sluicegate_result", {"handle": handle}))).startswith(
+                "paid"
+            ):
+                assert time.monotonic() < deadline
+            assert "has not run" not in text
+            assert "erased" in text
 
     asyncio.run(call())
     assert (site.work / "ledger").read_text() == "30\n"

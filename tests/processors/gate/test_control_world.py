@@ -226,10 +226,17 @@ def test_an_activations_difference_lists_changed_settings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("told", "clean"), [([], True), (["setting `hold_first_sec` from `5` to `9`"], False), (["all is well"], False)]
+    ("told", "clean"),
+    [
+        (["wider: `in_flight_max` was `1000`, is `5000`", "`hold_first_sec` was `5`, is `9`"], True),
+        (["`in_flight_max` was `1000`, is `5000`", "`hold_first_sec` was `5`, is `9`"], False),
+        (["setting `hold_first_sec` from `5` to `9`"], False),
+        (["all is well"], False),
+        ([], False),
+    ],
 )
-def test_a_difference_without_settings_from_an_earlier_build_verifies(told: list[str], clean: bool) -> None:
-    """Earlier builds listed no changed settings. A difference that lists only some of them is a fault."""
+def test_a_difference_may_be_worded_otherwise_but_must_name_all(told: list[str], clean: bool) -> None:
+    """A difference that lists only some changes, or hides that one allows more, is a fault."""
     world = World(files())
     active = world.state().active
     assert active is not None

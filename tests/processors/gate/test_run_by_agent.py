@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 from fixtures_clickhouse import project, rows
-from world import CODEC, OPERATOR, PEOPLE, TENANT, World, agent_key, policy_files
+from tree_world import SignedLog
+from world import CODEC, OPERATOR, PEOPLE, World, agent_key, policy_files
 
 from sluicegate.api.callers import BURST_SEC, TokenBucket
 from sluicegate.api.jobs.backend import TOPICS
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry, Job
-from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.events import (
@@ -27,10 +27,9 @@ from sluicegate.schemas.events import (
     Result,
     TokenChanged,
 )
-from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
+from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.log.clickhouse import AuditStore
-from sluicegate.streams.log.copy import write_copy
 
 FILES = {
     "actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent, retry: safe}]",
@@ -166,14 +165,13 @@ def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, 
 
 
 @pytest.mark.parametrize(("topic", "told"), [("job.own.pay", True), ("job.other.pay", False)])
-def test_request_and_evidence_say_who_runs_it(world: World, tmp_path: Path, topic: str, told: bool) -> None:
+def test_request_and_proof_say_who_runs_it(world: World, topic: str, told: bool) -> None:
     """And say nothing of the kind for a worker's job."""
     world.submit("j", topic)
     assert (RUN_BY_AGENT in world.last("approval.requests", ApprovalRequest).facts) == told
     assert ("nothing enforces" in describe_event(world.last("job.decisions", Decision))) == told
-    write_copy(tmp_path / "log", TENANT, 3, {}, world.records())
-    assert run(["audit", "job", "j", "--evidence", str(tmp_path / "found"), "--log", str(tmp_path / "log")]) == 0
-    assert (NOT_ENFORCED in next((tmp_path / "found").glob("*.html")).read_text()) == told
+    world.decide("j", "approve")
+    assert any("runs this job itself" in line for line in SignedLog(world).check("j").not_proven) == told
 
 
 @pytest.mark.parametrize("entry", [{"run_by": "agent", "pool": "deploy"}, {"pool": AGENT_POOL}])

@@ -6,16 +6,19 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
+from tree_world import KEY
 from world import CODEC, GATE, MASTER, OPERATORS, PEOPLE, TENANT, World
 
-from sluicegate.processors.verify.checkpoint import Checkpoint, compare_chains, decode_checkpoint, encode_checkpoint
+from sluicegate.processors.verify.checkpoint import Checkpoint, decode_checkpoint, encode_checkpoint
 from sluicegate.processors.verify.report import VerifyReport
+from sluicegate.processors.verify.tree import compare_unsigned
 from sluicegate.processors.verify.verifier import PROCESSORS, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.engines.memory import run_until_idle
 from sluicegate.streams.keys.identity import Ed25519Verifier
+from sluicegate.streams.log.scratch import StoredRecords
 
 Ends = dict[tuple[str, int], int]
 JOURNALS = tuple(processor.journal_topic for processor in PROCESSORS)
@@ -60,7 +63,17 @@ def recorded_log() -> tuple[list[Record], list[Ends]]:
 
 def verifier(starts: Ends) -> Verifier:
     gates = {GATE.key_id: Ed25519Verifier(GATE.public())}
-    return Verifier(CODEC, TENANT, 3, MASTER, dict(OPERATORS), starts, services=gates, audit_master=World.audit_master)
+    return Verifier(
+        CODEC,
+        TENANT,
+        3,
+        MASTER,
+        dict(OPERATORS),
+        starts,
+        services=gates,
+        audit_master=World.audit_master,
+        log_keys=[KEY],
+    )
 
 
 def cut(moments: list[Ends], at: int) -> Ends:
@@ -112,9 +125,9 @@ def test_verifying_in_parts_gives_the_same_result_as_the_whole(
     assert {name: processor.keys for name, processor in since.processors.items()} == {
         name: processor.keys for name, processor in checkpoint.processors.items()
     }
-    assert (since.records, since.chains, since.events_ahead, since.pending_records) == (
+    assert (since.records, since.tree, since.events_ahead, since.pending_records) == (
         len(records),
-        checkpoint.chains,
+        checkpoint.tree,
         [],
         [],
     )
@@ -186,7 +199,7 @@ def test_a_pending_record_that_never_arrives_is_a_fault(recorded_log: tuple[list
 
 
 def test_a_whole_run_finds_tampering_before_a_checkpoint(recorded_log: tuple[list[Record], list[Ends]]) -> None:
-    """A partition's hash chain detects even what recomputing cannot, such as an altered append time."""
+    """Also before the tree has a record, its hash shows what recomputing cannot, such as an altered append time."""
     records, moments = recorded_log
     _, before = verify_from_checkpoint(records, moments[9], None)
     old = next(record for record in records if record.topic == "approval.verdicts")
@@ -202,16 +215,16 @@ def test_a_whole_run_finds_tampering_before_a_checkpoint(recorded_log: tuple[lis
         ([record for record in records if record is not old], [("altered", old.topic, old.partition)]),
     ):
         report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
-        compare_chains(before, changed, {}, report)
+        compare_unsigned(before.tree, StoredRecords(changed), {}, report)
         assert [(fault.kind, fault.topic, fault.partition) for fault in report.faults] == actual
 
 
 def test_a_changed_checkpoint_is_refused() -> None:
-    """Writing one needs the agents' master key, and only the build that wrote it can continue from it."""
+    """Writing one needs the agents' master key, and an older build cannot continue from it."""
     content = encode_checkpoint(Checkpoint(TENANT, 3), MASTER)
     assert decode_checkpoint(content, MASTER) == Checkpoint(TENANT, 3)
     for changed in (content[:-1] + bytes([content[-1] ^ 1]), b"", encode_checkpoint(Checkpoint(TENANT, 3), b"x" * 32)):
         with pytest.raises(BadInput, match="was changed or made with other keys"):
             decode_checkpoint(changed, MASTER)
     with pytest.raises(BadInput, match="by another build"):
-        decode_checkpoint(encode_checkpoint(Checkpoint(TENANT, 3, logic_version=0), MASTER), MASTER)
+        decode_checkpoint(encode_checkpoint(Checkpoint(TENANT, 3, logic_version=10**6), MASTER), MASTER)

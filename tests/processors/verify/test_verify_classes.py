@@ -6,9 +6,10 @@ import json
 from typing import Any, Final
 
 import pytest
+import yaml
 from audit_world import build_audited_world
 from desk_world import Desk
-from login_world import LoginWorld
+from login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer
 from permit_world import PermitWorld, draft_coding_files
 from test_facts_of_others import TWICE, pay
 from test_facts_of_others import files as payments
@@ -21,10 +22,11 @@ from workflow_world import WorkflowWorld
 from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
-from sluicegate.schemas.events import Ask, Breached, PermitOffered, Progressed
+from sluicegate.schemas.events import Ask, Breached, MemberRevoked, PermitOffered, Progressed
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TOPICS
+from sluicegate.streams.control.members import ROOT_OPERATOR
 
 CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types})
 JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version")
@@ -68,6 +70,27 @@ def permitted() -> World:
     world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
     world.shell("git push")
     world.command_permit("revoke", offer.permit_id)
+    return world
+
+
+class CompanyWorld(LoginWorld):
+    """Has agents, too."""
+
+    def activate(self, files: dict[str, str], **settings: Any) -> None:
+        agent = {"id": "deployer", "owner": "bob", "version": "1", "key": {"kind": "hmac"}}
+        rule = {"id": "all", "match": {"topics": ["*"]}, "decision": "require_approval"}
+        own = {"agents.yaml": {"agents": [agent]}, "rules.yaml": {"rules": [rule]}}
+        super().activate(files | {name: yaml.safe_dump(document) for name, document in own.items()}, **settings)
+
+
+def barred() -> World:
+    """A person tries to approve a job that names them by their e-mail address."""
+    world = CompanyWorld()
+    world.log_in("u-ann", "ops", aliases=["ann@example.com"])
+    world.submit("j1", "job.crm.read", on_behalf_of="ann@example.com")
+    world.signed(make_web_signer("person/ann"), "approval.verdicts", "desk", world.verdict("j1", "approve", "ann"))
+    world.run()
+    world.control(FIRST_OPERATOR, MemberRevoked(command_id="c", member_id=MEMBER, by=ROOT_OPERATOR))
     return world
 
 
@@ -120,8 +143,6 @@ def build_worlds() -> list[World]:
     pay(twice, "j2")
     twice.decide("j2", "deny")
 
-    company = LoginWorld()
-    company.log_in("u-1", "ops")
     return [
         jobs,
         leaking,
@@ -133,7 +154,7 @@ def build_worlds() -> list[World]:
         edited(),
         troubled(),
         permitted(),
-        company,
+        barred(),
         build_audited_world(12),
     ]
 

@@ -23,11 +23,11 @@ from world import CODEC, policy_files
 
 from sluicegate.processors.clickhouse.projection import to_rows
 from sluicegate.processors.outputs import content_review
-from sluicegate.processors.verify.checkpoint import extend_chains
 from sluicegate.schemas.events import Output, Parked, Refused, Result
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.topics import DEAD_LETTERS, OUTPUTS, RESULTS
 from sluicegate.streams.log.archiving import remove_output
+from sluicegate.streams.log.merkle import hash_record
 
 
 @pytest.fixture(params=["encrypted", "plain"])
@@ -48,13 +48,13 @@ def test_an_output_that_was_delivered_unchanged_is_still_recomputed(world: Erasu
 
 
 def test_a_redaction_is_taken_as_recorded(world: ErasureWorld) -> None:
-    """What was redacted is nowhere. Rows in ClickHouse and the hashes of a checkpoint still fit."""
+    """What was redacted is nowhere. Rows in ClickHouse and the leaves of the tree still fit."""
     make_finished_job(world)
     records = archived(world)
     report = world.verify(records)
     assert (report.faults, report.as_recorded) == ([], {"Result": 1})
     assert not any(SSN.encode() in record.value for record in records)
-    assert extend_chains({}, records, {}) == extend_chains({}, world.records(), {})
+    assert list(map(hash_record, records)) == list(map(hash_record, world.records()))
     assert [to_rows(record, CODEC) for record in records] == [to_rows(record, CODEC) for record in world.records()]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +13,9 @@ from waiting import until
 
 from bench.page.history import History, generate_history
 from sluicegate.clients.agent import Agent
+from sluicegate.processors.verify.proof import check_proof, parse_proof
+from sluicegate.streams.keys.folder import load_public_keys
+from sluicegate.streams.log.notes import list_log_keys
 from sluicegate.streams.settings import Settings
 
 
@@ -54,27 +56,28 @@ def test_the_jobs_pages_meet_wcag(world: web_world.WebUi, log_in_offline: LogIn,
         [*generate_history(10, 1), *History().job("paid", scenario="approved", amount_usd=7_200, title="Refund |o-7|")]
     )
     page = log_in_offline("ada", locale="de-DE")
-    paths = ("/jobs?sort=amount", "/jobs/paid?events=yes", "/jobs/paid?as=print")
+    paths = ("/jobs?sort=amount", "/jobs/paid?events=yes")
     assert find_accessibility_faults([(page, path) for path in paths], tmp_path) == []
 
 
 def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, deployer: Agent, log_in: LogIn) -> None:
-    """Its evidence agrees with ClickHouse, and its title is never readable on disk."""
+    """Its proof can be downloaded and checked, and its title is never readable on disk."""
     job = deployer.submit("job.deploy.web", {"service": "Zanzibar", "version": "2"}, job_id="jobs-1")
     job.decision()
     job.cancel()
     page = log_in("mei")
     search = f"{address(page)}/api/jobs?words=zanzibar&outcome=withdrawn"
     until(lambda: page.request.get(search).json()["jobs"])
-    until(lambda: page.request.get(f"{address(page)}/jobs/jobs-1?as=json").json()["comparison"] == "same")
     page.mouse.move(0, 0)  # a list is not updated under the pointer
     page.goto(search.replace("/api", ""))
     page.get_by_role("link", name="Zanzibar").click()
     expect(page.locator("#job summary")).to_contain_text("raw events")
     with page.expect_download() as download:
-        page.get_by_role("link", name="Download JSON").click()
-    rows = json.loads(download.value.path().read_text())["records"]["rows"]
-    assert {"Intent", "Decision", "RequestOpened", "Closed"} <= {row["type"] for row in rows}
+        page.get_by_role("link", name="Download the proof").click()
+    key = list_log_keys(play.tenant, load_public_keys(play))[-1]
+    report = check_proof(parse_proof(download.value.path().read_bytes(), "download"), [key])
+    assert report.faults == []
+    assert {"Intent", "Decision", "RequestOpened", "Closed"} <= {type(event).__name__ for _, event in report.entries}
     stored = b"".join(file.read_bytes() for file in (play.run_dir / "index").iterdir()).lower()
     assert (b"jobs-1" in stored, b"zanzibar" in stored) == (True, False)
 

@@ -1,4 +1,4 @@
-"""One title through the real processes: page, shell, Slack and evidence, until it is erased."""
+"""One title through the real processes: page, shell and Slack, until it is erased."""
 
 from __future__ import annotations
 
@@ -43,8 +43,6 @@ def test_a_title_is_shown_until_its_job_is_erased(
     until(lambda: SERVICE in listed())
     assert LINE in cli("approvals", "list", "--as", "ken")
     assert LINE in cli("job", "status", JOB, "--as", "deployer")
-    cli("audit", "job", JOB, "--evidence", "evidence")
-    assert SERVICE in (tmp_path / "evidence" / "title.json").read_text()
     assert "erased for" in cli("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
     until(lambda: SERVICE not in (found := listed()) and JOB in found)
     pending.cancel()

@@ -1,0 +1,103 @@
+"""Under which names the records of a proof are found again. Pure.
+
+Only what steps and operators wrote is indexed, so no agent can put a record into the proof of another's job. An input,
+such as an intent or a verdict, is found as the cause of its answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from sluicegate.policies.people.accounts import derive_person_id
+from sluicegate.schemas import events as ev
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import Undecodable
+from sluicegate.streams.contract import topics
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
+from sluicegate.streams.keys.renewals import list_keys_ever
+
+_FROM_STEPS: Final = (topics.DECISIONS, topics.RESULTS, topics.APPROVAL_EVENTS, topics.AUDITS, topics.PERMITS)
+_FROM_OPERATORS: Final = (topics.COMMANDS, topics.SNAPSHOTS)
+_LEFT_OUT: Final = frozenset(
+    kind.__name__ for kind in (ev.Acknowledged, ev.AttemptOpened, ev.AttemptRenewed, ev.Noted, ev.Parked, ev.Repeated)
+)
+"""They say nothing that another event does not."""
+_MINOR: Final = (ev.Refused, ev.Handled, ev.NotWithdrawn, ev.Answered)
+"""Others can cause any number of these, so a proof has only the first ones."""
+ACTIVATIONS: Final = "activations"
+
+
+class IndexEntry(NamedTuple):
+    """One name of a record."""
+
+    name: str
+    is_minor: bool = False
+
+
+class Indexer:
+    """Names the records of one tenant. ``trusted`` has its operators' keys."""
+
+    def __init__(self, codec: Codec, tenant: str, trusted: Mapping[str, Ed25519Verifier]) -> None:
+        self._codec, self._tenant = codec, tenant
+        self._keys = list_keys_ever(trusted)
+
+    def list_entries(self, record: Record) -> list[IndexEntry]:
+        """Return the names of a record; none for most."""
+        if record.topic not in _FROM_STEPS and record.topic not in _FROM_OPERATORS:
+            return []
+        try:
+            name = self._codec.get_version(record.value).name
+            if name in _LEFT_OUT or not topics.is_allowed_on_topic(name, record.topic):
+                return []
+            event = self._codec.decode(record.value)
+        except Undecodable:
+            return []
+        if record.topic in _FROM_STEPS:
+            return [IndexEntry(name, isinstance(event, _MINOR)) for name in _name_step_event(record, event)]
+        if self._is_operator_signed(record):
+            return [IndexEntry(name) for name in _name_operator_event(event)]
+        # People and enrolled hosts write here, too. Their keys are checked with the proof.
+        return (
+            [IndexEntry(name, is_minor=True) for name in _name_command(event)] if isinstance(event, ev.Command) else []
+        )
+
+    def _is_operator_signed(self, record: Record) -> bool:
+        topic = topics.to_kafka_name(self._tenant, record.topic)
+        return dict(record.headers).get(KEY_ID, b"").startswith(b"operator/") and any(
+            check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
+            for keys in self._keys
+        )
+
+
+def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
+    is_a_claim = isinstance(event, ev.Refused) and not event.authenticated and record.topic == topics.DECISIONS
+    if (job_id := getattr(event, "job_id", None)) and not is_a_claim:
+        yield f"job/{job_id}"
+    if isinstance(event, (ev.RequestOpened, ev.VerdictAccepted, ev.Resolved)):
+        yield f"approval/{event.request_id}"
+    elif isinstance(event, (ev.PermitOffered, ev.PermitGiven, ev.PermitEnded)):
+        yield f"approval/{event.permit_id}"
+    elif isinstance(event, ev.LoginAccepted):
+        yield f"login/{derive_person_id(event.subject)}"
+
+
+def _name_operator_event(event: ev.Event) -> Iterator[str]:
+    if isinstance(event, ev.SnapshotPublished):
+        yield f"snapshot/{event.digest}"
+    elif isinstance(event, (ev.MemberEnrolled, ev.MemberRevoked)):
+        yield f"member/{event.member_id}"
+    elif isinstance(event, ev.Command) and event.kind == "activate":
+        yield from (ACTIVATIONS, f"activation/{event.policy_digest}")
+    elif isinstance(event, ev.Command):
+        yield from _name_command(event)
+
+
+def _name_command(event: ev.Command) -> Iterator[str]:
+    if event.kind == "sign_off":
+        yield f"command/{event.ref}"
+    elif event.kind == "break_glass":
+        yield f"command/{event.command_id}"
+    elif event.scope.startswith("job:"):
+        yield f"scope/{event.scope}"

@@ -1,0 +1,179 @@
+"""Runs the tree in threads of the projector, which may read every topic, and answers requests for proofs.
+
+Nothing here is on the path of a job, and a failure stops neither jobs nor the copy to ClickHouse.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import cache
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Final
+from urllib.parse import parse_qsl
+
+from prometheus_client import Gauge
+
+from sluicegate.processors.clickhouse.service import Reply, Request, build_failure_reply, build_json_reply
+from sluicegate.processors.tree.access import USER, KafkaAccess
+from sluicegate.processors.tree.proof import build_proof
+from sluicegate.processors.tree.store import TreeStore
+from sluicegate.processors.tree.writer import TreeWriter
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
+from sluicegate.streams.process.metrics import get_metrics
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+log = logging.getLogger("sluicegate.tree")
+
+UPDATE_EVERY_SEC: Final = 5.0
+BUSY_SEC_MAX: Final = 20.0
+"""How long a request waits while the tree catches up."""
+STOP_SEC_MAX: Final = 3.0
+
+
+class TreeService:
+    """The tree of one tenant, for any thread. Raises BadInput without the log's key, and as `TreeStore`."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._signer, self._trusted = load_log_signer(settings), load_public_keys(settings)
+        self._codec = Codec(get_registry(settings.registry_url))
+        self.store = TreeStore(settings.run_dir / "state" / "tree" / settings.tenant)
+        self._lock = threading.Lock()
+        self._access: KafkaAccess | None = None
+        self._writer: TreeWriter | None = None
+        self.checkpoint = ("", 0)
+        """The last checkpoint, and its size."""
+        self.signed_at = self.witnessed_at = time.monotonic()
+        """When all of the log was last found to be signed, and when the witness last had that checkpoint."""
+
+    @contextmanager
+    def use_current(self) -> Iterator[TreeWriter]:
+        """Give the tree, with everything that the log has now. Raises Unavailable."""
+        if not self._lock.acquire(timeout=BUSY_SEC_MAX):
+            raise Unavailable("the projector is still adding the log to its tree; try again later")
+        try:
+            began = time.monotonic()
+            try:
+                self._access = self._access or KafkaAccess(self._settings, self._codec)
+                parts = (self._codec, self._settings.tenant, self._trusted, self._signer)
+                self._writer = self._writer or TreeWriter(self._access, self.store, *parts)
+                self._writer.update()
+            except BaseException:
+                self._disconnect()
+                raise
+            self.checkpoint, self.signed_at = (self._writer.state.checkpoint, self._writer.state.signed_size), began
+            yield self._writer
+        finally:
+            self._lock.release()
+
+    def update(self) -> None:
+        """Sign what is new. Raises Unavailable."""
+        with self.use_current():
+            pass
+
+    def answer(self, request: Request) -> Reply:
+        """Answer an authorised `GET /checkpoint`, or `GET /proof` with `job`, and perhaps `agent` and `content`."""
+        path, _, query = request.target.partition("?")
+        given = dict(parse_qsl(query))
+        try:
+            with self.use_current() as writer:
+                if path == "/checkpoint":
+                    return build_json_reply(HTTPStatus.OK, {"checkpoint": writer.state.checkpoint})
+                proof = build_proof(
+                    writer, given.get("job", ""), given.get("agent", ""), with_content="content" in given
+                )
+        except NoSuchJob as error:
+            return build_json_reply(HTTPStatus.NOT_FOUND, {"error": str(error)})
+        except SluicegateError as error:
+            return build_failure_reply(request, error)
+        return Reply(HTTPStatus.OK, proof.encode(), {"Content-Type": "application/json"})
+
+    def _disconnect(self) -> None:
+        access, self._access, self._writer = self._access, None, None
+        if access is not None:
+            access.close()
+
+    def close(self) -> None:
+        """Release the connections and the store, unless a thread still works; the process ends anyway."""
+        if self._lock.acquire(blocking=False):
+            self._disconnect()
+            self.store.close()
+
+
+@contextmanager
+def running_tree(settings: Settings) -> Iterator[TreeService]:
+    """Keep the tree current, and its witness informed, during a ``with`` block. Raises as `TreeService`."""
+    stop = threading.Event()
+    with closing(TreeService(settings)) as service:
+        signed, witnessed = _get_gauges()
+        signed.set_function(lambda: time.monotonic() - service.signed_at)
+
+        def keep_current() -> None:
+            _repeat(service.update, stop, "no checkpoint can be signed")
+            with suppress(SluicegateError):  # the next start signs the rest
+                service.update()
+
+        thread = threading.Thread(target=keep_current, name="tree", daemon=True)
+        thread.start()
+        if settings.witness_url:
+            witnessed.set_function(lambda: time.monotonic() - service.witnessed_at)
+            arguments = (_make_sender(settings.witness_url, service), stop, "the checkpoint was not sent")
+            threading.Thread(target=_repeat, args=arguments, name="witness", daemon=True).start()
+        try:
+            yield service
+        finally:
+            stop.set()
+            thread.join(STOP_SEC_MAX)
+
+
+def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
+    from sluicegate.processors.tree.witness import Witness
+
+    witness = Witness(url)
+
+    def send() -> None:
+        began, (checkpoint, size) = time.monotonic(), service.checkpoint
+        if size != witness.size:
+            witness.send(checkpoint, size, service.store.get_node)
+        service.witnessed_at = began
+
+    return send
+
+
+def _repeat(work: Callable[[], None], stop: threading.Event, failure: str) -> None:
+    """Call ``work`` every `UPDATE_EVERY_SEC`. An error is logged when it is new."""
+    last_error = ""
+    while not stop.is_set():
+        began = time.monotonic()
+        try:
+            work()
+            last_error = ""
+        except Exception as error:  # the thread must go on, whatever the reason
+            if str(error) != last_error:
+                log.error("%s: %s", failure, error, exc_info=not isinstance(error, SluicegateError))  # noqa: TRY400
+            last_error = str(error)
+        stop.wait(max(0.0, began + UPDATE_EVERY_SEC - time.monotonic()))
+
+
+@cache
+def _get_gauges() -> tuple[Gauge, Gauge]:
+    registry = get_metrics(USER)
+    return (
+        Gauge(
+            "sluicegate_checkpoint_delay_seconds", "Since when records may lack a signed checkpoint.", registry=registry
+        ),
+        Gauge(
+            "sluicegate_witness_delay_seconds",
+            "Since when the witness may lack the last checkpoint.",
+            registry=registry,
+        ),
+    )

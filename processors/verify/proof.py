@@ -1,0 +1,98 @@
+"""Check the proof of one job with nothing but the log's public key. Pure.
+
+First the file: the checkpoint, the signature over the rest, and each record's audit path. Only what has passed is
+decoded, and only with our own schemas. Then `JobChecker` checks what the records say.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.processors.tree.proof import FORMAT, Proof
+from sluicegate.processors.verify.proven_job import JobChecker, ProofReport
+from sluicegate.schemas.catalogue import list_all_versions, load_schema
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, NewerVersion, Undecodable
+from sluicegate.schemas.events import Event
+from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.versions import LOGIC_VERSION
+from sluicegate.streams.contract.engine import Record, get_position
+from sluicegate.streams.contract.registry import FileRegistry
+from sluicegate.streams.keys.identity import parse_public_key
+from sluicegate.streams.log.merkle import check_inclusion, hash_record
+from sluicegate.streams.log.notes import NoteKey, open_checkpoint, open_note
+
+_REMEDY: Final = "ask for the file of `sluicegate audit job ID --proof FILE` again"
+
+
+def parse_proof(content: bytes, source: str) -> Proof:
+    """Return the proof in the file ``source``. Raises BadInput if it is none."""
+    try:
+        document = json.loads(content, object_pairs_hook=_refuse_repeated_names)
+        proof = msgspec.json.decode(msgspec.json.encode(document), type=Proof)
+        # Base64 has several spellings of the same bytes. Only ours counts, so that no change goes unnoticed.
+        is_exact = msgspec.json.decode(msgspec.json.encode(proof)) == document
+        proof.build_statement()
+    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
+        raise BadInput(
+            f"`{source}` is not a proof, or was changed ({escape_line(str(error)[:200])}); {_REMEDY}"
+        ) from None
+    if not is_exact or proof.format != FORMAT:
+        raise BadInput(f"`{source}` is not a proof of the format `{FORMAT}`, or was changed; {_REMEDY}")
+    return proof
+
+
+def _refuse_repeated_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(fields := dict(pairs)) < len(pairs):
+        raise ValueError("a name occurs twice in one object")
+    return fields
+
+
+def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
+    """Check a proof against the ``keys`` that its reader trusts. Raises NewerVersion if a later release wrote it.
+
+    If the file itself has a fault, the report has nothing else: no word of it is proven.
+    """
+    head, statement = open_checkpoint(proof.checkpoint, keys), open_note(proof.signature, keys)
+    if head is None:
+        causes = "the file was changed, or is from another log, or the log has got a new key between the two"
+        return ProofReport(faults=[f"the checkpoint is not signed with this key: {causes}"])
+    records = [proven.to_record() for proven in proof.records]
+    faults = [
+        f"the record at {_format_position(record)} is not the one that the log has"
+        for proven, record in zip(proof.records, records, strict=True)
+        if not check_inclusion(hash_record(record), proven.leaf, proven.path, head.size, head.root)
+    ]
+    if statement is None or statement[0] != proof.build_statement() or statement[1].name != head.origin:
+        faults.append("the file was changed after it was signed")
+    if statement is None or faults:
+        return ProofReport(faults=faults)
+    try:
+        entries = decode_records(proof)
+        trusted = {key_id: parse_public_key(key) for key_id, key in proof.keys.items()}
+    except (Undecodable, BadInput) as error:
+        return ProofReport(faults=[f"the file is signed, but cannot be read: {escape_line(str(error))}"])
+    report = JobChecker(proof, statement[1].tenant, trusted, entries).run()
+    report.log, report.log_size = head.origin, head.size
+    return report
+
+
+def decode_records(proof: Proof) -> list[tuple[Record, Event]]:
+    """Return a proof's records with their events. Raises Undecodable, or NewerVersion for a schema that is not ours."""
+    ours = {json.dumps(load_schema(version)): version for version in list_all_versions()}
+    versions = {number: ours.get(json.dumps(schema)) for number, schema in proof.schemas.items() if number.isdecimal()}
+    if None in versions.values():
+        raise NewerVersion("this proof has events that this version does not know; install the newest Sluicegate")
+    codec = Codec(FileRegistry({int(number): version.id for number, version in versions.items() if version}))
+    entries = [(proven.to_record(), codec.decode(proven.value)) for proven in proof.records]
+    if any(getattr(event, "logic_version", None) and event.logic_version > LOGIC_VERSION for _, event in entries):  # type: ignore[attr-defined]  # checked here
+        raise NewerVersion("this proof was decided by newer logic than this version has; install the newest Sluicegate")
+    return entries
+
+
+def _format_position(record: Record) -> str:
+    return escape_line("/".join(map(str, get_position(record)))[:200])

@@ -1,0 +1,110 @@
+"""The control of a step that is run again. Where a secret is missing, it answers as the journal says. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final, TypeVar, TypeVarTuple
+
+import msgspec
+
+from sluicegate.processors.base.control import Control
+from sluicegate.processors.desk import eligibility, logins
+from sluicegate.processors.desk.state import DeskContext
+from sluicegate.processors.verify.report import Assumption
+from sluicegate.schemas.errors import KeyWithheld
+from sluicegate.schemas.events import AliasMatched, Journal, LoginAccepted, LoginChecked, Refused
+from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, Signer, Verifier, parse_principal
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+MASTER_HOLDERS: Final = ("gate", "workflows")
+"""The steps that have the agents' master key."""
+
+
+class RecordedDraw(msgspec.Struct, array_like=True):
+    """A recorded draw: the number of its epoch, and whether it was taken."""
+
+    epoch: int
+    drawn: bool
+
+
+class _FixedVerifier(msgspec.Struct, frozen=True):
+    """Gives one answer, whatever the signature."""
+
+    is_valid: bool
+
+    def verify(self, message: bytes, signature: bytes) -> bool:
+        return self.is_valid
+
+
+class ReplayControl(Control):
+    """The control of one re-run step. ``events`` are its journal events; ``get_draw`` returns its recorded draw."""
+
+    def __init__(
+        self, control: Control, processor: str, events: Sequence[Journal], get_draw: Callable[[], RecordedDraw | None]
+    ) -> None:
+        vars(self).update(vars(control))
+        self._lacks_master = processor in MASTER_HOLDERS and not self._masters
+        self._events = events
+        self.get_draw = get_draw
+        self.detector_version = events[0].detector_version
+        self.assumed: set[Assumption] = set()
+        self.substitutes: Mapping[Callable[..., Any], Callable[..., Any]] = (
+            {eligibility.match_aliases: self._match_aliases, logins.can_open_names: self._can_open_names}
+            if self.names_key is None
+            else {}
+        )
+        """What is called in place of a function that reads sealed content."""
+        self.accepts_signature = False
+        """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
+
+    def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
+        """As `Control.get_verifier`. Who may sign is checked in any case."""
+        verifier = super().get_verifier(key_id, at_ms)
+        if verifier is None and self._lacks_master and self._has_derived_key(key_id):
+            self.assumed.add("agent_signature")
+            return _FixedVerifier(
+                not any(isinstance(one, Refused) and one.code == "bad_signature" for one in self._events)
+            )
+        return _FixedVerifier(is_valid=True) if verifier is not None and self.accepts_signature else verifier
+
+    def _has_derived_key(self, key_id: str) -> bool:
+        kind, name = parse_principal(key_id)
+        agent = self.policy.get_agent(name) if kind == "agent" and self.is_ready else None
+        return agent is not None and agent.key.kind == "hmac" and MEMBER_SEPARATOR not in key_id
+
+    def get_signer(self, topic: str, key: str) -> Signer | None:
+        """Return None: headers are not computed again."""
+        return None
+
+    def _get_master(self, renewals: int) -> bytes:
+        if self._lacks_master:
+            self.assumed.add("master_key")
+            raise KeyWithheld("this auditor does not have the agents' master key")
+        return super()._get_master(renewals)
+
+    def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        """As `Control.read_sealed`, but with the journal's answer, if there is one."""
+        result: T = self.substitutes.get(function, function)(*args)
+        return result
+
+    def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
+        """As `Control.draw`, but as recorded if the epoch's key is not known here."""
+        epoch, recorded = self.state.epoch, self.get_draw()
+        if recorded is None or epoch is None or (recorded.epoch and self.epoch_key(epoch) is not None):
+            return super().draw(kind, name, probability)
+        return (epoch.number, probability, recorded.drawn) if recorded.epoch == epoch.number else (0, Decimal(1), True)
+
+    def _match_aliases(self, ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
+        if person not in ctx.control.desk.accounts:
+            return False
+        self.assumed.add("names_key")
+        return any(isinstance(event, AliasMatched) and event.person == person for event in self._events)
+
+    def _can_open_names(self, ctx: DeskContext, event: LoginChecked) -> bool:
+        self.assumed.add("names_key")
+        return any(
+            isinstance(one, LoginAccepted) or (isinstance(one, Refused) and one.code != "malformed")
+            for one in self._events
+        )

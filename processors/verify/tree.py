@@ -1,0 +1,171 @@
+"""Check the log against its Merkle tree, and the tree against its checkpoints and against earlier ones. Pure."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from sluicegate.processors.tree.state import Leaf, Partition, TreeState, is_signed_by, iter_leaves, iter_ranges
+from sluicegate.processors.verify.report import TreeReport, VerifyReport
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.events import CheckpointSigned, KeysListed, TreeExtended
+from sluicegate.streams.contract.engine import Position, Record, get_position
+from sluicegate.streams.contract.topics import TREE
+from sluicegate.streams.log.merkle import hash_record
+from sluicegate.streams.log.notes import NoteKey, TreeHead, open_checkpoint
+from sluicegate.streams.log.scratch import StoredRecords
+
+ROOTS_MAX: Final = 1_000
+"""How many batches may come between a tree and its checkpoint. With one projector it is none."""
+_WHOLE_TREE: Final = (TREE, 0, -1)
+
+
+class TreeProgress(msgspec.Struct):
+    """How far the tree was checked. ``unsigned`` are the leaf hashes of records that it did not cover yet."""
+
+    state: TreeState = msgspec.field(default_factory=TreeState)
+    unsigned: dict[Position, bytes] = {}
+
+
+def find_listed_keys(
+    codec: Codec, records: Iterable[Record], trusted: Sequence[NoteKey]
+) -> tuple[NoteKey, KeysListed] | None:
+    """Return the last list of keys in these records of `log.tree` that a trusted key has signed, and that key."""
+    found = None
+    for record in records:
+        if isinstance(event := codec.decode_or_none(record.value), KeysListed):
+            found = next(((key, event) for key in trusted if is_signed_by(record, key)), found)
+    return found
+
+
+def compare_unsigned(
+    before: TreeProgress, records: StoredRecords, starts: Mapping[Partition, int], report: VerifyReport
+) -> None:
+    """Check in a whole log the records that an earlier run saw before any checkpoint covered them."""
+    for position, leaf_hash in before.unsigned.items():
+        record = records.get_record(position)
+        is_expired = record is None and position[2] < starts.get(position[:2], 0)
+        if not is_expired and (record is None or hash_record(record) != leaf_hash):
+            report.add_fault("altered", position, "this record was changed or removed since the last run")
+
+
+class TreeChecker:
+    """Checks one log once. Faults go into ``report``.
+
+    Args:
+        codec: Decodes the records.
+        keys: Every key that the log has had, today's last.
+        records: The log. Its topic `log.tree` must have been read first, so that no leaf is ahead of the records.
+        starts: Where the partitions begin, if not at 0.
+        report: Gets faults and counts.
+        before: Where an earlier run ended, if only later records are given.
+    """
+
+    def __init__(
+        self,
+        codec: Codec,
+        keys: Sequence[NoteKey],
+        records: StoredRecords,
+        starts: Mapping[Partition, int],
+        report: VerifyReport,
+        before: TreeProgress | None = None,
+    ) -> None:
+        self._codec, self._keys, self._records, self._starts, self._report = codec, keys, records, starts, report
+        self.progress = before or TreeProgress()
+        self._state, self._counts = self.progress.state, TreeReport()
+        self._roots = OrderedDict({self._state.size: self._state.root})
+        self._earlier: dict[int, set[bytes]] = {}
+
+    def run(self, earlier: Iterable[str] = (), *, keep_unsigned: bool = False) -> None:
+        """Check. ``earlier`` are checkpoints from elsewhere, which the tree must continue."""
+        for note in earlier:
+            head = open_checkpoint(note, self._keys)
+            if head is None:
+                message = f"an earlier checkpoint, of `{note.split()[0][:200]}`, is not signed by any key of this log"
+                self._report.add_fault(
+                    "other_log", _WHOLE_TREE, f"{message}: it was changed, or this log has replaced it"
+                )
+            elif head.size:
+                self._earlier.setdefault(head.size, set()).add(head.root)
+        for record in self._records.iter_records(TREE):
+            self._apply(record)
+        if self._earlier:
+            message = (
+                f"an earlier checkpoint has {max(self._earlier)} records, and the tree now has only {self._state.size}"
+            )
+            self._report.add_fault("shortened", _WHOLE_TREE, message)
+        self._count_unsigned(keep_unsigned)
+        self._counts.size, self._counts.checkpoint = self._state.signed_size, self._state.checkpoint
+        self._report.tree = self._counts
+
+    def _apply(self, record: Record) -> None:
+        state = self._state
+        event = state.open_record(record, self._codec, self._keys)
+        if event is None:
+            self._report.add_fault("foreign", record, "this record is not signed with the log's key of that time")
+        elif isinstance(event, TreeExtended) and state.can_extend(event):
+            self._extend(event)
+        elif isinstance(event, TreeExtended) and event.first_leaf >= state.size:  # an earlier one only came too late
+            self._report.add_fault("tree", record, f"this batch does not continue the tree of {state.size} records")
+        elif isinstance(event, CheckpointSigned):
+            self._check_checkpoint(record, event.note, open_checkpoint(event.note, self._keys))
+
+    def _check_checkpoint(self, record: Record, note: str, head: TreeHead | None) -> None:
+        if head is None or self._roots.get(head.size) != head.root:
+            self._report.add_fault("tree", record, "this checkpoint is not that of the records before it")
+        elif head.size >= self._state.signed_size:
+            self._state.checkpoint, self._state.signed_size = note, head.size
+            self._counts.signed_at_ms = record.timestamp_ms
+
+    def _extend(self, batch: TreeExtended) -> None:
+        state, leaves = self._state, iter_leaves(batch)
+        for partition, offsets in iter_ranges(batch):
+            records = self._records.iter_range(*partition, state.ends.get(partition, 0), offsets[-1] + 1)
+            hashes = {record.offset: hash_record(record) for record in records}
+            for offset in offsets:
+                leaf = next(leaves)
+                self._compare(leaf, self.progress.unsigned.pop(leaf.position, None), hashes.pop(offset, None))
+                state.append(leaf)
+                if state.size in self._earlier:
+                    self._compare_with_earlier(self._earlier.pop(state.size))
+            for offset in hashes:
+                self._report.add_fault("inserted", (*partition, offset), "the tree has passed this record without it")
+        self._roots[state.size] = state.root
+        if len(self._roots) > ROOTS_MAX:
+            self._roots.popitem(last=False)
+
+    def _compare(self, leaf: Leaf, seen_before: bytes | None, found: bytes | None) -> None:
+        if {seen_before, found} - {None, leaf.hash}:
+            self._report.add_fault("altered", leaf.position, "this record is not the one that the tree has")
+        elif seen_before is None and found is None and leaf.position[2] < self._starts.get(leaf.position[:2], 0):
+            self._counts.expired += 1
+        elif seen_before is None and found is None:
+            self._report.add_fault("removed", leaf.position, "the tree has this record, and the log does not")
+
+    def _compare_with_earlier(self, roots: set[bytes]) -> None:
+        if roots == {self._state.root}:
+            self._counts.earlier_count += 1
+            self._counts.earlier_size = self._state.size
+        else:
+            message = (
+                f"an earlier checkpoint has other first {self._state.size} records: the log was rewritten, or forked"
+            )
+            self._report.add_fault("rewritten", _WHOLE_TREE, message)
+
+    def _count_unsigned(self, keep: bool) -> None:
+        unsigned = self.progress.unsigned
+        for position in [position for position in unsigned if self._state.is_covered(position)]:
+            self._report.add_fault("removed", position, "an earlier run saw this record, and the tree has passed it")
+        for partition, end in self._records.list_ends().items():
+            start = end if partition[0] == TREE else self._state.ends.get(partition, 0)
+            for record in self._records.iter_range(*partition, start, end):
+                self._counts.unsigned += 1
+                self._counts.unsigned_since_ms = min(
+                    self._counts.unsigned_since_ms or record.timestamp_ms, record.timestamp_ms
+                )
+                if keep:
+                    unsigned[get_position(record)] = hash_record(record)
+        self._counts.unsigned += self._state.size - self._state.signed_size

@@ -1,0 +1,71 @@
+"""Get the proof of a job, from the projector or from a copy of the log, and add its payload on request."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.gate.edits import edit_payload
+from sluicegate.processors.tree.access import CopyAccess
+from sluicegate.processors.tree.proof import OpenPayload, Proof, build_proof
+from sluicegate.processors.tree.store import TreeStore
+from sluicegate.processors.tree.writer import TreeWriter
+from sluicegate.processors.verify.proof import decode_records, parse_proof
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, BadPayload, SealingError
+from sluicegate.schemas.events import Decision, Intent, Resolution
+from sluicegate.schemas.payload import job_hash, parse_strict
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
+from sluicegate.streams.log.copy import read_header, read_records, read_registry
+from sluicegate.streams.log.scratch import StoredRecords, TempFolder
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+
+def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | None, *, with_content: bool) -> Proof:
+    """Return the proof of a job, without payloads. With ``copy``, the run folder must have the log's key.
+
+    Raises NoSuchJob, BadInput or Unavailable.
+    """
+    if copy is None:
+        return parse_proof(
+            Auditor(settings).proof(job_id, agent_id, with_content=with_content), "the projector's answer"
+        )
+    tenant, codec, folder = read_header(copy)[0], Codec(read_registry(copy)), TempFolder()
+    keys = (load_public_keys(settings), load_log_signer(settings))
+    with closing(TreeStore(folder.path)) as store:
+        writer = TreeWriter(CopyAccess(StoredRecords(read_records(copy))), store, codec, tenant, *keys)
+        writer.update(read_only=True)
+        return build_proof(writer, job_id, agent_id, with_content=with_content)
+
+
+def add_payloads(proof: Proof, keys: Keyring) -> None:
+    """Add the job's payload as it was submitted, and as each reviewer edited it.
+
+    Raises BadInput if it is erased, and KeysUnavailable.
+    """
+    events = [
+        event
+        for _, event in decode_records(proof)
+        if (getattr(event, "job_id", None), getattr(event, "agent_id", None)) == (proof.job_id, proof.agent_id)
+    ]
+    intents, judged = (
+        [one for one in events if isinstance(one, Intent)],
+        {one.job_hash for one in events if isinstance(one, Decision)},
+    )
+    try:
+        payloads = {intent.job_hash: (intent, *keys.open(intent.payload)) for intent in intents}
+        for edit in (one for one in events if isinstance(one, Resolution)):
+            if edit.edits is not None and edit.job_hash in payloads:
+                intent, content, salt = payloads[edit.job_hash]
+                edited = edit_payload(content, salt, parse_strict(keys.open(edit.edits)[0]), edit.request_id)
+                if not isinstance(edited, str):
+                    digest = job_hash(edited[0], intent.topic, intent.agent_id, intent.risk_tags, edited[1])
+                    payloads |= {digest: (intent, *edited)} if digest in judged else {}
+    except (SealingError, BadPayload) as error:
+        raise BadInput(f"the payload cannot be read ({error}); leave out --payload") from None
+    proof.payloads = {digest: OpenPayload(content.decode(), salt) for digest, (_, content, salt) in payloads.items()}

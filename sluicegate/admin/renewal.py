@@ -1,0 +1,171 @@
+"""Renew all keys that `init` has made, so that stolen ones count no more and the log still verifies.
+
+The new files are first written down as one plan. `prepare` carries the plan out, writes `KeysRenewed`, and deletes the
+plan. So a renewal that is interrupted anywhere is finished by the next `init` or `up`.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import secrets
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from sluicegate.infra import acls, admin
+from sluicegate.infra.plan.check import is_self_managed
+from sluicegate.schemas.codec import Codec, from_json
+from sluicegate.schemas.errors import BadInput, LoginRefused
+from sluicegate.schemas.events import KeysRenewed
+from sluicegate.schemas.files.locks import try_lock
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import COMMANDS, to_kafka_name
+from sluicegate.streams.control.members import ROOT_OPERATOR
+from sluicegate.streams.control.scopes import EVERYTHING
+from sluicegate.streams.kafka.client import RETRY_SEC, Publisher
+from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.identity import Ed25519Signer, derive_agent_secret
+from sluicegate.streams.keys.logins import OPERATOR, SERVICES, delete_passwords, load_logins, resolve_login
+from sluicegate.streams.keys.renewals import build_former_id, count_listed_renewals, is_former_id
+from sluicegate.streams.keys.tls import AUDIT_TOKEN
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+LOGIN_SEC_MAX: Final = 10.0
+"""How long Kafka may take until a new password works."""
+
+
+class RenewalPlan(msgspec.Struct):
+    """``files`` replace those in the folder of keys, and ``deleted`` ones are made anew by `prepare`.
+
+    ``logins`` get new passwords; they are named without the tenant.
+    """
+
+    number: int
+    reason: str | None
+    former_operator_key: bytes
+    files: dict[str, bytes]
+    deleted: list[str]
+    logins: list[str]
+
+
+def plan_renewal(settings: Settings, reason: str | None) -> None:
+    """Make new keys and write them down; nothing uses them yet. Does nothing if a renewal waits to be finished.
+
+    Raises BadInput on an enrolled host, while a process runs in the run folder, or if a key file is missing.
+    """
+    settings.refuse_if_enrolled("renew the tenant's keys")
+    if keys.has_secret(settings, keys.PENDING_RENEWAL):
+        return
+    for path in sorted((settings.run_dir / "run").glob("*.lock")):
+        with path.open("rb") as lock:
+            if not try_lock(lock):
+                raise BadInput(f"`{path.stem}` runs with the present keys; stop all processes, then run this again")
+    former_key = base64.b64decode(keys.read_secret(settings, f"operator.{OPERATOR}.key", "restore it from a backup"))
+    number = count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) + 1
+    folder, files = keys.get_keys_dir(settings), dict(_renew_signing_keys(settings, number))
+    for name, former in (
+        (keys.MASTER, keys.load_master(settings)),
+        (keys.AUDIT_MASTER, keys.load_audit_master(settings)),
+    ):
+        files[name] = secrets.token_bytes(keys.KEY_BYTES)
+        files[f"{name}{keys.FORMER_SUFFIX}"] = b"".join([*keys.load_former_masters(settings, name), former])
+    for path in folder.glob("agent.*.key"):
+        if not path.read_bytes().startswith(keys.ED25519_PREFIX.encode()):
+            agent_id = path.stem.removeprefix("agent.")
+            files[path.name] = base64.b64encode(derive_agent_secret(files[keys.MASTER], agent_id))
+    deleted = [AUDIT_TOKEN, *(path.name for path in folder.glob("*.tls"))]
+    plan = RenewalPlan(
+        number, reason, former_key, files, deleted, _list_logins(settings) if is_self_managed(settings) else []
+    )
+    keys.write_private(folder / keys.PENDING_RENEWAL, msgspec.json.encode(plan))
+
+
+def _renew_signing_keys(settings: Settings, number: int) -> Iterator[tuple[str, bytes]]:
+    """Yield new private keys and lists of trusted keys. A trusted key whose file is elsewhere stays as it is."""
+    for file in (*keys.TRUST_FILES, keys.LOG_KEYS):
+        trusted = keys.read_trust_file(settings, file)
+        for key_id in [key_id for key_id in trusted if not is_former_id(key_id)]:
+            name, seed = f"{key_id.replace('/', '.', 1)}.key", secrets.token_bytes(keys.KEY_BYTES)
+            if keys.has_secret(settings, name) or file == keys.LOG_KEYS:
+                trusted[build_former_id(key_id, number)] = trusted[key_id]
+                trusted[key_id] = base64.b64encode(Ed25519Signer(key_id, seed).public()).decode()
+                yield name, base64.b64encode(seed)
+        yield file, json.dumps(trusted, indent=2, sort_keys=True).encode()
+
+
+def _list_logins(settings: Settings) -> list[str]:
+    """Return the tenant's own logins, without those of enrolled hosts, which are removed."""
+    prefix = to_kafka_name(settings.tenant, "")
+    logins = (login.removeprefix(prefix) for login in load_logins(settings.logins_path) if login.startswith(prefix))
+    return [one for one in logins if "@" not in one and (one in SERVICES or one.startswith((acls.AGENT, acls.WORKER)))]
+
+
+def list_kept_keys(settings: Settings) -> list[str]:
+    """Return the files of private keys that the policy names, and that a renewal therefore leaves alone."""
+    folder, prefix = keys.get_keys_dir(settings), keys.ED25519_PREFIX.encode()
+    agents = [path for path in folder.glob("agent.*.key") if path.read_bytes().startswith(prefix)]
+    return sorted(path.name for path in (*folder.glob("person.*.key"), *agents))
+
+
+def install_planned_keys(settings: Settings) -> RenewalPlan | None:
+    """Put the files of a planned renewal in place, and return its plan; None if there is none. Raises BadInput."""
+    if not keys.has_secret(settings, keys.PENDING_RENEWAL):
+        return None
+    folder = keys.get_keys_dir(settings)
+    try:
+        plan = from_json(keys.read_secret(settings, keys.PENDING_RENEWAL, "restore the run folder"), RenewalPlan)
+    except msgspec.DecodeError:
+        raise BadInput(f"`{folder / keys.PENDING_RENEWAL}` is damaged; restore the keys from a backup") from None
+    for name, content in plan.files.items():
+        keys.write_private(folder / name, content)
+    for name in plan.deleted:
+        (folder / name).unlink(missing_ok=True)
+    for path in (settings.run_dir / "web" / "sessions.key", *(settings.run_dir / "web" / "links").glob("*")):
+        path.unlink(missing_ok=True)  # everybody logs in to the web UI again
+    if plan.logins:
+        delete_passwords(settings, [resolve_login(settings, login) for login in plan.logins])
+    return plan
+
+
+def finish_renewal(settings: Settings, plan: RenewalPlan) -> None:
+    """Record a renewal whose files are in place, unless the log has it.
+
+    Kafka must run. Raises BadInput, Unavailable.
+    """
+    from sluicegate.clients.operator import read_control_state
+
+    if plan.logins:
+        admin.ensure_users(settings, plan.logins)  # also those that the policy no longer names
+    deadline = time.monotonic() + LOGIN_SEC_MAX
+    while True:
+        try:
+            if len(read_control_state(settings).renewals_ms) < plan.number:
+                _record(settings, plan)
+            break
+        except LoginRefused:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(RETRY_SEC)
+    if len(read_control_state(settings).renewals_ms) < plan.number:
+        raise BadInput("the log refuses the renewal: these were not its present keys; restore the newest backup")
+    (keys.get_keys_dir(settings) / keys.PENDING_RENEWAL).unlink()
+
+
+def _record(settings: Settings, plan: RenewalPlan) -> None:
+    event = KeysRenewed(
+        command_id=f"command-{uuid.uuid4().hex}",
+        number=plan.number,
+        operator_key=keys.read_trust_file(settings, keys.OPERATORS)[ROOT_OPERATOR],
+        reason=plan.reason,
+        by=ROOT_OPERATOR,
+    )
+    signer, codec = Ed25519Signer(ROOT_OPERATOR, plan.former_operator_key), Codec(get_registry(settings.registry_url))
+    with closing(Publisher(settings, OPERATOR)) as publisher:
+        publisher.publish_signed(signer, codec, COMMANDS, EVERYTHING.encode(), event, event.command_id)

@@ -1,0 +1,144 @@
+"""`sluicegate audit job --proof` writes the proof of one job, and `sluicegate verify --proof` checks it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import typer
+
+from sluicegate.cli import output
+from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.output import Output
+from sluicegate.schemas.errors import BadInput, NoSuchJob
+from sluicegate.schemas.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from sluicegate.processors.verify.proven_job import ProofReport
+    from sluicegate.schemas.events import Event
+    from sluicegate.streams.log.notes import NoteKey
+
+FILE_BYTES_MAX: Final = 256 * 1024 * 1024
+_UNTOLD: Final = (
+    *(
+        "ApprovalRequest",
+        "Verdict",
+        "Viewed",
+        "Handling",
+        "Resolution",
+        "Question",
+        "RequestAnswered",
+        "RequestWithdrawn",
+    ),
+    *("Started", "Confirmation", "LoginChecked", "TimerFired", "Compared", "ComparisonAnswered", "RequestTitled"),
+    *("PermitCommandForwarded", "Progressed"),
+)
+"""Inputs whose answers tell the same, and internal events. --json has them."""
+
+
+def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None, *, with_payload: bool) -> None:
+    """Write the proof of a job into a new file. Exits 1 when the log holds nothing about it."""
+    from sluicegate.admin.proofs import add_payloads, fetch_proof
+    from sluicegate.schemas.files.atomic import write_atomically
+    from sluicegate.streams.keys.seeds import create_auditor_keyring
+
+    if file.exists():
+        raise BadInput(f"`{file}` exists; give a new name")
+    settings = load_settings()
+    try:
+        proof = fetch_proof(settings, job, agent, log, with_content=with_payload)
+    except NoSuchJob as error:
+        out.print_json({"job_id": job, "records": 0, "file": None})
+        out.say(str(error))
+        raise typer.Exit(output.NEGATIVE) from None
+    if with_payload:
+        add_payloads(proof, create_auditor_keyring(settings))
+    try:
+        write_atomically(file, proof.encode())
+    except OSError as error:
+        raise BadInput(f"`{file}` cannot be written ({error.strerror}); give another file") from None
+    out.print_json({"job_id": job, "agent_id": proof.agent_id, "records": len(proof.records), "file": str(file)})
+    content = "and the PAYLOAD in clear" if with_payload else "but no readable payload"
+    out.say(
+        f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the whole policy, "
+        f"{content}"
+    )
+    out.suggest(
+        "send it, and by another way what `sluicegate keys public` prints; then: "
+        "sluicegate verify --proof FILE --key KEY_FILE"
+    )
+
+
+def read_file(path: Path) -> bytes:
+    """Return the content of a file from somebody else. Raises BadInput."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise BadInput(f"`{path}` cannot be read ({error.strerror}); give another file") from None
+    if len(content) > FILE_BYTES_MAX:
+        raise BadInput(f"`{path}` has more than {FILE_BYTES_MAX} bytes; give another file")
+    return content
+
+
+def read_keys(path: Path) -> list[NoteKey]:
+    """Return the keys of logs in a file. Raises BadInput."""
+    from sluicegate.streams.log.notes import parse_keys
+
+    content = read_file(path)
+    encoding = "utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"  # as Windows may save it
+    return parse_keys(content.decode(encoding, "replace"), str(path))
+
+
+def verify_proof(out: Output, file: Path, key_file: Path) -> None:
+    """Check a proof and tell its story. Exits 1 if it has a fault."""
+    from sluicegate.processors.verify.proof import check_proof, parse_proof
+    from sluicegate.streams.log.tables import to_stored_body
+
+    keys, proof = read_keys(key_file), parse_proof(read_file(file), str(file))
+    report = check_proof(proof, keys)
+    if report.faults:
+        out.print_json({"proven": False, "faults": report.faults})
+        for fault in report.faults:
+            out.say(f"fault: {fault}")
+        out.say("NOT PROVEN: believe nothing that this file says")
+        raise typer.Exit(output.NEGATIVE)
+    events = [
+        {"at_ms": record.timestamp_ms, "type": type(event).__name__, "event": to_stored_body(event)}
+        for record, event in report.entries
+    ]
+    fields = {
+        name: getattr(report, name) for name in ("log", "log_size", "faults", "checked", "not_proven", "payloads")
+    }
+    out.print_json({"proven": True, "job_id": proof.job_id, "agent_id": proof.agent_id, **fields, "events": events})
+    out.say(f"job {escape_line(proof.job_id)} of {escape_line(proof.agent_id)}, in the log {escape_line(report.log)}\n")
+    _print_story(out, report)
+
+
+def _print_story(out: Output, report: ProofReport) -> None:
+    from sluicegate.processors.reports.sentences import describe_event
+    from sluicegate.schemas.formatting import format_time
+
+    for record, event in report.entries:
+        if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":
+            out.say(f"{format_time(record.timestamp_ms)}  {describe_event(event)}{_format_facts(event)}")
+    for number, payload in enumerate(report.payloads):
+        text = escape_line(json.dumps(payload, ensure_ascii=False))
+        out.say(f"\nthe payload, {'as judged later' if number else 'in the words of the agent'}: {text}")
+    included = (
+        f"these {len(report.entries)} records are among the first {report.log_size} of the log, "
+        "which your key has signed"
+    )
+    out.say("\n".join(["\nchecked:", *(f"- {line}" for line in (included, *report.checked))]))
+    out.say("\n".join(["\nthis file does not prove:", *(f"- {line}" for line in report.not_proven)]))
+    out.say("\nproven: nothing was changed, and the records fit together")
+
+
+def _format_facts(event: Event) -> str:
+    from sluicegate.schemas.events import Decision
+
+    if not isinstance(event, Decision) or not event.facts:
+        return ""
+    facts = (f"{fact.name} {'unknown' if fact.value is None else format(fact.value, '.15g')}" for fact in event.facts)
+    return f"; facts: {escape_line(', '.join(facts))}"

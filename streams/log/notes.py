@@ -1,0 +1,101 @@
+"""Signed notes and checkpoints, as c2sp.org/signed-note and c2sp.org/tlog-checkpoint define them. Pure."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Verifier, Signer
+from sluicegate.streams.keys.renewals import list_keys_ever, select_keys
+
+_ED25519: Final = b"\1"
+_KEY: Final = re.compile(r"([^\s+]{1,200})\+([0-9a-f]{8})\+([A-Za-z0-9+/]{44})")
+_CHECKPOINT: Final = re.compile(r"([^\s+]{1,200})\n(0|[1-9][0-9]{0,17})\n([A-Za-z0-9+/]{43}=)\n")
+_NOTE: Final = re.compile(rf"^{_CHECKPOINT.pattern}\n(?:— \S+ \S+\n)+", re.MULTILINE)
+
+
+class NoteKey(NamedTuple):
+    """A public Ed25519 key and its name. For a log, the name is also the first line of its checkpoints."""
+
+    name: str
+    public: bytes
+
+    @property
+    def id(self) -> bytes:
+        """The four bytes with which each of its signatures begins."""
+        return hashlib.sha256(self.name.encode() + b"\n" + _ED25519 + self.public).digest()[:4]
+
+    @property
+    def tenant(self) -> str:
+        """The tenant of the log, as `name_log` has put it into the name."""
+        return self.name.removeprefix("sluicegate/").partition("/")[0]
+
+    def __str__(self) -> str:
+        return f"{self.name}+{self.id.hex()}+{base64.b64encode(_ED25519 + self.public).decode()}"
+
+
+class TreeHead(NamedTuple):
+    """What a checkpoint says: the name of a log, its number of leaves, and their root hash."""
+
+    origin: str
+    size: int
+    root: bytes
+
+    def __str__(self) -> str:
+        return f"{self.origin}\n{self.size}\n{base64.b64encode(self.root).decode()}\n"
+
+
+def name_log(tenant: str, trusted: Mapping[str, Ed25519Verifier]) -> str:
+    """Return the name of a tenant's log. It comes from the log's first key, so it is unique and never changes."""
+    return f"sluicegate/{tenant}/{hashlib.sha256(select_keys(trusted, 0)[LOG_KEY_ID].public).hexdigest()[:16]}"
+
+
+def list_log_keys(tenant: str, trusted: Mapping[str, Ed25519Verifier]) -> list[NoteKey]:
+    """Return every key that the log has had, today's last."""
+    origin = name_log(tenant, trusted)
+    return [NoteKey(origin, keys[LOG_KEY_ID].public) for keys in list_keys_ever(trusted)]
+
+
+def parse_keys(text: str, source: str) -> list[NoteKey]:
+    """Return the keys in a text, such as the file ``source``. Raises BadInput if it has none, or a damaged one."""
+    found = [(NoteKey(match[1], base64.b64decode(match[3])[1:]), match[0]) for match in _KEY.finditer(text)]
+    if not found or any(str(key) != written for key, written in found):
+        raise BadInput(
+            f"`{source}` holds no key of a log, or a damaged one; ask for what `sluicegate keys public` prints"
+        )
+    return [key for key, _ in found]
+
+
+def sign_note(text: str, key: NoteKey, signer: Signer) -> str:
+    """Return a text, which ends with a line break, as a signed note."""
+    return f"{text}\n— {key.name} {base64.b64encode(key.id + signer.sign(text.encode())).decode()}\n"
+
+
+def open_note(note: str, keys: Iterable[NoteKey]) -> tuple[str, NoteKey] | None:
+    """Return the text of a note and the first of these keys that has signed it; None if none has."""
+    text, _, signatures = note.rpartition("\n\n")
+    for key in keys:
+        for encoded in re.findall(rf"^— {re.escape(key.name)} ([A-Za-z0-9+/]{{91}}=)\n", signatures, re.MULTILINE):
+            signature = base64.b64decode(encoded)
+            is_exact = signature[:4] == key.id and base64.b64encode(signature).decode() == encoded
+            if is_exact and Ed25519Verifier(key.public).verify(f"{text}\n".encode(errors="replace"), signature[4:]):
+                return f"{text}\n", key
+    return None
+
+
+def open_checkpoint(note: str, keys: Iterable[NoteKey]) -> TreeHead | None:
+    """Return what a checkpoint says; None unless one of these keys has signed it for its own log."""
+    opened = open_note(note, keys)
+    match = None if opened is None else _CHECKPOINT.fullmatch(opened[0])
+    if opened is None or match is None or match[1] != opened[1].name:
+        return None
+    return TreeHead(match[1], int(match[2]), base64.b64decode(match[3]))
+
+
+def find_checkpoints(text: str) -> list[str]:
+    """Return the checkpoints in a text, such as a mail or what a witness was sent. Signatures are not checked."""
+    return [match[0] for match in _NOTE.finditer(text.replace("\r\n", "\n") + "\n")]

@@ -1,0 +1,105 @@
+"""docs/proofs.md and a renewal of all keys, with `sluicegate up` on a real Kafka."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+from fixtures_kafka import RunningBroker
+from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
+from waiting import until
+from witness import running_witness
+
+from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.clients.reviewer import Reviewer
+from sluicegate.streams.contract.services import get_ready_path
+from sluicegate.streams.log.notes import find_checkpoints
+
+pytestmark = [pytest.mark.kafka, pytest.mark.system]
+
+
+def run_outside(folder: Path, *args: str, config: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a command in a folder that has no run folder."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
+    environment |= {"SLUICEGATE_CONFIG": config} if config else {}
+    command = [*SLUICEGATE, *args]
+    return subprocess.run(
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=WAIT_SEC, check=False
+    )
+
+
+def verify_outside(folder: Path, *args: str, config: str = "") -> Any:
+    done = run_outside(folder, "verify", *args, "--json", config=config)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return json.loads(done.stdout)
+
+
+def submit(tenant: Tenant, job_id: str) -> str:
+    """Submit a job that needs approval, and return the id of its request."""
+    with Agent(tenant.settings(), "deployer") as agent:
+        judged = agent.submit("job.deploy.staging", {"version": job_id}, job_id=job_id).decision(WAIT_SEC)
+    assert isinstance(judged, Judged)
+    assert judged.request_id is not None
+    return judged.request_id
+
+
+def approve(tenant: Tenant, request_id: str) -> None:
+    with Reviewer(tenant.settings(), "ken") as reviewer:
+        until(lambda: request_id in [request.request_id for request in reviewer.requests()], str, WAIT_SEC)
+        assert reviewer.approve(request_id, "fine", timeout_sec=WAIT_SEC).status == "accepted"
+
+
+def read_size(text: str) -> int:
+    return int(find_checkpoints(text)[0].split("\n")[1])
+
+
+def kill_projector(tenant: Tenant) -> None:
+    path = get_ready_path(tenant.settings().run_dir, "projector", "0")
+    pid = json.loads(path.read_text())["pid"]
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: path.exists() and (now := json.loads(path.read_text()))["pid"] != pid and now["ready"], str, WAIT_SEC)
+
+
+def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Every checkpoint that the witness got is continued. A request from before the renewal is approved after it."""
+    (outside := tmp_path / "outside").mkdir()
+    with running_witness() as (url, bodies):
+        monkeypatch.setenv("SLUICEGATE_WITNESS_URL", url)
+        with running_up(broker, kafka_dir, tmp_path, "proofs") as tenant:
+            approve(tenant, submit(tenant, "first"))
+            until(lambda: bodies, str, WAIT_SEC)
+            waiting = submit(tenant, "second")
+            kill_projector(tenant)
+            (outside / "old.key").write_text(tenant.run("keys", "public"))
+            tenant.run("audit", "job", "first", "--proof", "outside/first.json", "--payload")
+            tenant.run("enrol", "auditor", "eva", "--out", "outside/eva.yaml")
+            report = verify_outside(outside, "--against", "first.json", config="eva.yaml")
+            assert (report["erased"], report["without_key"]["Decision"], report["tree"]["earlier_count"]) == ({}, 2, 1)
+            with pytest.raises(AssertionError, match="stop all processes"):
+                tenant.run("keys", "renew", "--yes")
+        tenant.run("keys", "renew", "--yes")
+        with running_up(broker, kafka_dir, tmp_path, "proofs") as tenant:
+            approve(tenant, waiting)
+            submit(tenant, "third")
+            (outside / "new.key").write_text(tenant.run("keys", "public"))
+            tenant.run("audit", "job", "second", "--proof", "outside/second.json")
+            size = read_size(tenant.run("audit", "checkpoint"))
+            until(lambda: read_size(bodies[-1]) >= size, str, WAIT_SEC)
+            (outside / "witnessed").write_text("".join(sent := list(bodies)))
+            own = json.loads(tenant.run("verify", "--no-clickhouse", "--copy", "outside/log.jsonl", "--json"))
+            assert (own["assumed"], own["recomputed"]["Decision"]) == ({}, 3)
+            assert run_outside(outside, "verify", config="eva.yaml").returncode > 1
+    assert verify_outside(outside, "--proof", "first.json", "--key", "old.key")["payloads"] == [{"version": "first"}]
+    assert "ken" in " ".join(verify_outside(outside, "--proof", "second.json", "--key", "new.key")["checked"])
+    assert run_outside(outside, "verify", "--proof", "second.json", "--key", "old.key").returncode == 1
+    report = verify_outside(outside, "--log", "log.jsonl", "--key", "new.key", "--against", "witnessed")
+    assert report["tree"]["earlier_count"] == len(sent) > 1
+    assert "were renewed" in run_outside(outside, "verify", "--log", "log.jsonl", "--key", "old.key").stderr

@@ -1,0 +1,60 @@
+"""After a renewal the former keys verify what they signed before, and nothing else."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+from login_world import FIRST_OPERATOR
+from renewal_world import NEXT_OPERATOR, RenewalWorld
+from tree_world import SignedLog, verify_as_stranger
+from world import MASTER, agent_key
+
+from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.events import Refused
+from sluicegate.streams.control.members import ROOT_OPERATOR
+from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.keys.renewals import build_former_id
+
+THIEF = Ed25519Signer(ROOT_OPERATOR, b"t" * 32)
+
+
+def test_a_request_from_before_is_approved_afterwards_and_all_verifies() -> None:
+    """With both master keys, and with none."""
+    world = RenewalWorld()
+    world.submit("before", "job.deploy.web")
+    world.renew()
+    world.submit("after", "job.crm.read")
+    world.decide("before", "approve")
+    assert len(world.grants("before")) == len(world.grants("after")) == 1
+    assert (world.verify().faults, world.verify().assumed) == ([], {})
+    with closing(SignedLog(world)) as log:
+        assert (verify_as_stranger(log.records).faults, log.check("before").faults) == ([], [])
+
+
+def test_stolen_keys_count_no_more() -> None:
+    """Not under the id under which they are still listed either."""
+    world = RenewalWorld()
+    world.renew()
+    world.signed(agent_key("deployer", MASTER), "job.intents", "deployer", world.intent("j1", "job.crm.read"))
+    world.run()
+    assert world.last("job.decisions", Refused).code == "bad_signature"
+    for stolen in (FIRST_OPERATOR, Ed25519Signer(build_former_id(ROOT_OPERATOR, 1), b"1" * 32)):
+        world.operator = stolen
+        world.command("pause")
+        assert (result := world.state().last_result) is not None
+        assert not result.accepted
+    assert world.write_renewal(FIRST_OPERATOR) == "bad_signature"
+    assert world.write_renewal(NEXT_OPERATOR) == "repeated"
+
+
+def test_a_thief_who_renews_first_stops_the_tenant_but_does_not_get_it() -> None:
+    """Processes wait for keys that they do not have. The owner's own renewal then counts, and the thief's does not."""
+    world = RenewalWorld()
+    assert world.write_renewal(FIRST_OPERATOR, THIEF) == "unknown_key"
+    with pytest.raises(SluicegateError, match="renew"):
+        world.state().check_understood()
+    world.renew()
+    world.submit("j1", "job.crm.read")
+    assert world.grants("j1")
+    assert len(world.state().renewals_ms) == 1
