@@ -7,6 +7,7 @@ service and a worker only, which makes the share larger than under `up`. The bro
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -23,6 +24,7 @@ from bench.checkout import Program
 from bench.figures import BenchResults, build_figure
 from bench.jobs import USER_COMMAND, read_machine_cpu_sec
 from bench.workload import Message
+from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.processors.clickhouse.service import Request
 from sluicegate.processors.tree.process import TreeService, running_tree
 from sluicegate.processors.verify.proof import parse_proof
@@ -30,6 +32,7 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import Result
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys.folder import load_public_keys
 from sluicegate.streams.log.notes import list_log_keys
 from sluicegate.streams.log.reading import read_log
@@ -43,7 +46,9 @@ def measure(
     cluster: BenchCluster, results: BenchResults, *, rounds: int, jobs: int, records: int, idle_sec: float
 ) -> None:
     """Run ``rounds`` of ``jobs``, fill the log up to ``records``, and make the proofs of the first jobs."""
-    settings = cluster.create_tenant("tree", Settings.model_fields["commit_interval_ms"].default, sealing=AES_256_GCM)
+    settings = cluster.create_tenant(
+        "tree", Settings.model_fields["commit_interval_ms"].default, change=_use_demo, sealing=AES_256_GCM
+    )
     with ExitStack() as stack:
         for name in ("keys", "gate", "outputs"):
             stack.enter_context(running(settings, name))
@@ -58,7 +63,7 @@ def measure(
         build_figure("tree, processor time for a job", "ms", own, "all else", others, SHARE_AIM),
         build_figure("tree of a quiet log", "cores", [idle], "no baseline"),
     ]
-    log = list(read_log(settings).records)
+    log = [record for record in read_log(settings).records if record.topic != TREE]
     job_ids = [event.job_id for one in log if isinstance(event := cluster.codec.decode(one.value), Result)][:5]
     with closing(TreeService(settings)) as service:
         short = [_time_proof(service, settings, job_id)[0] for job_id in job_ids]
@@ -75,6 +80,11 @@ def measure(
         build_figure(f"a proof from {size:,} records (aim 2 s)", "s", made, f"from {len(log):,}", short),
         build_figure("`verify --proof`, the whole command", "s", checked, "no baseline"),
     ]
+
+
+def _use_demo(folder: Path) -> None:
+    shutil.rmtree(folder)
+    shutil.copytree(get_built_in_folder(), folder)
 
 
 def _start_user(stack: ExitStack, settings: Settings, role: str) -> Program:
