@@ -26,7 +26,7 @@ from sluicegate.streams.contract.topics import OUTPUTS
 from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR
 from sluicegate.streams.log.merkle import prove_inclusion
-from sluicegate.streams.log.notes import sign_note
+from sluicegate.streams.log.notes import open_checkpoint, sign_note
 
 E = TypeVar("E")
 FORMAT: Final = "sluicegate.proof.v1"
@@ -104,6 +104,10 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
     Unavailable, also if a record is no longer kept.
     """
     store, state = writer.store, writer.state
+    if state.checkpoint and open_checkpoint(state.checkpoint, writer.keys[-1:]) is None:
+        raise BadInput(
+            "this log ends before the keys were renewed, so no one key would check its proof; use a newer copy"
+        )
     with store.reading():
         selection = _Selection(writer)
         agent_id = selection.add_job(job_id, agent_id)
@@ -176,7 +180,10 @@ class _Selection:
         agent_id = agent_id or min(agents, default="")
         if agent_id not in agents:
             whose = f" of `{escape_line(agent_id)}`" if agent_id else ""
-            raise NoSuchJob(f"the log's last checkpoint covers no job `{escape_line(job_id)}`{whose}")
+            raise NoSuchJob(
+                f"the signed log has no job `{escape_line(job_id)}`{whose}; of a workflow run, "
+                "each step's job has a proof"
+            )
         requests = {event.request_id for event in self._list(ev.RequestOpened) if event.agent_id == agent_id}
         self.found = {
             position: (record, event)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from functools import partial
+from functools import partial, reduce
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -32,6 +32,7 @@ from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
 from sluicegate.streams.keys.renewals import list_keys_ever
 from sluicegate.streams.log.reading import get_time_order
+from sluicegate.streams.views.jobs import JobView, apply
 
 E = TypeVar("E")
 Entry = tuple[Record, ev.Event]
@@ -45,6 +46,13 @@ NOT_PROVEN: Final = (
 )
 
 
+class ProvenPayload(msgspec.Struct):
+    """A parsed payload that matches its job hash. It is the agent's own, unless a reviewer has edited it."""
+
+    value: Any
+    is_edited: bool
+
+
 class ProofReport(msgspec.Struct):
     """The result for one proof. All texts are escaped. ``entries`` are the records to tell, oldest first."""
 
@@ -52,8 +60,9 @@ class ProofReport(msgspec.Struct):
     log: str = ""
     log_size: int = 0
     entries: list[Entry] = []
-    payloads: list[Any] = []
-    """The parsed payloads that match their job hashes: as submitted, then as edited."""
+    payloads: list[ProvenPayload] = []
+    state: str = ""
+    """The job's state after these records."""
     checked: list[str] = []
     not_proven: list[str] = []
 
@@ -89,6 +98,7 @@ class JobChecker:
         for granted in self._list_own(ev.Granted):
             self._check_grant(granted)
         self._check_outcome()
+        self._report.state = reduce(apply, self._list_own(ev.SubmissionEvent), JobView()).state or "refused"
         self._report.entries = list(self._entries.values())
         self._report.not_proven += NOT_PROVEN
         self._report.checked = [escape_line(text) for text in dict.fromkeys(self._report.checked)]
@@ -203,7 +213,14 @@ class JobChecker:
                 self._payloads[digest] = parse_strict(content)
             except BadPayload as error:
                 self._fail(f"a payload in the file could not have been judged: {error}")
-        self._report.payloads = list(self._payloads.values())
+        submitted = {one.job_hash for one in intents}
+        self._report.payloads = [
+            ProvenPayload(value, digest not in submitted) for digest, value in self._payloads.items()
+        ]
+        for digest in dict.fromkeys(hashes) if self._payloads else ():
+            if digest not in self._payloads:
+                whose = "that the agent sent" if digest in submitted else "as a reviewer EDITED it"
+                self._report.not_proven.append(f"the payload {whose}: it was LEFT OUT of this file")
 
     def _check_decision(self, decision: ev.Decision) -> None:
         name, control = f"the decision {decision.decision}", self._find_control(decision.policy_digest)
@@ -236,6 +253,8 @@ class JobChecker:
                 [] if has_payload else ["that the facts were in the payload; a proof with --payload shows that"]
             )
             self._check_sender(record, intent, control)
+            if decision.submitted_hash:
+                self._report.checked.append("a reviewer EDITED the payload, and the gate judged the edited one again")
 
     def _check_sender(self, record: Record, intent: ev.Intent, control: Control) -> None:
         agent = control.policy.get_agent(intent.agent_id)
@@ -373,7 +392,7 @@ class JobChecker:
             is_open = access and granted.at_ms <= (access[0].until_ms or 0)
             return f"WITHOUT APPROVAL, under the emergency access of {access[0].by}" if is_open else None
         if own and not decision.asks_user:
-            return "after an earlier approval of the same job"
+            return "after that approval" if decision.submitted_hash else "after an earlier approval of the same job"
         is_confirmed = any(one.answer in ("confirmed", "prompted") for one in self._list_own(ev.ConfirmationRecorded))
         return "WITHOUT A REVIEWER, on the agent's report that its user confirms it" if is_confirmed else None
 

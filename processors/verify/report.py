@@ -38,8 +38,11 @@ class TreeReport(msgspec.Struct):
     unsigned: int = 0
     """How many records came after it."""
     unsigned_since_ms: int = 0
+    unsigned_until_ms: int = 0
     expired: int = 0
-    """How many of its records Kafka has deleted by age, and no archive has."""
+    """How many of its records are missing where Kafka deletes by age."""
+    may_expire_at_ms: int = 0
+    """When Kafka could first have deleted all of them, and all outputs that are missing."""
     earlier_count: int = 0
     """How many checkpoints from elsewhere the tree continues."""
     earlier_size: int = 0

@@ -13,13 +13,17 @@ from sluicegate.processors.verify.report import TreeReport, VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import CheckpointSigned, KeysListed, TreeExtended
 from sluicegate.streams.contract.engine import Position, Record, get_position
-from sluicegate.streams.contract.topics import TREE
+from sluicegate.streams.contract.topics import OUTPUTS, TREE, get_topic_spec
+from sluicegate.streams.keys.identity import ISSUED_AT
 from sluicegate.streams.log.merkle import hash_record
 from sluicegate.streams.log.notes import NoteKey, TreeHead, open_checkpoint
 from sluicegate.streams.log.scratch import StoredRecords
 
 ROOTS_MAX: Final = 1_000
 """How many batches may come between a tree and its checkpoint. With one projector it is none."""
+UNSIGNED_MS_MAX: Final = 60_000
+OUTPUTS_MS_MIN: Final = 86_400_000
+"""`content_retention_days` can be as short as this."""
 _WHOLE_TREE: Final = (TREE, 0, -1)
 
 
@@ -50,6 +54,28 @@ def compare_unsigned(
         is_expired = record is None and position[2] < starts.get(position[:2], 0)
         if not is_expired and (record is None or hash_record(record) != leaf_hash):
             report.add_fault("altered", position, "this record was changed or removed since the last run")
+
+
+def check_received_copy(report: VerifyReport, now_ms: int) -> None:
+    """Add the faults of a copy that came from somebody else, who needs no key to shorten its tree or its beginning.
+
+    ``now_ms`` is the reader's own time, in milliseconds since the epoch.
+    """
+    tree = report.tree or TreeReport()
+    if tree.unsigned_until_ms - tree.unsigned_since_ms > UNSIGNED_MS_MAX:
+        causes = "the tree was cut off, or the projector was down; ask for a new copy"
+        report.add_fault(
+            "unsigned", _WHOLE_TREE, f"no checkpoint covers {tree.unsigned} records of over a minute: {causes}"
+        )
+    if tree.may_expire_at_ms > now_ms:
+        report.add_fault(
+            "removed", _WHOLE_TREE, "the copy says that Kafka has deleted records by age, but they are too young"
+        )
+
+
+def _get_signed_time(record: Record) -> int:
+    """Return when a record of the tree was signed. No signature covers its append time."""
+    return int(dict(record.headers)[ISSUED_AT])
 
 
 class TreeChecker:
@@ -107,7 +133,7 @@ class TreeChecker:
         if event is None:
             self._report.add_fault("foreign", record, "this record is not signed with the log's key of that time")
         elif isinstance(event, TreeExtended) and state.can_extend(event):
-            self._extend(event)
+            self._extend(event, _get_signed_time(record))
         elif isinstance(event, TreeExtended) and event.first_leaf >= state.size:  # an earlier one only came too late
             self._report.add_fault("tree", record, f"this batch does not continue the tree of {state.size} records")
         elif isinstance(event, CheckpointSigned):
@@ -118,24 +144,37 @@ class TreeChecker:
             self._report.add_fault("tree", record, "this checkpoint is not that of the records before it")
         elif head.size >= self._state.signed_size:
             self._state.checkpoint, self._state.signed_size = note, head.size
-            self._counts.signed_at_ms = record.timestamp_ms
+            self._counts.signed_at_ms = _get_signed_time(record)
 
-    def _extend(self, batch: TreeExtended) -> None:
+    def _extend(self, batch: TreeExtended, signed_ms: int) -> None:
         state, leaves = self._state, iter_leaves(batch)
         for partition, offsets in iter_ranges(batch):
             records = self._records.iter_range(*partition, state.ends.get(partition, 0), offsets[-1] + 1)
-            hashes = {record.offset: hash_record(record) for record in records}
+            hashes, expired_before = {}, self._counts.expired
+            for record in records:
+                # Only an output can be stood in for by its hash. Any other value would be anybody's to choose.
+                hashes[record.offset] = (
+                    b"" if record.original_sha256 and record.topic != OUTPUTS else hash_record(record)
+                )
+                if record.original_sha256:
+                    self._note_expiry(OUTPUTS, signed_ms)
             for offset in offsets:
                 leaf = next(leaves)
                 self._compare(leaf, self.progress.unsigned.pop(leaf.position, None), hashes.pop(offset, None))
                 state.append(leaf)
                 if state.size in self._earlier:
                     self._compare_with_earlier(self._earlier.pop(state.size))
+            if self._counts.expired > expired_before:
+                self._note_expiry(partition[0], signed_ms)
             for offset in hashes:
                 self._report.add_fault("inserted", (*partition, offset), "the tree has passed this record without it")
         self._roots[state.size] = state.root
         if len(self._roots) > ROOTS_MAX:
             self._roots.popitem(last=False)
+
+    def _note_expiry(self, topic: str, signed_ms: int) -> None:
+        retention_ms = OUTPUTS_MS_MIN if topic == OUTPUTS else get_topic_spec(topic).retention_ms
+        self._counts.may_expire_at_ms = max(self._counts.may_expire_at_ms, signed_ms + retention_ms)
 
     def _compare(self, leaf: Leaf, seen_before: bytes | None, found: bytes | None) -> None:
         if {seen_before, found} - {None, leaf.hash}:
@@ -166,6 +205,7 @@ class TreeChecker:
                 self._counts.unsigned_since_ms = min(
                     self._counts.unsigned_since_ms or record.timestamp_ms, record.timestamp_ms
                 )
+                self._counts.unsigned_until_ms = max(self._counts.unsigned_until_ms, record.timestamp_ms)
                 if keep:
                     unsigned[get_position(record)] = hash_record(record)
         self._counts.unsigned += self._state.size - self._state.signed_size

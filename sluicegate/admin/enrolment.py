@@ -41,7 +41,7 @@ from sluicegate.streams.settings import Settings
 
 NAME_CHARS_MAX: Final = 64
 ALL_ROLES: Final = tuple(PRINCIPALS_BY_ROLE)
-AUDIT_CLIENT_ROLES: Final = ("web", "operator", "auditor")
+AUDIT_CLIENT_ROLES: Final = ("web", "operator")
 """The roles that query the audit service."""
 ROLES_BY_FILE: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys((*keys.TRUST_FILES, keys.LOG_KEYS), ALL_ROLES),

@@ -19,8 +19,8 @@ from sluicegate.schemas.events import Decision, Intent, Resolution
 from sluicegate.schemas.payload import job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
-from sluicegate.streams.log.copy import read_header, read_records, read_registry
-from sluicegate.streams.log.scratch import StoredRecords, TempFolder
+from sluicegate.streams.log.copy import load_records, read_header, read_registry
+from sluicegate.streams.log.scratch import TempFolder
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -38,7 +38,7 @@ def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | Non
     tenant, codec, folder = read_header(copy)[0], Codec(read_registry(copy)), TempFolder()
     keys = (load_public_keys(settings), load_log_signer(settings))
     with closing(TreeStore(folder.path)) as store:
-        writer = TreeWriter(CopyAccess(StoredRecords(read_records(copy))), store, codec, tenant, *keys)
+        writer = TreeWriter(CopyAccess(load_records(copy)), store, codec, tenant, *keys)
         writer.update(read_only=True)
         return build_proof(writer, job_id, agent_id, with_content=with_content)
 

@@ -9,6 +9,7 @@ output the archive has removed also has ``original_sha256``, in hex.
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -20,6 +21,10 @@ from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import FileRegistry, list_aliases
+from sluicegate.streams.log.scratch import StoredRecords
+
+_Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+_Place = tuple[str, _Number, _Number, _Number]
 
 
 def _b64(value: bytes) -> str:
@@ -96,7 +101,7 @@ class _Head(msgspec.Struct):
 
 def _read_head(path: Path) -> _Head:
     try:
-        return msgspec.convert(next(_read_json_lines(path), None), _Head, str_keys=True)
+        return msgspec.convert(next(_read_json_lines(path), ("", None))[1], _Head, str_keys=True)
     except msgspec.ValidationError:
         raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`") from None
 
@@ -108,23 +113,39 @@ def parse_partition_name(name: str) -> tuple[str, int]:
 
 
 def read_records(path: Path) -> Iterator[Record]:
-    """The records of a copy. Raises BadInput with the line number for an invalid line."""
+    """The records of a copy. Raises BadInput with the line number for a line that `write_copy` would not write.
+
+    So no line can say one thing to us and another to a different reader.
+    """
     lines = _read_json_lines(path)
     next(lines, None)
-    for number, line in enumerate(lines, 2):
+    for number, (text, line) in enumerate(lines, 2):
         try:
-            yield parse_record(line)
-        except (KeyError, TypeError, ValueError) as error:
+            record = parse_record(line)
+            msgspec.convert((record.topic, record.partition, record.offset, record.timestamp_ms), _Place)
+        except (KeyError, TypeError, ValueError, msgspec.ValidationError) as error:
             raise BadInput(f"line {number} of `{path}` is not a record ({error}); make the copy again") from None
+        if to_json_line(record).strip() != text.strip():
+            raise BadInput(f"line {number} of `{path}` was changed: we write a record otherwise; make the copy again")
+        yield record
 
 
-def _read_json_lines(path: Path) -> Iterator[Any]:
+def load_records(path: Path) -> StoredRecords:
+    """As `read_records`, in a temporary file. Also raises BadInput if two lines are about one position."""
+    numbers = itertools.count()
+    records = StoredRecords(record for record, _ in zip(read_records(path), numbers, strict=False))
+    if next(numbers) != sum(records.count(*partition) for partition in records.list_ends()):
+        raise BadInput(f"`{path}` was changed: it has two records at one offset; make the copy again")
+    return records
+
+
+def _read_json_lines(path: Path) -> Iterator[tuple[str, Any]]:
     try:
-        with path.open(encoding="utf-8") as file:
+        with path.open(encoding="utf-8", errors="replace") as file:
             for number, line in enumerate(file, 1):
                 try:
-                    yield json.loads(line)
-                except ValueError:
+                    yield line, json.loads(line)
+                except (ValueError, RecursionError):
                     raise BadInput(f"line {number} of `{path}` is not JSON; make the copy again") from None
     except OSError as error:
         raise BadInput(

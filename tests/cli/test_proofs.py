@@ -81,11 +81,15 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
             (outside / "old.key").write_text(tenant.run("keys", "public"))
             tenant.run("audit", "job", "first", "--proof", "outside/first.json", "--payload")
             tenant.run("enrol", "auditor", "eva", "--out", "outside/eva.yaml")
+            assert "token" not in (outside / "eva.yaml").read_text()
+            tenant.run("verify", "--no-clickhouse", "--copy", "before.jsonl")
             report = verify_outside(outside, "--against", "first.json", config="eva.yaml")
             assert (report["erased"], report["without_key"]["Decision"], report["tree"]["earlier_count"]) == ({}, 2, 1)
             with pytest.raises(AssertionError, match="stop all processes"):
                 tenant.run("keys", "renew", "--yes")
         tenant.run("keys", "renew", "--yes")
+        with pytest.raises(AssertionError, match="use a newer copy"):
+            tenant.run("audit", "job", "first", "--proof", "none.json", "--log", "before.jsonl")
         with running_up(broker, kafka_dir, tmp_path, "proofs") as tenant:
             approve(tenant, waiting)
             submit(tenant, "third")
@@ -97,7 +101,9 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
             own = json.loads(tenant.run("verify", "--no-clickhouse", "--copy", "outside/log.jsonl", "--json"))
             assert (own["assumed"], own["recomputed"]["Decision"]) == ({}, 3)
             assert run_outside(outside, "verify", config="eva.yaml").returncode > 1
-    assert verify_outside(outside, "--proof", "first.json", "--key", "old.key")["payloads"] == [{"version": "first"}]
+    assert verify_outside(outside, "--proof", "first.json", "--key", "old.key")["payloads"] == [
+        {"value": {"version": "first"}, "is_edited": False}
+    ]
     assert "ken" in " ".join(verify_outside(outside, "--proof", "second.json", "--key", "new.key")["checked"])
     assert run_outside(outside, "verify", "--proof", "second.json", "--key", "old.key").returncode == 1
     report = verify_outside(outside, "--log", "log.jsonl", "--key", "new.key", "--against", "witnessed")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import itertools
+import secrets
 import threading
 import time
 from collections import Counter
@@ -18,20 +20,27 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 from confluent_kafka.admin import NewTopic
 from waiting import until
 
+from sluicegate.adapters.client import Client
+from sluicegate.admin.tokens import set_token
 from sluicegate.cli.audit.verify import verify_live
+from sluicegate.cli.output import Output
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Closed, Decision, Intent
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 
 AGENTS: Final = ("researcher", "deployer", "cleaner", "apprentice", "supporter")
 JOB_SEC_MAX: Final = 60.0
+API_EVERY: Final = 4
+APPROVAL_EVERY: Final = 10
 PLAIN: Final = "plain"
 JOB_TOPICS: Final = ("job.decisions", "job.starts", "job.outputs", "job.results")
 
@@ -48,14 +57,19 @@ class Job:
 
 
 class Load:
-    """Submits jobs to every partition at a fixed rate, whether or not earlier ones have ended. Nothing is retried."""
+    """Submits jobs to every partition at a fixed rate, whether or not earlier ones have ended. Nothing is retried.
 
-    def __init__(self, cluster: Cluster, settings: Settings, jobs_per_sec: int) -> None:
+    Unless ``few`` processes run, some jobs go through the agent API, and some wait for a reviewer.
+    """
+
+    def __init__(self, cluster: Cluster, settings: Settings, jobs_per_sec: int, *, few: bool) -> None:
         self._jobs_per_sec = jobs_per_sec
         self._settings, self._connection = settings, cluster.connection
         names = {choose_partition(name.encode(), settings.partitions): name for name in AGENTS}
         assert len(names) == settings.partitions, names
         self._agents = [Agent(settings, name) for name in names.values()]
+        self._clients = [] if few else [_connect(settings, name) for name in names.values()]
+        self._reviewer = None if few else Reviewer(settings, "mei")
         admin = cluster.admin()
         admin.create_topics([NewTopic(PLAIN, len(names))])[PLAIN].result(JOB_SEC_MAX)
         self._plain = Producer({**cluster.connection, "enable.idempotence": True}, logger=LOGGER)
@@ -73,7 +87,9 @@ class Load:
                 return
             job = Job(f"job-{len(self.jobs)}", time.monotonic())
             self.jobs.append(job)
-            threading.Thread(target=_follow, args=(agent, job), daemon=True).start()
+            caller = self._clients[partition] if self._clients and not len(self.jobs) % API_EVERY else agent
+            reviewer = None if len(self.jobs) % APPROVAL_EVERY else self._reviewer
+            threading.Thread(target=_follow, args=(caller, reviewer, job), daemon=True).start()
             self._plain.produce(PLAIN, b"", partition=partition, on_delivery=partial(self._note, job.began))
             self._plain.poll(0)
 
@@ -121,6 +137,10 @@ class Load:
         self._plain.flush(JOB_SEC_MAX)
         for agent in self._agents:
             agent.close()
+        for client in self._clients:
+            client.close()
+        if self._reviewer is not None:
+            self._reviewer.close()
 
     def faults(self, effects: Path) -> list[str]:
         """Return what was lost or done twice, according to the agents, the handlers' files, the log and `verify`."""
@@ -135,17 +155,41 @@ class Load:
         report = verify_live(self._settings)
         if report.recomputed["Decision"] < len(self.jobs):
             found.append(f"`verify` recomputed only {report.recomputed['Decision']} decisions")
+        if self._reviewer is not None and not (report.tree and report.tree.size):
+            found.append("the log has no signed tree")
         return [*found, *map(str, report.faults)]
 
 
-def _follow(agent: Agent, job: Job) -> None:
+def _connect(settings: Settings, agent_id: str) -> Client:
+    token = secrets.token_urlsafe(32)
+    set_token(settings, agent_id, OPERATOR, hashlib.sha256(token.encode()).hexdigest(), Output(as_json=True), None)
+    return Client(f"http://127.0.0.1:{settings.api_port}", token, retry_sec=JOB_SEC_MAX)
+
+
+def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: Job) -> None:
+    """With a reviewer, the job has a topic that no rule allows."""
+    topic = "job.report.read" if reviewer is None else "job.report.send"
+    payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
     try:
-        payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
-        pending = agent.submit("job.report.read", payload, job_id=job.job_id, confidence=0.9)
-        pending.decision(JOB_SEC_MAX)
-        job.decision_sec = time.monotonic() - job.began
-        ended = pending.result(JOB_SEC_MAX - job.decision_sec)
-        job.fault = "" if isinstance(ended, Outcome) and ended.succeeded else f"{pending.state}: {ended}"
-    except SluicegateError as error:
+        if isinstance(caller, Client):
+            caller.submit(topic, payload, job_id=job.job_id, wait_sec=0, confidence=0.9)
+            _approve(reviewer, job)
+            status = caller.wait(job.job_id, wait_sec=JOB_SEC_MAX)
+            job.fault = "" if status.state == "succeeded" else str(status)
+        else:
+            pending = caller.submit(topic, payload, job_id=job.job_id, confidence=0.9)
+            pending.decision(JOB_SEC_MAX)
+            job.decision_sec = time.monotonic() - job.began
+            _approve(reviewer, job)
+            ended = pending.result(JOB_SEC_MAX - job.decision_sec)
+            job.fault = "" if isinstance(ended, Outcome) and ended.succeeded else f"{pending.state}: {ended}"
+    except (SluicegateError, AssertionError) as error:
         job.fault = f"{type(error).__name__}: {error}"
     job.result_sec = time.monotonic() - job.began
+
+
+def _approve(reviewer: Reviewer | None, job: Job) -> None:
+    if reviewer is not None:
+        (request,) = until(lambda: [one for one in reviewer.requests() if one.job_id == job.job_id], str, JOB_SEC_MAX)
+        answer = reviewer.approve(request.request_id, "fine", timeout_sec=JOB_SEC_MAX)
+        assert answer.status == "accepted", answer

@@ -6,6 +6,7 @@ This changes networks and mounts, so it must run in namespaces of its own; `fail
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -84,7 +85,10 @@ class World:
             run(f"mount -t tmpfs -o size=512m none {node.folder}/data")
         stack.enter_context(self.cluster)
         keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
-        self.settings = prepare(self.cluster.settings(folder / "run", **keys), get_built_in_folder()).settings
+        policies = Path(shutil.copytree(get_built_in_folder(), folder / "policies"))
+        contract = policies / "reviewer-operations.yaml"  # its reviewer is a program, which needs no break
+        contract.write_text(contract.read_text().replace("after_approvals: 60", "after_approvals: 6000"))
+        self.settings = prepare(self.cluster.settings(folder / "run", api_port=8444, **keys), policies).settings
         self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else (*PROCESSORS, WEB, API_LOGIN)))
         self.supervisor.start()
         self.supervisor.wait_ready(START_SEC_MAX)
@@ -98,7 +102,7 @@ class World:
         for restarted_program in self.kept.values():
             stack.callback(restarted_program.close)
         self.await_members()
-        self.load = Load(self.cluster, self.settings, jobs_per_sec)
+        self.load = Load(self.cluster, self.settings, jobs_per_sec, few=few)
         self.load.await_flow()
 
     def _enrolled(self, name: str) -> dict[str, str]:

@@ -461,6 +461,7 @@ def attack_remaining_topics(world: World) -> None:
         "approval.notices",
         "key.events",
         "key.issues",
+        "log.tree",
     ):
         world.attack("admin", topic, "forged", "no event may stand here", world.plain("nobody", letter), VERIFY)
 

@@ -109,7 +109,8 @@ def verify_proof(out: Output, file: Path, key_file: Path) -> None:
         for record, event in report.entries
     ]
     fields = {
-        name: getattr(report, name) for name in ("log", "log_size", "faults", "checked", "not_proven", "payloads")
+        name: getattr(report, name)
+        for name in ("log", "log_size", "state", "faults", "checked", "not_proven", "payloads")
     }
     out.print_json({"proven": True, "job_id": proof.job_id, "agent_id": proof.agent_id, **fields, "events": events})
     out.say(f"job {escape_line(proof.job_id)} of {escape_line(proof.agent_id)}, in the log {escape_line(report.log)}\n")
@@ -123,16 +124,16 @@ def _print_story(out: Output, report: ProofReport) -> None:
     for record, event in report.entries:
         if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":
             out.say(f"{format_time(record.timestamp_ms)}  {describe_event(event)}{_format_facts(event)}")
-    for number, payload in enumerate(report.payloads):
-        text = escape_line(json.dumps(payload, ensure_ascii=False))
-        out.say(f"\nthe payload, {'as judged later' if number else 'in the words of the agent'}: {text}")
+    for payload in report.payloads:
+        whose = "after a reviewer's edit" if payload.is_edited else "in the words of the agent"
+        out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")
     included = (
         f"these {len(report.entries)} records are among the first {report.log_size} of the log, "
         "which your key has signed"
     )
     out.say("\n".join(["\nchecked:", *(f"- {line}" for line in (included, *report.checked))]))
     out.say("\n".join(["\nthis file does not prove:", *(f"- {line}" for line in report.not_proven)]))
-    out.say("\nproven: nothing was changed, and the records fit together")
+    out.say(f"\nproven: no record was changed, and they fit together; after them the job's state is `{report.state}`")
 
 
 def _format_facts(event: Event) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -15,7 +16,7 @@ from sluicegate.cli.audit.proof import read_file, read_keys, verify_proof
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.formatting import format_count, format_time
 from sluicegate.schemas.safe_text import escape_line
 
@@ -78,14 +79,15 @@ def verify(
     if log is None:
         live_log: Log[StoredRecords] | None
         kafka_gaps = _warn_of_kafka_gaps(out, settings)
+        if copy is not None:
+            _ask_for_checkpoint(settings)
         if checkpoint is None:
             report, live_log = verify_whole(settings, out, trust)
         else:
             report, live_log = verify_since(settings, checkpoint, whole or bool(use_clickhouse), out, trust)
         if copy is not None and live_log is not None:
             _write_log_copy(out, settings, copy, live_log)
-        has_clickhouse = settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists()
-        if live_log is not None and (has_clickhouse if use_clickhouse is None else use_clickhouse):
+        if live_log is not None and (_has_projector(settings) if use_clickhouse is None else use_clickhouse):
             try:
                 store_report = _compare_clickhouse(out, settings, live_log, report)
             except Unavailable as error:
@@ -102,6 +104,22 @@ def verify(
         out.suggest(
             "sluicegate verify --copy log.jsonl" if copy is None and log is None else "give the copy to an auditor"
         )
+
+
+def _has_projector(settings: Settings) -> bool:
+    """Whether this host can ask an audit service. An enrolled auditor cannot."""
+    if settings.enrolment is not None and settings.enrolment.role == "auditor":
+        return False
+    return bool(settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists())
+
+
+def _ask_for_checkpoint(settings: Settings) -> None:
+    """Let the projector sign the last seconds, if it answers. The report says what is not covered."""
+    from sluicegate.clients.auditor import Auditor
+
+    if _has_projector(settings):
+        with suppress(SluicegateError):
+            Auditor(settings).checkpoint()
 
 
 def _check_options(
@@ -191,13 +209,17 @@ def verify_live(settings: Settings) -> VerifyReport:
 def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> VerifyReport:
     """Verify a copy of a log in a file. Raises BadInput if it is no log copy."""
     from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, run_timed
-    from sluicegate.streams.log.copy import read_header, read_records, read_registry
+    from sluicegate.processors.verify.tree import check_received_copy
+    from sluicegate.streams.contract.wall_clock import now_ms
+    from sluicegate.streams.log.copy import load_records, read_header, read_registry
     from sluicegate.streams.log.reading import Log
-    from sluicegate.streams.log.scratch import StoredRecords
 
     def run() -> VerifyReport:
-        log = Log(*read_header(path), {}, StoredRecords(read_records(path)))
-        return build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path)).run(log.records)
+        log = Log(*read_header(path), {}, load_records(path))
+        report = build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path)).run(log.records)
+        if trust is not None and trust.log_keys:
+            check_received_copy(report, now_ms())
+        return report
 
     return run_timed(run)
 
@@ -267,7 +289,9 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
         position = f"{fault.topic}/{fault.partition}/{fault.offset}"
         out.say(f"fault [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
-    out.say("clean: everything matches" if report.clean else f"{report.faults_count} faults")
+    unproven = 0 if report.tree is None else report.tree.unsigned + report.tree.expired
+    but = f", but {format_count(unproven, 'record')} cannot be compared with a checkpoint" if unproven else ""
+    out.say(f"clean: everything matches{but}" if report.clean else f"{report.faults_count} faults")
 
 
 def _print_tree(out: Output, tree: TreeReport) -> None:
@@ -277,13 +301,15 @@ def _print_tree(out: Output, tree: TreeReport) -> None:
     )
     if tree.unsigned:
         since = f", the oldest of {format_time(tree.unsigned_since_ms)}" if tree.unsigned_since_ms else ""
-        out.say(f"no checkpoint covers {format_count(tree.unsigned, 'record')} yet{since}")
+        out.say(
+            f"no checkpoint covers {format_count(tree.unsigned, 'record')} yet{since}: no key is needed to change those"
+        )
     if tree.expired:
-        out.say(f"Kafka has deleted {tree.expired} of its records by age, and no archive here has them")
+        out.say(f"{tree.expired} of its records are missing where Kafka deletes by age; only an archive can show them")
     if tree.earlier_count:
         out.say(
             f"it continues {format_count(tree.earlier_count, 'earlier checkpoint')}: "
-            f"its first {tree.earlier_size} records are as they were"
+            f"the first {tree.earlier_size} records of its tree are as they were"
         )
     elif tree.size:
         out.say("whoever has the log's key could have signed it all anew; --against an earlier checkpoint shows that")

@@ -19,6 +19,7 @@ from world import CODEC, World
 
 from sluicegate.processors.tree.proof import Proof, build_proof
 from sluicegate.processors.verify.proof import check_proof, parse_proof
+from sluicegate.processors.verify.proven_job import ProvenPayload
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadInput, NewerVersion, NoSuchJob
 from sluicegate.streams.keys.identity import Ed25519Signer
@@ -118,11 +119,17 @@ def test_a_proof_has_no_content_and_no_other_job(log: SignedLog) -> None:
 
 
 def test_content_in_clear_is_given_only_on_request() -> None:
-    """Without encryption the records themselves show it."""
+    """Without encryption the records themselves show it. An edited payload cannot pass for the agent's."""
     with closing(SignedLog(edited())) as plain:
         with pytest.raises(BadInput, match="use --payload"):
             build_proof(plain.writer, "j1")
-        assert plain.check("j1", payload=True).payloads == [{"n": 1}, {"n": 0}]
+        proof = plain.prove("j1", payload=True)
+        sent, changed = check_proof(proof, [KEY]).payloads
+        assert (sent, changed) == (ProvenPayload({"n": 1}, is_edited=False), ProvenPayload({"n": 0}, is_edited=True))
+        del proof.payloads[next(iter(proof.payloads))]
+        report = check_proof(proof, [KEY])
+        assert (report.payloads, report.state) == ([changed], "queued")
+        assert "the payload that the agent sent: it was LEFT OUT of this file" in report.not_proven
         with pytest.raises(NoSuchJob):
             plain.prove("j0")
 

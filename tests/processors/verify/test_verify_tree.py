@@ -8,10 +8,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from cli_runner import Cli
+from cli_runner import Cli, CliResult
 from tree_world import KEY, SignedLog, verify_as_stranger
 from world import CODEC, World
 
+from sluicegate.processors.verify.tree import check_received_copy
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import TREE
@@ -142,3 +143,55 @@ def test_a_stranger_checks_a_copy_against_a_folder_of_checkpoints(
     assert "it continues 1 earlier checkpoint" in good.out
     assert "the log was rewritten, or forked" in bad.out
     assert not Path(".sluicegate").exists()
+
+
+def verify_file(path: Path, capsys: pytest.CaptureFixture[str]) -> CliResult:
+    path.with_name("key").write_text(str(KEY))
+    return Cli(capsys)("verify", "--log", str(path), "--key", str(path.with_name("key")))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda line: line.replace('"key": "', '"key": "AAAA') + line,
+        lambda line: line.replace('"value"', '"value": "AAAA", "value"'),
+        lambda line: line.replace('"value": "', '"value": "?'),
+        lambda line: line.replace('"offset": 0', '"offset": "0"'),
+    ],
+)
+def test_a_copy_cannot_say_two_things(
+    log: SignedLog, tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Callable[[str], str]
+) -> None:
+    """Another program would read the first of two lines or values, and we the last."""
+    head, first, *rest = log.write_copy(path := tmp_path / "log.jsonl").read_text().splitlines(keepends=True)
+    path.write_text("".join([head, change(first), *rest]))
+    refused = verify_file(path, capsys)
+    assert (refused.code, "make the copy again" in refused.err) == (2, True), refused
+
+
+def test_only_an_output_can_be_replaced_by_its_hash(log: SignedLog) -> None:
+    """Otherwise any value would pass beside the hash of the true one."""
+    true = [record for record in log.records if record.topic == "job.intents"][-1]
+    assert "altered" in find_kinds(change_last_intent(original_sha256=true.hash_value())(log.records))
+
+
+def test_a_copy_whose_tree_was_cut_off_is_not_clean(
+    log: SignedLog, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Only the last seconds may lack a checkpoint, and the last line says so."""
+    for job_id, code, text in (("j3", 0, "cannot be compared with a checkpoint"), ("j4", 1, "the tree was cut off")):
+        log.world.log.advance(61_000)
+        log.world.submit(job_id, "job.crm.read")
+        log.take_new_records()
+        result = verify_file(log.write_copy(tmp_path / "log.jsonl"), capsys)
+        assert (result.code, text in result.out) == (code, True), result
+
+
+@pytest.mark.parametrize(("days", "kinds"), [(6, ["removed"]), (8, [])])
+def test_records_cannot_be_said_to_have_expired_before_their_time(log: SignedLog, days: int, kinds: list[str]) -> None:
+    """No signature covers where a copy says that a partition begins. Kafka keeps grants for seven days."""
+    grants = [record for record in log.records if record.topic == "job.grants.default"]
+    starts = {get_position(record)[:2]: record.offset + 1 for record in grants}
+    report = verify_as_stranger([record for record in log.records if record not in grants], starts=starts)
+    check_received_copy(report, log.world.log.clock_ms + days * 86_400_000)
+    assert [fault.kind for fault in report.faults] == kinds
