@@ -20,6 +20,7 @@ from sluicegate.streams.kafka.connection import LOGGER, describe_refused_login, 
 log = logging.getLogger(__name__)
 
 CONFIRM_SEC_MAX: Final = 1.0
+DISAGREEMENT_SEC_MAX: Final = 2.0
 RECOUNT_SEC: Final = 60.0
 """For how long a topic with one replica is believed to have no more. Nobody can replace its leader."""
 UNKNOWN_BROKER: Final = -1
@@ -48,7 +49,10 @@ class EndOffsets:
         self._client = Consumer(self._config, logger=LOGGER)
         self._other_client: Consumer | None = None
         """Never asks a leader for anything, so it stays with the broker that it has chosen."""
+        self._leaders: dict[str, int] = {}
+        """Whom `_client` asks about each topic."""
         self._recount_at: dict[str, float] = {}
+        self._disagreeing_since: dict[str, float] = {}
 
     def fetch(self, topics: Sequence[str]) -> dict[str, int]:
         """Return the committed ends of topics; empty if they are not known now. Raises LoginRefused."""
@@ -63,6 +67,7 @@ class EndOffsets:
                 raise LoginRefused(describe_refused_login(self._config)) from error
             log.warning("the end of `%s` is unknown: %s", "`, `".join(topics), error.args[0].str())
             time.sleep(RETRY_SEC)
+            self._leaders = {}
             for topic in topics:
                 refresh_leaders(self._client, topic)
             for client in filter(None, (self._client, self._other_client)):
@@ -74,35 +79,47 @@ class EndOffsets:
 
     def _confirm_leader(self, topic: str) -> bool:
         """Check that the broker which our client will ask is the leader. Raises KafkaException."""
-        if time.monotonic() < self._recount_at.get(topic, 0.0):
+        now = time.monotonic()
+        if now < self._recount_at.get(topic, 0.0):
             return True
-        own = _ask_for_leader(self._client, topic)
-        if len(own.replicas) == 1:
-            self._recount_at[topic] = time.monotonic() + RECOUNT_SEC
-        # Only a replica that is in sync can take over, and a leader cannot shorten that list without the others.
-        if own.source not in (own.leader, UNKNOWN_BROKER) or own.in_sync == [own.leader]:
-            return True
+        if topic not in self._leaders:
+            own = _ask_for_leader(self._client, topic)
+            if len(own.replicas) == 1:
+                self._recount_at[topic] = now + RECOUNT_SEC
+                return True
+            self._leaders[topic] = own.leader
         self._other_client = self._other_client or Consumer(self._config, logger=LOGGER)
         other = _ask_for_leader(self._other_client, topic)
-        if other.source == UNKNOWN_BROKER:
+        if other.leader != self._leaders[topic]:
+            del self._leaders[topic]
+            self._handle_disagreement(topic, now)
             return False
-        if other.leader == own.leader != other.source:
+        self._disagreeing_since.pop(topic, None)
+        # Only a replica that is in sync can take over, and a leader cannot shorten that list without the others.
+        if other.source not in (other.leader, UNKNOWN_BROKER) or other.in_sync == [other.leader]:
             return True
-        # A client cannot be told which broker to ask, but a new one chooses by chance.
-        self._other_client.close()
-        self._other_client = None
-        if other.leader != own.leader:
-            log.warning(
-                "the end of `%s` is unknown: brokers %d and %d name different leaders", topic, own.source, other.source
-            )
-            self._client.close()
-            self._client = Consumer(self._config, logger=LOGGER)
+        if other.source == other.leader:
+            self._close_other_client()
         return False
+
+    def _handle_disagreement(self, topic: str, now: float) -> None:
+        """While a leader moves, brokers disagree for a moment. If it lasts, one of the two is cut off."""
+        if now > self._disagreeing_since.setdefault(topic, now) + DISAGREEMENT_SEC_MAX:
+            log.warning("the end of `%s` is unknown: two brokers name different leaders", topic)
+            self._close_other_client()
+            self._client.close()
+            self._client, self._leaders, self._disagreeing_since = Consumer(self._config, logger=LOGGER), {}, {}
+
+    def _close_other_client(self) -> None:
+        """A client cannot be told which broker to ask, but a new one chooses by chance."""
+        if self._other_client is not None:
+            self._other_client.close()
+        self._other_client = None
 
     def close(self) -> None:
         """Close the connections."""
-        for client in filter(None, (self._client, self._other_client)):
-            client.close()
+        self._client.close()
+        self._close_other_client()
 
 
 def _ask_for_leader(client: Consumer, topic: str) -> _Leadership:

@@ -41,6 +41,7 @@ AGENTS: Final = ("researcher", "deployer", "cleaner", "apprentice", "supporter")
 JOB_SEC_MAX: Final = 60.0
 API_EVERY: Final = 4
 APPROVAL_EVERY: Final = 10
+HELD_TOPIC: Final = "job.vault.read"
 PLAIN: Final = "plain"
 JOB_TOPICS: Final = ("job.decisions", "job.starts", "job.outputs", "job.results")
 
@@ -167,8 +168,8 @@ def _connect(settings: Settings, agent_id: str) -> Client:
 
 
 def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: Job) -> None:
-    """With a reviewer, the job has a topic that no rule allows."""
-    topic = "job.report.read" if reviewer is None else "job.report.send"
+    """With a reviewer, the job has a topic that waits for approval."""
+    topic = "job.report.read" if reviewer is None else HELD_TOPIC
     payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
     try:
         if isinstance(caller, Client):

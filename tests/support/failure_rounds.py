@@ -17,6 +17,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -87,7 +88,8 @@ def isolate_leader(world: World) -> None:
         settings = world.settings.model_copy(update={"bootstrap": ",".join(node.bootstrap for node in others)})
         with closing(Operator(settings)) as operator:
             pause = operator.command("pause", "agent:nobody", "a broker is cut off").encode()
-        missed = sum(pause not in reader.refresh() for reader in readers)
+        with ThreadPoolExecutor(READERS) as threads:  # at once, because jobs wait until the broker is back
+            missed = sum(pause not in state for state in threads.map(lambda reader: reader.refresh(), readers))
     assert not missed, f"{missed} of {READERS} readers confirmed a state without the pause"
     world.load.await_flow()
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster import Cluster, Host, Node
 from confluent_kafka import ElectionType, KafkaException
-from failure_load import Load
+from failure_load import HELD_TOPIC, Load
 from waiting import until
 
 from sluicegate.admin.policy_folder import get_built_in_folder
@@ -86,6 +86,8 @@ class World:
         stack.enter_context(self.cluster)
         keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
         policies = Path(shutil.copytree(get_built_in_folder(), folder / "policies"))
+        rule = f"{{id: held, match: {{topics: [{HELD_TOPIC}]}}, decision: require_approval}}"
+        (policies / "held.yaml").write_text(f"rules: [{rule}]")
         contract = policies / "reviewer-operations.yaml"  # its reviewer is a program, which needs no break
         contract.write_text(contract.read_text().replace("after_approvals: 60", "after_approvals: 6000"))
         self.settings = prepare(self.cluster.settings(folder / "run", api_port=8444, **keys), policies).settings
