@@ -23,7 +23,7 @@ from project_sources import NAMESPACE, ROOT, module_of, package_folders, pyproje
 
 from sluicegate.schemas.events import EVENT_TYPES
 
-NOT_SHIPPED: Final = ("infra/deploy/", "sluicegate/adapters/typescript/", "schemas/released/", "__pycache__/")
+NOT_SHIPPED: Final = ("infra/deploy/", "sluicegate/adapters/typescript/", "__pycache__/")
 LOCK: Final = (ROOT / "requirements.lock").read_text()
 COPIED: Final = ("pyproject.toml", "README.md", "LICENSE")
 

@@ -101,9 +101,7 @@ def verify(
     if not report.clean:
         raise typer.Exit(output.NEGATIVE)
     if key is None and settings.enrolment is None:
-        out.suggest(
-            "sluicegate verify --copy log.jsonl" if copy is None and log is None else "give the copy to an auditor"
-        )
+        out.suggest("give the copy to an auditor" if copy or log else "sluicegate verify --copy log.jsonl")
 
 
 def _has_projector(settings: Settings) -> bool:
