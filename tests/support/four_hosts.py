@@ -173,7 +173,7 @@ def main(folder: Path) -> None:
         sys.stdout.write(f"figure: first decision after {time.monotonic() - began:.0f} s\n")
         approve_on_the_page(re.findall(r"https://\S+", hosts.on(*login))[0])
         assert '"deployed":"1.4.2"' in hosts.on(*first)
-        assert hosts.on(*direct).count("\tno\n") == 14
+        assert hosts.on(*direct).count("\tno\n") == 15
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("SLUICEGATE_CONFIG", "deployer.yaml")
             own = Settings(run_dir=folder / "empty")

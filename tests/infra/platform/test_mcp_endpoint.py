@@ -178,8 +178,7 @@ def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -
                 "paid"
             ):
                 assert time.monotonic() < deadline
-            assert "has not run" not in text
-            assert "erased" in text
+            assert text.startswith("This call has run, but its output is withheld.")
 
     asyncio.run(call())
     assert (site.work / "ledger").read_text() == "30\n"
