@@ -21,7 +21,7 @@ from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.output.review import find_phrase_tags
 from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue
 from sluicegate.policies.rules.evaluate import FactValue, Subject
-from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE
+from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, SUMMABLE_FACTS
 from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE, from_millionths, to_millionths
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.session import Session
@@ -42,8 +42,9 @@ def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[
 
 
 def extract_declared_facts(action: Action, payload: Any) -> dict[str, FactValue]:
-    """Return the declared facts in this payload."""
-    return {name: fact.extract(payload) for name, fact in action.facts.items()}
+    """Return the declared facts in this payload. `true` is no amount: the log and a reviewer would see it as 1."""
+    facts = {name: fact.extract(payload) for name, fact in action.facts.items()}
+    return facts | {name: None for name in SUMMABLE_FACTS if isinstance(facts.get(name), bool)}
 
 
 def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_ms: int) -> Session:

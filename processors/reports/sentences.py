@@ -6,12 +6,12 @@ text is escaped first, so that nothing in the log can control a terminal.
 
 from __future__ import annotations
 
-import datetime
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Self
 
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.safe_text import escape_line
 
@@ -30,7 +30,6 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "it must start by {start_by_ms}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused",
-    ev.Closed: f"{JOB} ended: {{outcome}}{{by: by @}}{{reason:, @}}",
     ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
     ev.Reopened: f"{JOB} is open again, because its report has come",
     ev.Answered: "the gate passes on the answer of {agent_id} about job {job_id}",
@@ -72,7 +71,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     # approvals
     ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
     ev.RequestWithdrawn: "{origin} withdraws request {request_id}{reason:: @}",
-    ev.Verdict: "{approver_id} says {verdict} to request {request_id}{choice: (@)}{constraints: within @}{reason:: @}",
+    ev.Verdict: "a verdict arrives in the name of {approver_id}, for the desk to check: {verdict} request {request_id}"
+    "{choice: (@)}{constraints: within @}{reason:: @}",
     ev.Viewed: "{approver_id} asks to see the unmasked output of request {request_id}",
     ev.RequestOpened: f"{REQUEST} opens in queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
     ev.RequestEscalated: f"{REQUEST} escalates from queue {{queue_before}} to {{queue}}{{by:, sent by @}}, "
@@ -81,7 +81,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{ticket_system:, reported by @}{ticket:, in ticket @}{choice:, @}{edited:, with an edit of @}"
     "{still_needed: (still needed: @)}{reason:: @}",
     ev.ViewAccepted: "{approver_id} sees the unmasked output of job {job_id}",
-    ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by: by @}",
+    ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by:, closed by @}",
     ev.Resolution: f"{REQUEST} was {{outcome}}{{choice: (@)}}{{verdicts: by @}}{{constraints: within @}}",
     ev.Question: f"a reviewer asks about {JOB}: {{text}}",
     ev.Questioned: "{agent_id} is asked about job {job_id}: {text}",
@@ -159,6 +159,11 @@ def _choose_refused(event: ev.Refused) -> str:
     return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{sender}: {{message}}{{incident: (incident)}}"
 
 
+def _choose_closed(event: ev.Closed) -> str:
+    decider = "" if event.outcome in ("succeeded", "failed") else "{by: by @}"  # nobody decides how a run ends
+    return f"{JOB} ended: {{outcome}}{decider}{{reason:, @}}"
+
+
 def _choose_breached(event: ev.Breached) -> str:
     return f"{JOB} {'was stopped from exceeding' if event.prevented else 'exceeded'} {{constraint}}: {{detail}}"
 
@@ -197,6 +202,7 @@ def _choose_acknowledged(event: ev.Acknowledged) -> str:
 
 _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Refused: _choose_refused,
+    ev.Closed: _choose_closed,
     ev.Breached: _choose_breached,
     ev.Output: _choose_output,
     ev.Result: _choose_result,
@@ -241,7 +247,7 @@ def format_field(name: str, value: Any) -> str:
     if value is None or value is False or value == "":
         return ""
     if name.endswith("_ms"):
-        return datetime.datetime.fromtimestamp(value / 1000, datetime.UTC).strftime("%H:%M:%S UTC")
+        return format_time(value)
     if name == "constraints":
         return format_constraints(value)
     if name == "by":

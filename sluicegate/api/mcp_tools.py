@@ -35,6 +35,7 @@ from sluicegate.api.jobs.job import Job
 from sluicegate.api.models import JobStatus, Tool
 from sluicegate.api.operations import RequestContext
 from sluicegate.api.problems import explain_error
+from sluicegate.api.status import REDACTED
 from sluicegate.schemas.files.names import RESULT_TOOL
 from sluicegate.streams.contract import wall_clock
 
@@ -165,7 +166,8 @@ def _to_result(job_status: JobStatus) -> mcp_types.CallToolResult:
     values = job_status.model_dump(include={field.name for field in fields(Status)})
     output = job_status.output
     if job_status.state == "failed" and get_object(output, "error").get("type") == "ToolFailed":
-        return _to_error(str(get_object(output, "error").get("message")))
+        note = REDACTED if job_status.review == "redacted" else ""
+        return _to_error(f"{get_object(output, 'error').get('message')}{note}")
     if job_status.state == "succeeded" and isinstance(output, dict) and isinstance(output.get("content"), list):
         with suppress(ValidationError):  # `to_answer` keeps the form only of what an agent's own server has returned
             return mcp_types.CallToolResult.model_validate(to_answer(Status(**values | {"run_by": "agent"}))["result"])

@@ -10,8 +10,8 @@ from msgspec import inspect
 
 from sluicegate.cli.approvals.request import print_block
 from sluicegate.cli.output import Output
-from sluicegate.processors.reports.sentences import describe_event
-from sluicegate.schemas.events import EVENT_TYPES, Decision, Event, Intent, Resolution, Result
+from sluicegate.processors.reports.sentences import describe_event, format_field
+from sluicegate.schemas.events import EVENT_TYPES, Decision, Event, Intent, Resolution, Result, Verdict
 from sluicegate.schemas.safe_text import escape_line, escape_text
 from sluicegate.streams.log.tables import from_stored_body, to_stored_body
 
@@ -130,6 +130,16 @@ def test_a_resolution_names_its_reviewers() -> None:
     event = sample_struct(Resolution, "thing")
     event.verdicts = [msgspec.structs.replace(event.verdicts[0], approver_id="rosa")]
     assert "by rosa" in describe_event(event)
+
+
+def test_a_verdict_is_only_a_claim_until_the_desk_accepts_it() -> None:
+    """Anybody can write a verdict under any name, so a timeline must not tell it as that person's."""
+    assert describe_event(sample_struct(Verdict, "ken")).startswith("a verdict arrives in the name of ken")
+
+
+def test_a_deadline_has_its_date() -> None:
+    """A request may wait for days, and a proof is read years later."""
+    assert format_field("expires_at_ms", 1_767_225_600_000) == "2026-01-01 00:00:00Z"
 
 
 def test_long_text_is_truncated_with_an_ellipsis() -> None:

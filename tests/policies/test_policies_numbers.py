@@ -32,7 +32,7 @@ def value(fact: str, payload: Any) -> Any:
     return extract_declared_facts(action(fact), payload)["amount_usd"]
 
 
-@pytest.mark.parametrize("text", [item for item in STRANGE if item != "true"])
+@pytest.mark.parametrize("text", STRANGE)
 def test_what_cannot_be_an_amount_is_missing(text: str) -> None:
     """Below its range, infinite, or a text: no rule takes it for a small amount."""
     assert value("a", {"a": json.loads(text)}) is None

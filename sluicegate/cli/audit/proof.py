@@ -123,7 +123,7 @@ def _print_story(out: Output, report: ProofReport) -> None:
 
     for record, event in report.entries:
         if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":
-            out.say(f"{format_time(record.timestamp_ms)}  {describe_event(event)}{_format_facts(event)}")
+            out.say(f"{format_time(record.timestamp_ms)}  {describe_event(_shorten(event))}{_format_facts(event)}")
     for payload in report.payloads:
         whose = "after a reviewer's edit" if payload.is_edited else "in the words of the agent"
         out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")
@@ -134,6 +134,15 @@ def _print_story(out: Output, report: ProofReport) -> None:
     out.say("\n".join(["\nchecked:", *(f"- {line}" for line in (included, *report.checked))]))
     out.say("\n".join(["\nthis file does not prove:", *(f"- {line}" for line in report.not_proven)]))
     out.say(f"\nproven: no record was changed, and they fit together; after them the job's state is `{report.state}`")
+
+
+def _shorten(event: Event) -> Event:
+    """Leave out how the policy differed from the one before: that is long, and not about this job."""
+    from msgspec.structs import replace
+
+    from sluicegate.schemas.events import Command
+
+    return replace(event, difference=[]) if isinstance(event, Command) else event
 
 
 def _format_facts(event: Event) -> str:

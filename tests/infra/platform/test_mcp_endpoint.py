@@ -138,7 +138,7 @@ def test_an_existing_server_works_and_its_errors_reach_the_model(site: Site) -> 
             for name, arguments, words in (
                 ("files_read_text_file", {"path": f"{site.work}/none.txt"}, "ENOENT"),
                 ("bank_get_balance", {"account": 7}, "account"),
-                ("bank_get_balance", {"account": "echo"}, "refused https://bank/?key=[REDACTED]"),
+                ("bank_get_balance", {"account": "echo"}, "refused https://bank/?key=[REDACTED] Sensitive parts"),
                 ("bank_get_balance", {"account": "x y" * 700_000}, "This call has not run"),
                 ("bank_get_rate", {}, "the server has changed this tool"),
                 ("sluicegate_result", {"handle": "other"}, "handle"),
