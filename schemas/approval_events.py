@@ -56,6 +56,7 @@ from sluicegate.schemas.records import (
 
 Approver = Annotated[str, "the reviewer; must be the signer"]
 Edits = Annotated[Sealed, "JSON object of payload path to new value, encrypted; only where the rules permit edits"]
+EditedSha256 = Annotated[str, "SHA-256 in hex of the salt and the payload that the edits give, as the reviewer saw it"]
 EscalatesAt = Annotated[int, "when it moves to the next queue unless somebody decides, ms since the epoch"]
 Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
@@ -158,6 +159,7 @@ class Verdict(Event, kw_only=True):
     permit: Annotated[Permit | None, "what the approval permits for later jobs, within the request's limits"] = None
     in_chat: InChat = False
     ticket: Ticket | None = None
+    edited_sha256: EditedSha256 | None = None
 
 
 class Viewed(Event, kw_only=True):
@@ -275,3 +277,4 @@ class Resolution(Event, kw_only=True):
     severity: Severity | None = None
     permit: Annotated[Permit | None, "what the approval permits for later jobs"] = None
     of_request_id: Annotated[str | None, "for a second review: the request that was approved first"] = None
+    edited_sha256: EditedSha256 | None = None

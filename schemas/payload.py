@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from sluicegate.schemas.errors import BadPayload, SealingError
+from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.records import Sealed
 
 SALT_BYTES: Final = 16
@@ -49,6 +50,20 @@ def job_hash(payload: bytes, topic: str, agent_id: str, risk_tags: Sequence[str]
     return hashlib.sha256(
         join_framed(b"sluicegate.job.v1", payload, topic.encode(), agent_id.encode(), tags, salt)
     ).hexdigest()
+
+
+def hash_payload(content: bytes, salt: bytes) -> str:
+    """Return SHA-256 in hex over a salt and a payload. Unlike the job hash, a reviewer can always compute it."""
+    return hashlib.sha256(salt + content).hexdigest()
+
+
+def edit_payload(content: bytes, salt: bytes, values: dict[str, Any], request_id: str) -> tuple[bytes, bytes] | str:
+    """Return a payload and its salt after the edits that were approved in a request, or why they do not fit."""
+    payload = json.loads(content)
+    if (fault := write_edits(payload, values)) is not None:
+        return f"the approved edit does not fit: {fault}"
+    edited = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
+    return edited, hashlib.sha256(salt + request_id.encode()).digest()[:SALT_BYTES]
 
 
 def wrap_unencrypted(content: bytes, salt: bytes) -> Sealed:

@@ -246,6 +246,11 @@ class Settings(BaseSettings):
         return init_settings, env_settings, _FileSource(settings_cls)
 
     @property
+    def is_auditor(self) -> bool:
+        """Whether this host is enrolled as an auditor, who has no secret but a login that reads."""
+        return self.enrolment is not None and self.enrolment.role == "auditor"
+
+    @property
     def logins_path(self) -> Path:
         """The file of logins and passwords."""
         return self.logins_file or self.run_dir / "logins.json"

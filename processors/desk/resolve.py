@@ -253,6 +253,7 @@ def resolve(
         severity=None if verdict is None else verdict.severity,
         permit=permit,
         of_request_id=entry.of_request_id,
+        edited_sha256=None if verdict is None else verdict.edited_sha256,
     )
     ctx.send("approval.resolutions", request.reply_key, resolution, derive_id("resolution", request.request_id))
     ctx.state.count_open(entry, -1)

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
-from typing import Any
-
 import msgspec
 
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Resolution, Sealed
 from sluicegate.schemas.key_ids import parse_key_id
-from sluicegate.schemas.paths import write_edits
-from sluicegate.schemas.payload import SALT_BYTES, job_hash, parse_strict
+from sluicegate.schemas.payload import edit_payload, hash_payload, job_hash, parse_strict
 from sluicegate.schemas.sealing import AES_256_GCM
 
 
@@ -41,17 +36,10 @@ def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Seal
     if isinstance(edited, str):
         return edited
     content, new_salt = edited
+    if event.edited_sha256 not in (None, hash_payload(content, new_salt)):
+        return "the approved edits do not give the payload that the reviewer signed"
     if len(content) > ctx.control.settings.payload_bytes_max:
         return f"the edited payload has {len(content)} bytes, limit {ctx.control.settings.payload_bytes_max}"
     digest = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, new_salt)
     sealed = ctx.control.keys.seal(content, new_salt, intent.payload.key_id, event.request_id)
     return msgspec.structs.replace(intent, payload=sealed, job_hash=digest)
-
-
-def edit_payload(content: bytes, salt: bytes, values: dict[str, Any], request_id: str) -> tuple[bytes, bytes] | str:
-    """Return a payload and its salt after the edits that were approved in a request, or why they do not fit."""
-    payload = json.loads(content)
-    if (fault := write_edits(payload, values)) is not None:
-        return f"the approved edit does not fit: {fault}"
-    edited = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
-    return edited, hashlib.sha256(salt + request_id.encode()).digest()[:SALT_BYTES]

@@ -112,7 +112,10 @@ class KeyResponder:
         if verifier is None:
             raise KeyRefused("unknown_key", f"`{signed.by[:80]}` is not in the active policy; add it and publish")
         if not verifier.verify(build_request_message(signed.by, signed.question), signed.signature):
-            raise KeyRefused("bad_signature", f"this request is not signed by `{signed.by}`")
+            raise KeyRefused(
+                "bad_signature",
+                f"this request is not signed by `{signed.by}`; if its key was renewed, restart with the new one",
+            )
         self._check_fresh(signed.by, request)
         on_authenticated(signed.by)
         if request.verb == "status":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from itertools import combinations
 from typing import Any
 
@@ -22,11 +22,12 @@ from sluicegate.schemas.files.tool_definitions import definition_hash
 
 
 def find_decision_fault(
-    policy: CompiledPolicy, intent: Intent, decision: Decision, payload: Any = ERASED_PAYLOAD
+    policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, payload: Any = ERASED_PAYLOAD
 ) -> str | None:
     """Return why a decision does not follow from its policy, its intent and its facts, or None.
 
-    With the parsed ``payload``, the facts that `actions.yaml` declares are read from it again.
+    ``texts`` are those of the policy's files. With the parsed ``payload``, the facts that `actions.yaml` declares are
+    read from it again.
     """
     action, recorded = policy.get_action(intent.topic), {fact.name: fact.value for fact in decision.facts}
     if (decision.topic, decision.pool) != (intent.topic, action.pool):
@@ -41,27 +42,39 @@ def find_decision_fault(
             name for name, value in declared if recorded.get(name) != (None if value is None else float(value))
         ]:
             return f"the payload has another `{wrong[0]}`"
-    if any(_gives(policy, intent, decision, subject) for subject in _iter_subjects(policy, intent, decision, payload)):
+    subjects = _iter_subjects(policy, intent, decision, payload)
+    if any(_gives(policy, texts, intent, decision, subject) for subject in subjects):
         return None
-    return "the policy gives another decision, other rules or tighter constraints for these facts"
+    return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
 
 
-def _gives(policy: CompiledPolicy, intent: Intent, decision: Decision, subject: Subject) -> bool:
-    judgement, rules = add_requested_approval(intent, policy.judge(subject))
+def is_within(policy: CompiledPolicy, constraints: str, limits: Mapping[str, Any] | str) -> bool:
+    """Check that constraints are at least as tight as ``limits``. Texts are JSON."""
     try:
-        constraints = json.loads(decision.constraints)
-        is_within = policy.merge_constraints(judgement.constraints, constraints) == policy.merge_constraints(
-            constraints, {}
-        )
-    except (ConstraintError, TypeError, ValueError):
+        own, others = json.loads(constraints), json.loads(limits) if isinstance(limits, str) else limits
+        return policy.merge_constraints(others, own) == policy.merge_constraints(own, {})
+    except (ConstraintError, AttributeError, TypeError, ValueError):
         return False
+
+
+def _gives(
+    policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, subject: Subject
+) -> bool:
+    judgement, rules = add_requested_approval(intent, policy.judge(subject))
     # Earlier approvals add their constraints; if those no longer fit the policy, the gate asks again by a rule of its
     # own.
-    kind = "ALLOW_WITH_CONSTRAINTS" if judgement.decision == "ALLOW" and constraints else judgement.decision
+    kind = (
+        "ALLOW_WITH_CONSTRAINTS"
+        if judgement.decision == "ALLOW" and decision.constraints != "{}"
+        else judgement.decision
+    )
     if any(rule.layer == GATE_LAYER for rule in decision.rules) and decision.rules != rules:
         return kind != "DENY" and decision.decision == "REQUIRE_APPROVAL"
     is_same = [rule.key for rule in rules] == [rule.key for rule in decision.rules]
-    return is_same and decision.decision in (kind, judgement.decision) and (is_within or kind == "DENY")
+    if all(rule.reason in texts for rule in rules) and decision.reason != judgement.reason:
+        return False  # only our own sentences may have been worded otherwise
+    is_bounded = kind == "DENY" or is_within(policy, decision.constraints, judgement.constraints)
+    return is_same and decision.decision in (kind, judgement.decision) and is_bounded
 
 
 def _iter_subjects(policy: CompiledPolicy, intent: Intent, decision: Decision, payload: Any) -> Iterator[Subject]:

@@ -18,12 +18,13 @@ from sluicegate.policies.people.requests import RequestedAction
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.tree.proof import Proof
-from sluicegate.processors.verify.proven_decision import find_decision_fault
+from sluicegate.processors.verify.proven_decision import find_decision_fault, is_within
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
+from sluicegate.processors.verify.wording import collect_policy_texts
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
-from sluicegate.schemas.payload import job_hash, parse_strict
+from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS, is_allowed_on_topic, to_kafka_name
@@ -36,12 +37,16 @@ from sluicegate.streams.views.jobs import JobView, apply
 
 E = TypeVar("E")
 Entry = tuple[Record, ev.Event]
+_PERSON: Final = "person/"
+_BLOCKING_KINDS: Final = ("intent", "lost_attempt", "output")
+"""The requests for which a job or its output waits."""
 NOT_PROVEN: Final = (
     "that the log has no other record about this job, such as a later finding",
     "that the key's holder has signed no other history; `verify --against` this file, on the whole log, shows that",
     "that this policy was the newest, that nothing was paused, and that no reviewer had lost their rights",
     "the facts from the agent's past, such as sums and its level, and the risk tags that were read in the arguments",
     "the review of the output, and what the job really did",
+    "whatever else the story says and is not listed as checked, such as who looked: only the log's key vouches for it",
     "the times: they are those of the operator's Kafka",
 )
 
@@ -95,10 +100,13 @@ class JobChecker:
             self._check_verdict(accepted)
         for resolution in self._list(ev.Resolution):
             self._check_resolution(resolution)
+        for resolved in self._list(ev.Resolved):
+            self._check_resolved(resolved)
         for granted in self._list_own(ev.Granted):
             self._check_grant(granted)
         self._check_outcome()
         self._report.state = reduce(apply, self._list_own(ev.SubmissionEvent), JobView()).state or "refused"
+        self._report.faults = list(dict.fromkeys(self._report.faults))
         self._report.entries = list(self._entries.values())
         self._report.not_proven += NOT_PROVEN
         self._report.checked = [escape_line(text) for text in dict.fromkeys(self._report.checked)]
@@ -242,7 +250,11 @@ class JobChecker:
         elif decision.submitted_hash and not any(one.edits for one in self._list_own(ev.Resolution)):
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
         elif fault := find_decision_fault(
-            control.policy, intent, decision, self._payloads.get(decision.job_hash, ERASED_PAYLOAD)
+            control.policy,
+            collect_policy_texts(self._snapshots[decision.policy_digest].documents),
+            intent,
+            decision,
+            self._payloads.get(decision.job_hash, ERASED_PAYLOAD),
         ):
             self._fail(f"{name} cannot be recomputed: {fault}")
         else:
@@ -250,11 +262,32 @@ class JobChecker:
             source = "the payload and the other recorded facts" if has_payload else "the recorded facts"
             self._report.checked.append(f"{name} follows from policy {decision.policy_snapshot} and {source}")
             self._report.not_proven += (
-                [] if has_payload else ["that the facts were in the payload; a proof with --payload shows that"]
+                []
+                if has_payload
+                else ["that the facts were in the payload; a proof with --payload shows that, unless it was erased"]
             )
             self._check_sender(record, intent, control)
             if decision.submitted_hash:
-                self._report.checked.append("a reviewer EDITED the payload, and the gate judged the edited one again")
+                self._check_edit(decision.job_hash)
+
+    def _check_edit(self, digest: str) -> None:
+        """Check that a reviewer has signed the edited payload with this job hash."""
+        self._report.checked.append("a reviewer EDITED the payload, and the gate judged the edited one again")
+        signed = {verdict.edited_sha256: accepted for accepted, verdict in self._list_verdicts() if verdict.edits}
+        opened = self._proof.payloads.get(digest)
+        if opened is None:
+            self._report.not_proven.append("what the edit was, and that the edited job is what the reviewer signed")
+        elif accepted := signed.get(hash_payload(opened.text.encode(), opened.salt)):
+            self._report.checked.append(f"the EDITED payload is the one that {accepted.approver_id} signed")
+        elif None in signed:
+            self._report.not_proven.append("that the EDITED payload is the reviewer's: their verdict has no hash of it")
+        else:
+            self._fail("the edited payload is not the one that a reviewer has signed")
+
+    def _list_verdicts(self) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:
+        """Return the verdicts that were counted, each with what was sent. `_check_verdict` checks the signatures."""
+        pairs = ((accepted, self._get_cause(accepted)) for accepted in self._list(ev.VerdictAccepted))
+        return [(accepted, cause[1]) for accepted, cause in pairs if cause and isinstance(cause[1], ev.Verdict)]
 
     def _check_sender(self, record: Record, intent: ev.Intent, control: Control) -> None:
         agent = control.policy.get_agent(intent.agent_id)
@@ -295,20 +328,56 @@ class JobChecker:
             self._fail(f"{name} is about their own job")
         else:
             bound = ", over the hash of the job" if verdict.job_hash else ""
+            bound += "" if verdict.constraints == "{}" else f", with the constraints {verdict.constraints}"
             self._report.checked.append(
                 f"{name} ({verdict.verdict}) is signed by {self._describe_signer(record)}{bound}"
             )
 
     def _check_resolution(self, resolution: ev.Resolution) -> None:
-        request = self._find_request(resolution.request_id)
-        if resolution.outcome != "approved" or resolution.kind not in ("intent", "lost_attempt", "output"):
+        if resolution.outcome != "approved" or resolution.kind not in _BLOCKING_KINDS:
             return
-        if (
-            request is None
-            or request.job_hash != resolution.job_hash
-            or (control := self._find_control(request.policy_digest)) is None
+        request = self._find_request(resolution.request_id)
+        if request is not None and request.job_hash != resolution.job_hash:
+            self._fail(f"the approval {resolution.request_id} is about another job than its request")
+        elif resolution.edits is not None and not any(
+            one.edits == resolution.edits for _, one in self._list_verdicts()
         ):
-            self._fail(f"the approval {resolution.request_id} has no request for the same job under a published policy")
+            self._fail(f"request {resolution.request_id} ended with edits that no reviewer has signed")
+        else:
+            is_timeout = any(one.approver_id.startswith(BY_POLICY) for one in resolution.verdicts)
+            self._check_quorum(resolution.request_id, is_timeout=is_timeout)
+
+    def _check_resolved(self, resolved: ev.Resolved) -> None:
+        """Check how the story says that a request ended. The gate acts on its twin, the `Resolution`."""
+        by, request = resolved.by or "", self._find_request(resolved.request_id)
+        if resolved.outcome == "denied" or (resolved.outcome == "approved" and by and not by.startswith(BY_POLICY)):
+            self._require_verdict(by, "deny" if resolved.outcome == "denied" else "approve", resolved.request_id)
+        is_other = request is not None and (
+            request.kind not in _BLOCKING_KINDS or request.request_id != resolved.request_id
+        )
+        if resolved.outcome == "approved" and not is_other:
+            self._check_quorum(resolved.request_id, is_timeout=by.startswith(BY_POLICY))
+
+    def _require_verdict(
+        self, person: str, kind: str | None, request_id: str | None, quoted: str | None = None
+    ) -> None:
+        """Fail unless a person gave a verdict of this kind on this request, whose reason is ``quoted``.
+
+        None fits all.
+        """
+        if not any(
+            one.approver_id == person
+            and kind in (None, one.verdict)
+            and request_id in (None, one.request_id)
+            and (quoted is None or quoted.startswith(one.reason or ""))
+            for one in self._list(ev.VerdictAccepted)
+        ):
+            self._fail(f"the records name a decision, and there is no such verdict of {person or 'anybody'}")
+
+    def _check_quorum(self, request_id: str, *, is_timeout: bool) -> None:
+        request = self._find_request(request_id)
+        if request is None or (control := self._find_control(request.policy_digest)) is None:
+            self._fail(f"the approval {request_id} has no request under a published policy")
             return
         accepted = [one for one in self._list(ev.VerdictAccepted) if one.request_id == request.request_id]
         votes = [CountedVerdict(one.acting_for or one.approver_id, one.verdict) for one in accepted]
@@ -326,8 +395,8 @@ class JobChecker:
         ]
         if request.kind == "intent" and lowered:
             self._fail(f"request {request.request_id} asks for fewer people than its policy does")
-        elif any(one.approver_id.startswith(BY_POLICY) for one in resolution.verdicts) and not votes:
-            if request.on_timeout != "approve" or terms.on_timeout != "approve":
+        elif is_timeout and not any(vote.verdict == "approve" for vote in votes):
+            if votes or request.on_timeout != "approve" or terms.on_timeout != "approve":
                 self._fail(
                     f"request {request.request_id} was approved by its deadline, which its policy does not allow"
                 )
@@ -340,8 +409,6 @@ class JobChecker:
             if one.is_ready
         ):
             self._fail(f"request {request.request_id} was approved by fewer people than its rules ask for")
-        elif resolution.edits is not None and not any(one.edits == resolution.edits for one in self._list(ev.Verdict)):
-            self._fail(f"request {request.request_id} ended with edits that no reviewer has signed")
         else:
             people = ", ".join(vote.member for vote in votes if vote.verdict == "approve")
             self._report.checked.append(f"the approval by {people} meets what the rules ask for")
@@ -353,10 +420,23 @@ class JobChecker:
             self._fail(f"attempt {granted.attempt} was granted without a decision that allows this job")
         elif (reason := self._find_permission(decision, granted)) is None:
             self._fail(f"attempt {granted.attempt} was granted without the approval that its decision asks for")
+        elif not self._keeps_constraints(decision, granted):
+            self._fail(
+                f"attempt {granted.attempt} was granted with wider constraints than its decision or a reviewer set"
+            )
         else:
             self._report.checked.append(f"attempt {granted.attempt} was granted {reason}")
             if granted.pool == AGENT_POOL:
                 self._report.not_proven.append("that the agent kept to its permission: it runs this job itself")
+
+    def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
+        control = self._find_control(decision.policy_digest)
+        request_ids = {decision.request_id, decision.again_after}
+        approvals = (
+            one for _, one in self._list_verdicts() if one.verdict == "approve" and one.request_id in request_ids
+        )
+        limits = [decision.constraints, *(one.constraints for one in approvals)]
+        return control is not None and all(is_within(control.policy, granted.constraints, one) for one in limits)
 
     def _find_permission(self, decision: ev.Decision, granted: ev.Granted) -> str | None:
         """Return what let a job run after a decision, in words; None if the proof has nothing."""
@@ -401,7 +481,24 @@ class JobChecker:
         for event in self._list_own(ev.SubmissionEvent):
             if isinstance(event, (ev.AttemptRunning, ev.Result, ev.Quarantined)) and event.grant_id not in grant_ids:
                 self._fail(f"attempt {event.attempt} ran without a grant")
+        for result in self._list_own(ev.Result):
+            if result.by is not None:
+                self._require_verdict(result.by.removeprefix(_PERSON), None, result.request_id)
+        for closed in self._list_own(ev.Closed):
+            self._check_closed(closed)
         if self._proof.is_shortened:
             self._report.not_proven.append(
                 "every refusal and every look at a request: the proof has only the first ones"
             )
+
+    def _check_closed(self, closed: ev.Closed) -> None:
+        cause = (self._get_cause(closed) or (None, None))[1]
+        if isinstance(cause, ev.Result):
+            fits = closed.outcome == ("succeeded" if cause.succeeded else "failed")
+        else:
+            has_result = any(one.submission_seq == closed.submission_seq for one in self._list_own(ev.Result))
+            fits = closed.outcome in ("failed", "unknown") or (closed.outcome != "succeeded" and not has_result)
+        if not fits:
+            self._fail(f"the job's end, `{closed.outcome}`, does not fit its result, or it has none")
+        if closed.outcome == "denied" and closed.by is not None and closed.by.startswith(_PERSON):
+            self._require_verdict(closed.by.removeprefix(_PERSON), "deny", None, closed.reason)

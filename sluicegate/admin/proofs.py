@@ -4,26 +4,31 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.gate.edits import edit_payload
 from sluicegate.processors.tree.access import CopyAccess
 from sluicegate.processors.tree.proof import OpenPayload, Proof, build_proof
 from sluicegate.processors.tree.store import TreeStore
-from sluicegate.processors.tree.writer import TreeWriter
+from sluicegate.processors.tree.writer import TREE_PARTITION, TreeWriter
 from sluicegate.processors.verify.proof import decode_records, parse_proof
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, BadPayload, SealingError
-from sluicegate.schemas.events import Decision, Intent, Resolution
-from sluicegate.schemas.payload import job_hash, parse_strict
+from sluicegate.schemas.errors import BadInput, BadPayload, SealingError, Unavailable
+from sluicegate.schemas.events import CheckpointSigned, Decision, Intent, Resolution
+from sluicegate.schemas.payload import edit_payload, job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
 from sluicegate.streams.log.copy import load_records, read_header, read_registry
+from sluicegate.streams.log.notes import list_log_keys, open_checkpoint
+from sluicegate.streams.log.reading import fetch_offset_ranges, read_from
 from sluicegate.streams.log.scratch import TempFolder
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
+
+LAST_RECORDS: Final = 100
+"""Among how many records at the end of `log.tree` a checkpoint is looked for."""
 
 
 def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | None, *, with_content: bool) -> Proof:
@@ -41,6 +46,21 @@ def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | Non
         writer = TreeWriter(CopyAccess(load_records(copy)), store, codec, tenant, *keys)
         writer.update(read_only=True)
         return build_proof(writer, job_id, agent_id, with_content=with_content)
+
+
+def fetch_checkpoint(settings: Settings) -> str:
+    """Return the log's latest signed checkpoint. An enrolled auditor reads it from Kafka. Raises Unavailable."""
+    if not settings.is_auditor:
+        return Auditor(settings).checkpoint()
+    codec = Codec(get_registry(settings.registry_url))
+    keys = list_log_keys(settings.tenant, load_public_keys(settings))
+    starts, ends = fetch_offset_ranges(settings, [TREE_PARTITION])
+    starts = {TREE_PARTITION: max(starts[TREE_PARTITION], ends[TREE_PARTITION] - LAST_RECORDS)}
+    for record in reversed(list(read_from(settings, starts, ends))):
+        event = codec.decode_or_none(record.value)
+        if isinstance(event, CheckpointSigned) and open_checkpoint(event.note, keys) is not None:
+            return event.note
+    raise Unavailable("the log does not end with a signed checkpoint; ask its operator whether the projector runs")
 
 
 def add_payloads(proof: Proof, keys: Keyring) -> None:

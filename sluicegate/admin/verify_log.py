@@ -107,7 +107,8 @@ def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[
     public = {} if listed is None else {key_id: parse_public_key(text) for key_id, text in listed.keys.items()}
     if LOG_KEY_ID not in public or list_log_keys(log.tenant, public)[-1] != key:
         raise BadInput(
-            "nothing in this log is signed with that key: it is another log, or its tree was removed or made anew"
+            "nothing in this log is signed with that key: it is another log, a copy from before the keys were renewed, "
+            "or its tree was removed or made anew"
         )
     return public
 

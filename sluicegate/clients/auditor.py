@@ -74,7 +74,8 @@ class Auditor:
         settings: Where the service is: `audit_url`, or else the run folder.
 
     Raises:
-        BadInput: `audit_url` is set, but this machine has no token or certificate for it.
+        BadInput: `audit_url` is set, but this machine has no token or certificate for it; or it is an enrolled
+        auditor's.
 
     Example:
         ```python
@@ -83,6 +84,10 @@ class Auditor:
     """
 
     def __init__(self, settings: Settings) -> None:
+        if settings.is_auditor:
+            raise BadInput(
+                "an enrolled auditor cannot ask the audit service; run `sluicegate verify`, or ask the operator"
+            )
         self._run_dir = Path(settings.run_dir)
         self._remote = (settings.audit_url, read_audit_token(settings)) if settings.audit_url else None
         self._tls = create_client_context(settings, "audit") if settings.audit_url else None

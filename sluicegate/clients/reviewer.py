@@ -20,10 +20,10 @@ from sluicegate.clients.jobs.keys import create_keyring
 from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import AsyncClient
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import FindingKind, Permit, Sealed, Severity, Verdict, VerdictKind, Viewed
+from sluicegate.schemas.events import FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
-from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import load_person_signer
@@ -461,7 +461,7 @@ class Reviewer(DeskActions):
         verdict.permit = None if permit is None else complete_permit(permit, request.permit, request.offered_scopes)
         verdict.error_class, verdict.severity = error_class, severity
         if edits:
-            verdict.edits, verdict.edited = self._seal_edits(request_id, edits), sorted(edits)
+            self._add_edits(verdict, edits)
         if shown_whole is False:
             verdict.shown_whole = False
         elif verdict.shown_whole and summary_only:
@@ -500,9 +500,15 @@ class Reviewer(DeskActions):
                 )
             return self._keyrings[request_id]
 
-    def _seal_edits(self, request_id: str, edits: Mapping[str, Any]) -> Sealed:
-        key_id = self.desk_view.get_view_for(request_id).key_id(request_id)
-        return self.keys(request_id).seal(to_json_bytes(dict(edits)), os.urandom(SALT_BYTES), key_id)
+    def _add_edits(self, verdict: Verdict, edits: Mapping[str, Any]) -> None:
+        """Add the encrypted edits, and the hash of what they give: only by that can a stranger check them."""
+        keys, values = self.keys(verdict.request_id), to_json_bytes(dict(edits))
+        payload = self.desk_view.get_view_for(verdict.request_id).get_payload(verdict.request_id)
+        verdict.edits = keys.seal(values, os.urandom(SALT_BYTES), "" if payload is None else payload.key_id)
+        verdict.edited = sorted(edits)
+        if payload is not None:
+            edited = edit_payload(*keys.open(payload), json.loads(values), verdict.request_id)
+            verdict.edited_sha256 = None if isinstance(edited, str) else hash_payload(*edited)
 
 
 def check_edits(

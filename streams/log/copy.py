@@ -21,6 +21,7 @@ from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import FileRegistry, list_aliases
+from sluicegate.streams.contract.topics import get_topic_spec
 from sluicegate.streams.log.scratch import StoredRecords
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
@@ -125,6 +126,13 @@ def read_records(path: Path) -> Iterator[Record]:
             msgspec.convert((record.topic, record.partition, record.offset, record.timestamp_ms), _Place)
         except (KeyError, TypeError, ValueError, msgspec.ValidationError) as error:
             raise BadInput(f"line {number} of `{path}` is not a record ({error}); make the copy again") from None
+        try:
+            get_topic_spec(record.topic)
+        except KeyError:
+            raise BadInput(
+                f"line {number} of `{path}` has a topic that this version does not know; make the copy again, "
+                "or install the newest version"
+            ) from None
         if to_json_line(record).strip() != text.strip():
             raise BadInput(f"line {number} of `{path}` was changed: we write a record otherwise; make the copy again")
         yield record

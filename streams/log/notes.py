@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import email
 import hashlib
 import re
 from collections.abc import Iterable, Mapping
@@ -15,7 +16,10 @@ from sluicegate.streams.keys.renewals import list_keys_ever, select_keys
 _ED25519: Final = b"\1"
 _KEY: Final = re.compile(r"([^\s+]{1,200})\+([0-9a-f]{8})\+([A-Za-z0-9+/]{44})")
 _CHECKPOINT: Final = re.compile(r"([^\s+]{1,200})\n(0|[1-9][0-9]{0,17})\n([A-Za-z0-9+/]{43}=)\n")
-_NOTE: Final = re.compile(rf"^{_CHECKPOINT.pattern}\n(?:— \S+ \S+\n)+", re.MULTILINE)
+_HEAD: Final = r"(sluicegate/[^\s+]{1,200})[\s>]+([0-9]{1,18})[\s>]+"
+_SIGNATURE: Final = r"([A-Za-z0-9+/]{91}=)"
+_NOTE: Final = re.compile(rf"{_HEAD}([A-Za-z0-9+/]{{43}}=)(?:(?!{_HEAD}).){{1,4000}}?\1[\s>]+{_SIGNATURE}", re.DOTALL)
+"""A checkpoint and the log's own signature, however a mail program has quoted or wrapped them."""
 
 
 class NoteKey(NamedTuple):
@@ -97,5 +101,16 @@ def open_checkpoint(note: str, keys: Iterable[NoteKey]) -> TreeHead | None:
 
 
 def find_checkpoints(text: str) -> list[str]:
-    """Return the checkpoints in a text, such as a mail or what a witness was sent. Signatures are not checked."""
-    return [match[0] for match in _NOTE.finditer(text.replace("\r\n", "\n") + "\n")]
+    """Return the checkpoints in a text, such as a mail or what a witness was sent. Signatures are not checked.
+
+    Raises BadInput if one is damaged: the one that is skipped may be the one that shows a fault.
+    """
+    if re.search(r"^content-transfer-encoding:", text, re.IGNORECASE | re.MULTILINE):
+        bodies = [
+            part.get_payload(decode=True) for part in email.message_from_bytes(text.encode(errors="replace")).walk()
+        ]
+        text = "\n".join(body.decode(errors="replace") for body in bodies if isinstance(body, bytes))
+    notes = [f"{found[1]}\n{found[2]}\n{found[3]}\n\n— {found[1]} {found[6]}\n" for found in _NOTE.finditer(text)]
+    if len(notes) != len(re.findall(_HEAD, text)):
+        raise BadInput("it has a damaged checkpoint")
+    return notes

@@ -14,11 +14,14 @@ import httpx2
 import pytest
 from fixtures_api import HELD, POLICIES, REDACTED, ApiTenant
 from waiting import until
+from world import CODEC
 
 from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.cli.main import run
 from sluicegate.clients.operator import listen_for_acks
+from sluicegate.schemas.events import Verdict
 from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.log.reading import read_log
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -84,6 +87,9 @@ def test_the_agent_runs_what_the_person_edited_and_reads_what_review_left(api_te
     actual = submit(api_tenant.http, job, "job.refund.pay")
     assert (actual["state"], actual["run_by"]) == ("permitted", "agent")
     assert (actual["payload"]["amount"], actual["constraints"]) == (5, {"max_runtime_sec": 70})
+    verdict = CODEC.decode(read_log(api_tenant.settings, only=["approval.verdicts"]).records[-1].value)
+    assert isinstance(verdict, Verdict)
+    assert verdict.edited_sha256  # the gate has compared it with what it grants
     ended = post(api_tenant.http, job, "output", output={"card": REDACTED})
     assert (ended["state"], ended["review"]) == ("succeeded", "redacted")
     assert REDACTED not in json.dumps(ended)

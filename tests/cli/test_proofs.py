@@ -85,6 +85,11 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
             tenant.run("verify", "--no-clickhouse", "--copy", "before.jsonl")
             report = verify_outside(outside, "--against", "first.json", config="eva.yaml")
             assert (report["erased"], report["without_key"]["Decision"], report["tree"]["earlier_count"]) == ({}, 2, 1)
+            assert (
+                report["tree"]["checkpoint"].split()[0]
+                in run_outside(outside, "audit", "checkpoint", config="eva.yaml").stdout
+            )
+            assert "ask the operator" in run_outside(outside, "audit", "job", "first", config="eva.yaml").stderr
             with pytest.raises(AssertionError, match="stop all processes"):
                 tenant.run("keys", "renew", "--yes")
         tenant.run("keys", "renew", "--yes")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
+import quopri
 from collections.abc import Sequence
 
 import msgspec
@@ -119,6 +121,27 @@ def test_every_changed_character_of_a_checkpoint_is_noticed() -> None:
 def test_a_key_signs_only_for_its_own_log() -> None:
     """The first line of a checkpoint must be the key's name."""
     assert open_checkpoint(sign_note(str(HEAD._replace(origin="another")), KEY, LOG_KEY), [KEY]) is None
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "".join(f"> {line}\n" for line in NOTE.splitlines()),
+        NOTE.replace("—", "-"),
+        NOTE.replace("\n", " \n"),
+        "Content-Transfer-Encoding: quoted-printable\n\n" + quopri.encodestring(NOTE.encode()).decode(),
+        "Content-Transfer-Encoding: base64\n\n" + base64.encodebytes(NOTE.encode()).decode(),
+    ],
+)
+def test_a_checkpoint_survives_mail_programs(text: str) -> None:
+    """One that was skipped let a shortened log pass."""
+    assert find_checkpoints(text) == [NOTE]
+
+
+def test_a_damaged_checkpoint_is_not_skipped() -> None:
+    """Also beside one that is whole."""
+    with pytest.raises(BadInput, match="damaged"):
+        find_checkpoints(NOTE + NOTE.partition("—")[0])
 
 
 def test_keys_and_checkpoints_are_found_in_a_mail() -> None:

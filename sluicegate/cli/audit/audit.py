@@ -67,9 +67,9 @@ def checkpoint(as_json: JsonOption = False) -> None:
 
     With it, `sluicegate verify --against` later finds a log that was rewritten, shortened or replaced.
     """
-    from sluicegate.clients.auditor import Auditor
+    from sluicegate.admin.proofs import fetch_checkpoint
 
-    out, note = Output(as_json), Auditor(load_settings()).checkpoint()
+    out, note = Output(as_json), fetch_checkpoint(load_settings())
     out.print_json({"checkpoint": note})
     out.say(note.removesuffix("\n"))
 

@@ -91,11 +91,13 @@ def read_keys(path: Path) -> list[NoteKey]:
     return parse_keys(content.decode(encoding, "replace"), str(path))
 
 
-def verify_proof(out: Output, file: Path, key_file: Path) -> None:
+def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
     """Check a proof and tell its story. Exits 1 if it has a fault."""
     from sluicegate.processors.verify.proof import check_proof, parse_proof
     from sluicegate.streams.log.tables import to_stored_body
 
+    if key_file is None:
+        raise BadInput("--proof needs --key; ask the log's operator for what `sluicegate keys public` prints")
     keys, proof = read_keys(key_file), parse_proof(read_file(file), str(file))
     report = check_proof(proof, keys)
     if report.faults:

@@ -65,8 +65,8 @@ def verify(
     """
     out = Output(as_json)
     if proof is not None:
-        if key is None or any((log, copy, use_clickhouse, checkpoint, whole, key_store, against)):
-            raise BadInput("--proof goes with --key and nothing else; a key inside the file is never trusted")
+        if any((log, copy, use_clickhouse, checkpoint, whole, key_store, against)):
+            raise BadInput("--proof goes with --key and nothing else; remove the other options")
         verify_proof(out, proof, key)
         return
     from sluicegate.admin.verify_log import Trust, verify_since, verify_whole
@@ -106,7 +106,7 @@ def verify(
 
 def _has_projector(settings: Settings) -> bool:
     """Whether this host can ask an audit service. An enrolled auditor cannot."""
-    if settings.enrolment is not None and settings.enrolment.role == "auditor":
+    if settings.is_auditor:
         return False
     return bool(settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists())
 
@@ -141,16 +141,25 @@ def _check_options(
 
 
 def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
-    """Return the signed checkpoints in these files and folders. Raises BadInput for a path without any."""
+    """Return the signed checkpoints in these files and folders. Raises BadInput for a file without a whole one."""
     from sluicegate.streams.log.notes import find_checkpoints
 
     notes: list[str] = []
+    advice = "give only proofs, and what `sluicegate audit checkpoint` printed"
     for path in paths:
-        files = sorted(file for file in path.rglob("*") if file.is_file()) if path.is_dir() else [path]
-        found = [note for file in files for note in find_checkpoints(_to_text(read_file(file)))]
-        if not found:
-            raise BadInput(f"`{path}` holds no checkpoint; give a proof, or what `sluicegate audit checkpoint` printed")
-        notes += found
+        inner = (file for file in path.rglob("*") if file.is_file())
+        files = sorted(file for file in inner if not any(part[0] == "." for part in file.relative_to(path).parts))
+        if path.is_dir() and not files:
+            raise BadInput(f"`{path}` holds no checkpoint; {advice}")
+        for file in files or [path]:
+            text = _to_text(read_file(file))
+            try:
+                found = find_checkpoints(text)
+            except BadInput as error:
+                raise BadInput(f"`{file}`: {error}; get the file again") from None
+            if not found:
+                raise BadInput(f"`{file}` holds no checkpoint; {advice}")
+            notes += found
     return list(dict.fromkeys(notes))
 
 
@@ -284,12 +293,12 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
         details = "".join([f"; {name}: {count}" for name, count in counts.items() if count])
         out.say(f"{store_report.rows} rows in ClickHouse compared{details}")
     for fault in report.faults[:FAULTS_SHOWN]:
-        position = f"{fault.topic}/{fault.partition}/{fault.offset}"
+        position = fault.topic if fault.offset < 0 else f"{fault.topic}/{fault.partition}/{fault.offset}"
         out.say(f"fault [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
     unproven = 0 if report.tree is None else report.tree.unsigned + report.tree.expired
     but = f", but {format_count(unproven, 'record')} cannot be compared with a checkpoint" if unproven else ""
-    out.say(f"clean: everything matches{but}" if report.clean else f"{report.faults_count} faults")
+    out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
 
 
 def _print_tree(out: Output, tree: TreeReport) -> None:
@@ -297,6 +306,8 @@ def _print_tree(out: Output, tree: TreeReport) -> None:
     out.say(
         f"the last checkpoint{signed_at} covers {tree.size} records" if tree.size else "NO CHECKPOINT covers this log"
     )
+    if tree.size:
+        out.say("this says nothing about later records: no key is needed to cut a log off at a checkpoint")
     if tree.unsigned:
         since = f", the oldest of {format_time(tree.unsigned_since_ms)}" if tree.unsigned_since_ms else ""
         out.say(

@@ -89,7 +89,8 @@ def _describe_target(agent: str, job: str, months: list[str]) -> str:
 def _print_result(out: Output, target: str, fields: dict[str, Any], units: tuple[ErasedUnit, ...]) -> None:
     out.print_json({"kind": "erase", **fields, "units": units, "gone": ERASED_TEXT, "stays": REMAINING_TEXTS})
     rows = [(unit.agent_id, unit.month, "before" if unit.before else "now") for unit in units]
-    out.print_table(("agent", "month", "keys deleted"), rows)
+    is_one_job = fields["scope"].startswith("job:")
+    out.print_table(("agent", "month", "keys of this job deleted" if is_one_job else "keys deleted"), rows)
     out.say(f"erased for {target}: {ERASED_TEXT}")
     for line in REMAINING_TEXTS:
         out.say(f"remains: {line}")

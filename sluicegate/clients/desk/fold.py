@@ -110,10 +110,10 @@ class DeskFold(RequestsView):
         state = self.get(request_id)
         return None if state is None or state.request is None else state.request.raw
 
-    def key_id(self, request_id: str) -> str:
-        """The id of the encryption key of a request's job; empty without encryption."""
+    def get_payload(self, request_id: str) -> Sealed | None:
+        """The encrypted payload of an open request."""
         state = self.get(request_id)
-        return "" if state is None or state.request is None else state.request.payload.key_id
+        return None if state is None or state.request is None else state.request.payload
 
     def second_reviews(self, *, now_ms: int = 0, reader: str | None = None) -> list[Request]:
         """The requests that wait for a second review, in no order; otherwise like `open`."""

@@ -188,10 +188,10 @@ class DeskView:
         with self._changed:
             return self._fold.get_raw_output(request_id)
 
-    def key_id(self, request_id: str) -> str:
-        """The id of the encryption key of a request's job; empty without encryption."""
+    def get_payload(self, request_id: str) -> Sealed | None:
+        """The encrypted payload of an open request."""
         with self._changed:
-            return self._fold.key_id(request_id)
+            return self._fold.get_payload(request_id)
 
     def second_reviews(self, reader: str) -> list[Request]:
         """The requests that wait for a second review, as ``reader`` may see them. Fast however long the queue is."""

@@ -36,6 +36,8 @@ server = MCPServer("bank")
 @server.tool(annotations=ToolAnnotations(read_only_hint=True))
 def get_balance(account: str) -> str:
     """What is in an account."""
+    if account == "person":
+        raise ToolError("no account for the SSN 536-90-4399")
     if account == "echo":
         raise ToolError(f"refused https://bank/?key={os.environ['BANK_KEY']}")
     return f"{account}: 12 USD, with {os.environ['BANK_KEY']}, other {os.environ.get('OTHER_KEY')}"
@@ -138,7 +140,8 @@ def test_an_existing_server_works_and_its_errors_reach_the_model(site: Site) -> 
             for name, arguments, words in (
                 ("files_read_text_file", {"path": f"{site.work}/none.txt"}, "ENOENT"),
                 ("bank_get_balance", {"account": 7}, "account"),
-                ("bank_get_balance", {"account": "echo"}, "refused https://bank/?key=[REDACTED] Sensitive parts"),
+                ("bank_get_balance", {"account": "echo"}, "refused https://bank/?key=[REDACTED]"),
+                ("bank_get_balance", {"account": "person"}, "Sensitive parts of its output were removed"),
                 ("bank_get_balance", {"account": "x y" * 700_000}, "This call has not run"),
                 ("bank_get_rate", {}, "the server has changed this tool"),
                 ("sluicegate_result", {"handle": "other"}, "handle"),

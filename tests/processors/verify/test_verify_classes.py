@@ -22,8 +22,9 @@ from workflow_world import WorkflowWorld
 from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.verify.verifier import WRITTEN_BY_STEPS
-from sluicegate.schemas.events import Ask, Breached, MemberRevoked, PermitOffered, Progressed
+from sluicegate.schemas.events import ApprovalRequest, Ask, Breached, MemberRevoked, PermitOffered, Progressed
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.payload import edit_payload, hash_payload
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TOPICS
 from sluicegate.streams.control.members import ROOT_OPERATOR
@@ -34,13 +35,17 @@ JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
 
 
-def edited() -> World:
+def edited(edited_sha256: str = "") -> World:
     """A job with a title, which a reviewer edits."""
     rule = "rules: [{id: edit, match: {topics: ['*']}, decision: require_approval, editable: [n]}]"
     actions = "actions: [{topics: ['*'], title: Read}]"
     world = World(policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rule}))
     world.submit("j1", "job.crm.read")
-    world.decide("j1", "approve", edited=["n"], edits=world.keys.seal(b'{"n":0}', bytes(16), "", "edit"))
+    (request,) = world.events("approval.requests", ApprovalRequest)
+    changed = edit_payload(*world.keys.open(request.payload), {"n": 0}, request.request_id)
+    assert not isinstance(changed, str)
+    edits = world.keys.seal(b'{"n":0}', bytes(16), "", "edit")
+    world.decide("j1", "approve", edited=["n"], edits=edits, edited_sha256=edited_sha256 or hash_payload(*changed))
     return world
 
 

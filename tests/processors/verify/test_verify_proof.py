@@ -22,6 +22,7 @@ from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.processors.verify.proven_job import ProvenPayload
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadInput, NewerVersion, NoSuchJob
+from sluicegate.schemas.payload import job_hash
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.log.notes import sign_note
 
@@ -33,7 +34,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> ErasureWorld:
     """An approved payment of 840 USD that has run, and another that was denied."""
     world = make_erasure_world(tmp_path_factory.mktemp("keys"))
     pay(world, amount=840, to=RECIPIENT)
-    world.decide("j1", "approve")
+    world.decide("j1", "approve", constraints='{"max_runtime_sec":30}')
     finish(world, {"ssn": SSN})
     pay(world, "j2", amount=1400)
     return world
@@ -184,17 +185,71 @@ def replace(**changes: Any) -> Callable[[Any], Any]:
         (ev.VerdictAccepted, replace(reason="looks fine"), "counted as something else"),
         (ev.ApprovalRequest, replace(job_hash="0" * 64), "about another job"),
         (ev.Granted, replace(job_hash="0" * 64), "without a decision that allows this job"),
+        (ev.Granted, replace(constraints="{}"), "wider constraints"),
+        (ev.Decision, replace(reason="The CFO has approved"), "cannot be recomputed"),
+        (ev.Resolved, replace(by="mia"), "no such verdict of mia"),
+        (ev.Resolved, replace(outcome="denied"), "no such verdict of ken"),
+        (ev.Closed, replace(outcome="denied", by="person/ken"), "no such verdict of ken"),
+        (ev.Closed, replace(outcome="expired"), "does not fit its result"),
+        (ev.Closed, replace(outcome="failed"), "does not fit its result"),
     ],
 )
 def test_the_logs_key_cannot_make_a_false_history_fit(
     world: ErasureWorld, cls: type, change: Callable[[Any], Any], message: str
 ) -> None:
     """The operator changes a record, and signs a new tree over it."""
+    with closing(forge(world, cls, change)) as forged:
+        assert message in " ".join(forged.check("j1", payload=True).faults)
+
+
+def forge(world: World, cls: type, change: Callable[[Any], Any]) -> SignedLog:
+    """Change the first event of a class, and sign a new tree."""
     records = world.records()
     at = next(at for at, record in enumerate(records) if type(CODEC.decode(record.value)) is cls)
     records[at] = msgspec.structs.replace(records[at], value=CODEC.encode(change(CODEC.decode(records[at].value))))
-    with closing(SignedLog(world, records)) as forged:
-        assert message in " ".join(forged.check("j1", payload=True).faults)
+    return SignedLog(world, records)
+
+
+@pytest.mark.parametrize(
+    ("cls", "change", "message"),
+    [
+        (ev.Resolved, replace(outcome="approved", by="policy:timeout"), "approved by its deadline"),
+        (ev.Resolved, replace(outcome="approved", by=None), "by fewer people"),
+        (ev.Closed, replace(outcome="succeeded", by=None), "does not fit its result"),
+        (ev.Closed, replace(reason="the CFO forbids it"), "no such verdict of ken"),
+    ],
+)
+def test_the_logs_key_cannot_retell_a_denial(cls: type, change: Callable[[Any], Any], message: str) -> None:
+    """The story's last lines are what a stranger reads."""
+    world = World()
+    world.submit("j1", "job.deploy.web")
+    world.decide("j1", "deny", reason="not today")
+    with closing(forge(world, cls, change)) as forged:
+        assert message in " ".join(forged.check("j1").faults)
+
+
+def test_an_edited_payload_is_the_one_that_its_reviewer_signed() -> None:
+    """The edits are encrypted, so a verdict also has the hash of what they give."""
+    with closing(SignedLog(edited())) as signed:
+        assert "the EDITED payload is the one that ken signed" in signed.check("j1", payload=True).checked
+        assert any("what the edit was" in line for line in signed.check("j1").not_proven)
+        proof = signed.prove("j1", payload=True)
+    (digest, opened), intent = [*proof.payloads.items()][1], signed.world.events("job.intents", ev.Intent)[0]
+    other = job_hash(b'{"n":9}', intent.topic, intent.agent_id, intent.risk_tags, opened.salt)
+    records = [
+        msgspec.structs.replace(record, value=record.value.replace(digest.encode(), other.encode()))
+        for record in signed.world.records()
+    ]
+    with closing(SignedLog(signed.world, records)) as forged:
+        proof = forged.prove("j1", payload=True)
+    proof.payloads[other] = msgspec.structs.replace(opened, text='{"n":9}')
+    assert check_proof(proof, [KEY]).faults == ["the edited payload is not the one that a reviewer has signed"]
+
+
+def test_the_gate_denies_an_edit_that_does_not_give_what_was_signed() -> None:
+    """So whatever has run can be proven."""
+    (closed,) = edited(edited_sha256="0" * 64).events("job.decisions", ev.Closed)
+    assert (closed.outcome, closed.by) == ("denied", "gate")
 
 
 @pytest.mark.parametrize(

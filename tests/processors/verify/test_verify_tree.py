@@ -143,6 +143,9 @@ def test_a_stranger_checks_a_copy_against_a_folder_of_checkpoints(
     assert "it continues 1 earlier checkpoint" in good.out
     assert "the log was rewritten, or forked" in bad.out
     assert not Path(".sluicegate").exists()
+    Path("kept/later.txt").write_text("The checkpoint is in the picture.")
+    skipped = cli("verify", "--log", "log.jsonl", *options)
+    assert (skipped.code, "`kept/later.txt` holds no checkpoint" in skipped.err) == (2, True)
 
 
 def verify_file(path: Path, capsys: pytest.CaptureFixture[str]) -> CliResult:
@@ -157,6 +160,7 @@ def verify_file(path: Path, capsys: pytest.CaptureFixture[str]) -> CliResult:
         lambda line: line.replace('"value"', '"value": "AAAA", "value"'),
         lambda line: line.replace('"value": "', '"value": "?'),
         lambda line: line.replace('"offset": 0', '"offset": "0"'),
+        lambda line: line.replace('"topic": "', '"topic": "x'),
     ],
 )
 def test_a_copy_cannot_say_two_things(
