@@ -130,7 +130,7 @@ class ControlReader(Generic[S]):
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
-        self._ends = EndOffsets(self._build_consumer_config())
+        self._ends = EndOffsets(self._build_consumer_config(), to_kafka_name(config.tenant, COMMANDS))
         self._behind_since = math.inf
         self._metadata_lock = threading.Lock()
         self._changed = threading.Condition()

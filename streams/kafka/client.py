@@ -297,12 +297,25 @@ def retry_metadata_call(consumer: Consumer, topics: Iterable[str], user: str, ca
             return call(ATTEMPT_SEC + (time.monotonic() - began) / 5)  # a broker that is only slow gets more time
         except KafkaException as exc:
             error = translate_error(exc.args[0], user, f"read `{'`, `'.join(names)}`")
-            is_transient = isinstance(error, Unavailable) and exc.args[0].code() not in _UNKNOWN_TOPIC_ERRORS
+            # A broker that has just started, or a client that knows no leader, also calls a partition unknown.
+            is_missing = exc.args[0].code() in _UNKNOWN_TOPIC_ERRORS and any(
+                _is_missing(consumer, one) for one in names
+            )
+            is_transient = isinstance(error, Unavailable) and not is_missing
             if not is_transient or time.monotonic() - began > OUTAGE_SEC_MAX:
                 raise error from None
         time.sleep(RETRY_SEC)
         for name in names:
             refresh_leaders(consumer, name)
+
+
+def _is_missing(consumer: Consumer, topic: str) -> bool:
+    """Check whether the cluster says that it has no such topic (Kafka name) for this login."""
+    try:
+        error = consumer.list_topics(topic, timeout=ATTEMPT_SEC).topics[topic].error
+    except KafkaException:
+        return False
+    return error is not None and error.code() in (*_UNKNOWN_TOPIC_ERRORS, *_AUTHORIZATION_ERRORS)
 
 
 def fetch_watermarks(consumer: Consumer, topic: str, partition: int, user: str) -> tuple[int, int]:

@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -32,6 +32,7 @@ from sluicegate.streams.contract.topics import COMMANDS
 APART: Final = "unshare --net --mount --pid --fork --kill-child --mount-proc"
 JUMP_SEC: Final = 20
 READERS: Final = 4
+ISOLATED_SEC: Final = 5
 
 
 def rolling_restart(world: World) -> None:
@@ -80,16 +81,21 @@ def isolate_leader(world: World) -> None:
     old, cluster = world.leader_of(COMMANDS), world.cluster
     assert old is not None
     others = [node for node in cluster.nodes if node is not old]
+    routes = [f"ip -n host{old.number} route %s blackhole {node.host.address}" for node in others]
     with ExitStack() as stack:
         readers = [stack.enter_context(world.reading_commands()) for _ in range(READERS)]
-        run(*[f"ip -n host{old.number} route add blackhole {node.host.address}" for node in others])
-        stack.callback(run, *[f"ip -n host{old.number} route delete blackhole {node.host.address}" for node in others])
-        until(lambda: world.leader_of(COMMANDS) in others, wait_sec=START_SEC_MAX)
-        settings = world.settings.model_copy(update={"bootstrap": ",".join(node.bootstrap for node in others)})
-        with closing(Operator(settings)) as operator:
-            pause = operator.command("pause", "agent:nobody", "a broker is cut off").encode()
-        with ThreadPoolExecutor(READERS) as threads:  # at once, because jobs wait until the broker is back
-            missed = sum(pause not in state for state in threads.map(lambda reader: reader.refresh(), readers))
+        with ExitStack() as cut, ThreadPoolExecutor(READERS) as threads:
+            run(*[route % "add" for route in routes])
+            cut.callback(run, *[route % "delete" for route in routes])
+            until(lambda: world.leader_of(COMMANDS) in others, wait_sec=START_SEC_MAX)
+            settings = world.settings.model_copy(update={"bootstrap": ",".join(node.bootstrap for node in others)})
+            with closing(Operator(settings)) as operator:
+                pause = operator.command("pause", "agent:nobody", "a broker is cut off").encode()
+            # A reader may also wait until the broker is back, as jobs do.
+            states = [threads.submit(reader.refresh) for reader in readers]
+            wait(states, ISOLATED_SEC)
+            cut.close()
+            missed = sum(pause not in state.result() for state in states)
     assert not missed, f"{missed} of {READERS} readers confirmed a state without the pause"
     world.load.await_flow()
 
