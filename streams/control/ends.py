@@ -44,6 +44,7 @@ class Leadership(NamedTuple):
     leader: int
     replicas: list[int]
     in_sync: list[int]
+    leader_address: str = ""
 
 
 class LeaderTrust:
@@ -136,6 +137,8 @@ class EndOffsets:
         self._question: tuple[Future[Leadership | None], float] | None = None
         """The open question to another broker, and when it was asked."""
         self._knows_leader, self._recount_at = False, 0.0
+        self._named_address, self._moved_at = "", math.inf
+        """Where another broker last said that the leader is; when `_client` began there, until that is confirmed."""
 
     def fetch(self, topics: Sequence[str]) -> dict[str, int]:
         """Return the committed ends of topics; empty if they are not known now. Raises LoginRefused."""
@@ -150,6 +153,8 @@ class EndOffsets:
             log.warning("the end of `%s` is unknown: %s", "`, `".join(topics), error.args[0].str())
             time.sleep(RETRY_SEC)
             self._knows_leader = False
+            if time.monotonic() > self._moved_at + SILENCE_SEC_MAX:
+                self._replace_client()
             for topic in topics:
                 refresh_leaders(self._client, topic)
             self._client.poll(0)  # its log lines pile up otherwise
@@ -176,8 +181,11 @@ class EndOffsets:
 
     def _take_answer(self, *, wait: bool) -> None:
         if self._question is not None and (wait or self._question[0].done()):
-            (answer, asked_at), self._question = self._question, None
-            self._trust.note_other(answer.result(), asked_at)
+            (question, asked_at), self._question = self._question, None
+            answer = question.result()
+            self._named_address = self._named_address if answer is None else answer.leader_address
+            self._trust.note_other(answer, asked_at)
+            self._moved_at = math.inf if self._trust.is_trusted(asked_at) else self._moved_at
             self._knows_leader &= self._trust.disagreeing_since == math.inf
 
     def _confirm_leader(self) -> bool:
@@ -186,10 +194,19 @@ class EndOffsets:
         # While a leader moves, brokers disagree for a moment. If it lasts, one of the two is cut off.
         if self._question is None and time.monotonic() > trust.disagreeing_since + DISAGREEMENT_SEC_MAX:
             log.warning("the end of `%s` is unknown: two brokers name different leaders", self._guarded)
-            self._others.close()
-            self._client.close()
-            self._client, self._trust = Consumer(self._config, logger=LOGGER), LeaderTrust()
+            self._replace_client()
         return self._trust.is_trusted(time.monotonic())
+
+    def _replace_client(self) -> None:
+        """Begin at the leader that the other broker names, which is usually right. If that did not help, begin anew."""
+        if self._moved_at == math.inf and self._named_address:
+            config, self._moved_at = self._config | {"bootstrap.servers": self._named_address}, time.monotonic()
+        else:
+            config, self._moved_at = self._config, math.inf
+            if self._question is None:
+                self._others.close()
+        self._client.close()
+        self._client, self._trust = Consumer(config, logger=LOGGER), LeaderTrust()
 
     def close(self) -> None:
         """Close the connections."""
@@ -205,4 +222,12 @@ def _ask_for_leader(client: Consumer, topic: str) -> Leadership:
     if described.error is not None:
         raise KafkaException(described.error)
     partition = described.partitions[0]
-    return Leadership(metadata.orig_broker_id, partition.leader, partition.replicas, partition.isrs)
+    broker = metadata.brokers.get(partition.leader)
+    address = (
+        ""
+        if broker is None
+        else f"[{broker.host}]:{broker.port}"
+        if ":" in broker.host
+        else f"{broker.host}:{broker.port}"
+    )
+    return Leadership(metadata.orig_broker_id, partition.leader, partition.replicas, partition.isrs, address)

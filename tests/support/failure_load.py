@@ -55,10 +55,11 @@ class Job:
     decision_sec: float = 0.0
     result_sec: float = 0.0
     fault: str = ""
+    is_by_api: bool = False
 
 
 class Load:
-    """Submits jobs to every partition at a fixed rate, whether or not earlier ones have ended. Nothing is retried.
+    """Submits jobs to every partition at a fixed rate, whether or not earlier ones have ended. Only the API retries.
 
     Unless ``few`` processes run, some jobs go through the agent API, and some wait for a reviewer.
     """
@@ -89,6 +90,7 @@ class Load:
             job = Job(f"job-{len(self.jobs)}", time.monotonic())
             self.jobs.append(job)
             caller = self._clients[partition] if self._clients and not len(self.jobs) % API_EVERY else agent
+            job.is_by_api = caller is not agent
             reviewer = None if len(self.jobs) % APPROVAL_EVERY else self._reviewer
             threading.Thread(target=_follow, args=(caller, reviewer, job), daemon=True).start()
             self._plain.produce(PLAIN, b"", partition=partition, on_delivery=partial(self._note, job.began))
@@ -151,7 +153,9 @@ class Load:
         counts.update(("run", line.split()[0]) for file in effects.iterdir() for line in file.read_text().splitlines())
         found = [f"{job.job_id}: {job.fault}" for job in self.jobs if job.fault]
         for what, job in itertools.product(("Intent", "Decision", "run", "Closed"), self.jobs):
-            if counts[what, job.job_id] != 1:
+            # The API's client repeats a request that got no answer. The gate must judge only the first intent.
+            is_repeated = what == "Intent" and job.is_by_api and counts[what, job.job_id] > 1
+            if counts[what, job.job_id] != 1 and not is_repeated:
                 found.append(f"{job.job_id}: {what} {counts[what, job.job_id]} times")
         report = verify_live(self._settings)
         if report.recomputed["Decision"] < len(self.jobs):
