@@ -165,12 +165,13 @@ FIRST = {**COMPUTED_FACTS, **SETTLED}
         (None, None, None),
         ("20", None, None),
         ([20], None, None),
-        (True, True, None),
+        (True, None, None),
     ],
 )
 def test_a_declared_fact_is_a_number_a_boolean_or_unknown(given: Any, read: Any, summed: Any) -> None:
     """Any other value, or a negative one, is None (declared but unknown), and so is a window over it."""
     assert _facts("pay.x", {"sum": given}) == {**FIRST, "amount_usd": read, "amount_usd_24h": summed}
+    assert _facts("other.x", {"n": True})["other"] is True  # only a built-in number cannot be true or false
 
 
 def test_facts_are_declared_where_their_topic_says_so() -> None:
