@@ -75,7 +75,7 @@ class Auditor:
 
     Raises:
         BadInput: `audit_url` is set, but this machine has no token or certificate for it; or it is an enrolled
-        auditor's.
+            auditor's.
 
     Example:
         ```python

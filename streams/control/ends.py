@@ -222,12 +222,8 @@ def _ask_for_leader(client: Consumer, topic: str) -> Leadership:
     if described.error is not None:
         raise KafkaException(described.error)
     partition = described.partitions[0]
-    broker = metadata.brokers.get(partition.leader)
-    address = (
-        ""
-        if broker is None
-        else f"[{broker.host}]:{broker.port}"
-        if ":" in broker.host
-        else f"{broker.host}:{broker.port}"
-    )
+    address = ""
+    if (broker := metadata.brokers.get(partition.leader)) is not None:
+        host = f"[{broker.host}]" if ":" in broker.host else broker.host
+        address = f"{host}:{broker.port}"
     return Leadership(metadata.orig_broker_id, partition.leader, partition.replicas, partition.isrs, address)

@@ -17,7 +17,7 @@ _ED25519: Final = b"\1"
 _KEY: Final = re.compile(r"([^\s+]{1,200})\+([0-9a-f]{8})\+([A-Za-z0-9+/]{44})")
 _CHECKPOINT: Final = re.compile(r"([^\s+]{1,200})\n(0|[1-9][0-9]{0,17})\n([A-Za-z0-9+/]{43}=)\n")
 _HEAD: Final = r"(sluicegate/[^\s+]{1,200})[\s>]+([0-9]{1,18})[\s>]+"
-_SIGNATURE: Final = r"([A-Za-z0-9+/]{91}=)"
+_SIGNATURE: Final = r"(?P<signature>[A-Za-z0-9+/]{91}=)"
 _NOTE: Final = re.compile(rf"{_HEAD}([A-Za-z0-9+/]{{43}}=)(?:(?!{_HEAD}).){{1,4000}}?\1[\s>]+{_SIGNATURE}", re.DOTALL)
 """A checkpoint and the log's own signature, however a mail program has quoted or wrapped them."""
 
@@ -110,7 +110,9 @@ def find_checkpoints(text: str) -> list[str]:
             part.get_payload(decode=True) for part in email.message_from_bytes(text.encode(errors="replace")).walk()
         ]
         text = "\n".join(body.decode(errors="replace") for body in bodies if isinstance(body, bytes))
-    notes = [f"{found[1]}\n{found[2]}\n{found[3]}\n\n— {found[1]} {found[6]}\n" for found in _NOTE.finditer(text)]
+    notes = [
+        f"{found[1]}\n{found[2]}\n{found[3]}\n\n— {found[1]} {found['signature']}\n" for found in _NOTE.finditer(text)
+    ]
     if len(notes) != len(re.findall(_HEAD, text)):
         raise BadInput("it has a damaged checkpoint")
     return notes
