@@ -60,7 +60,10 @@ class LeaderTrust:
         self._trusted_until = -math.inf
 
     def note_own(self, leader: int, now: float) -> None:
-        """Note whom our client asks now. It never goes back to an earlier leader, so another one was just elected."""
+        """Note whom our client asks now. If that is another leader, it was just elected.
+
+        librdkafka keeps the leader with the highest epoch (KIP-320), so it does not go back to one that was replaced.
+        """
         if self.leader not in (None, leader):
             self._former_leader, self._trusted_until = self.leader, now + SILENCE_SEC_MAX
         self.leader = leader

@@ -286,6 +286,8 @@ def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
     cut = cli("verify", "--log", str(tmp_path / "cut.jsonl"))
     assert cut.code == 1
     assert "fault [" in cut.out
+    assert "cut a copy off" in cut.out
+    assert "cut a copy off" not in cli("verify", "--no-clickhouse").out
 
 
 def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:

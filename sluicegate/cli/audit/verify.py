@@ -97,7 +97,7 @@ def verify(
     else:
         report = verify_copy(settings, log, trust)
     out.print_json({**_report_to_dict(report, store_report), "kafka": kafka_gaps})
-    _print_report(out, report, store_report)
+    _print_report(out, report, store_report, is_copy=log is not None)
     if not report.clean:
         raise typer.Exit(output.NEGATIVE)
     if key is None and settings.enrolment is None:
@@ -263,7 +263,9 @@ def _write_log_copy(out: Output, settings: Settings, file: Path, log: Log[Stored
     out.note(f"{count} records copied to {escape_line(str(file))}")
 
 
-def _print_report(out: Output, report: VerifyReport, store_report: RowReport | None = None) -> None:
+def _print_report(
+    out: Output, report: VerifyReport, store_report: RowReport | None = None, *, is_copy: bool = False
+) -> None:
     from sluicegate.processors.verify.report import ASSUMPTIONS
 
     speed = f", {report.records / report.elapsed_sec:,.0f} events/s" if report.elapsed_sec else ""
@@ -280,7 +282,7 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
     if report.can_upgrade:
         out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
     if report.tree is not None:
-        _print_tree(out, report.tree)
+        _print_tree(out, report.tree, is_copy=is_copy)
     if report.pending:
         out.say(f"{report.pending} recent inputs are not answered yet")
     if store_report is not None:
@@ -301,13 +303,13 @@ def _print_report(out: Output, report: VerifyReport, store_report: RowReport | N
     out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
 
 
-def _print_tree(out: Output, tree: TreeReport) -> None:
+def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool) -> None:
     signed_at = f", of {format_time(tree.signed_at_ms)}," if tree.signed_at_ms else ""
     out.say(
         f"the last checkpoint{signed_at} covers {tree.size} records" if tree.size else "NO CHECKPOINT covers this log"
     )
-    if tree.size:
-        out.say("this says nothing about later records: no key is needed to cut a log off at a checkpoint")
+    if tree.size and is_copy:
+        out.say("this says nothing about later records: no key is needed to cut a copy off at a checkpoint")
     if tree.unsigned:
         since = f", the oldest of {format_time(tree.unsigned_since_ms)}" if tree.unsigned_since_ms else ""
         out.say(
