@@ -21,6 +21,8 @@ class Vote(msgspec.Struct, kw_only=True, omit_defaults=True):
     ref: VerdictRef
     member: str
     permit: Permit | None = None
+    public_key: str = ""
+    """The approver's key in the policy of that time; empty if they had none."""
 
 
 class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):

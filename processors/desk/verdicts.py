@@ -61,11 +61,20 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
 
 
 def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> None:
-    """Drop approvals by people whose key was removed, because it may have been stolen. Others must approve instead."""
-    reviewer_ids = {person.id for person in ctx.control.desk.people}
-    valid_votes = [vote for vote in entry.votes if vote.ref.verdict == "deny" or vote.ref.approver_id in reviewer_ids]
+    """Drop approvals by people whose key was removed or replaced, because it may have been stolen."""
+    keys = _map_people_to_keys(ctx)
+    valid_votes = [
+        vote
+        for vote in entry.votes
+        if vote.ref.verdict == "deny"
+        or (vote.ref.approver_id in keys and vote.public_key in ("", keys[vote.ref.approver_id]))
+    ]
     if len(valid_votes) < len(entry.votes):
         entry.votes, entry.in_second_review = valid_votes, False
+
+
+def _map_people_to_keys(ctx: DeskContext) -> dict[str, str]:
+    return {person.id: person.public_key or "" for person in ctx.control.desk.people}
 
 
 def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
@@ -226,7 +235,8 @@ def _build_vote(ctx: DeskContext, verdict: Verdict, person: str, voter: Voter) -
         reason=verdict.reason,
         constraints=verdict.constraints,
     )
-    return Vote(ref=evidence, member=voter.member, permit=verdict.permit)
+    public_key = _map_people_to_keys(ctx).get(person, "")
+    return Vote(ref=evidence, member=voter.member, permit=verdict.permit, public_key=public_key)
 
 
 def _get_verdicts(entry: RequestEntry, kind: str) -> list[VerdictRef]:

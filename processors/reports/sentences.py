@@ -155,7 +155,10 @@ def describe_event(event: ev.Event) -> str:
 
 
 def _choose_refused(event: ev.Refused) -> str:
-    sender = "{agent_id: of @}" if event.authenticated else "{agent_id:, claimed to be from @}"
+    sender = "{agent_id: of @}"
+    if not event.authenticated:  # a verdict or a worker's report names an agent, but does not claim to come from it
+        is_own = event.subject in ("intent", "input", "confirmation", "answer")
+        sender = "{agent_id:, claimed to be from @}" if is_own else "{agent_id: for @}"
     return f"refused [{{code}}]: {{subject}}{{job_id: of job @}}{sender}: {{message}}{{incident: (incident)}}"
 
 

@@ -77,7 +77,7 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
     except (Undecodable, BadInput) as error:
         return ProofReport(faults=[f"the file is signed, but cannot be read: {escape_line(str(error))}"])
     report = JobChecker(proof, statement[1].tenant, trusted, entries).run()
-    report.log, report.log_size = head.origin, head.size
+    report.log, report.log_size, report.key_id = head.origin, head.size, statement[1].id.hex()
     return report
 
 

@@ -64,6 +64,8 @@ class ProofReport(msgspec.Struct):
     faults: list[str] = []
     log: str = ""
     log_size: int = 0
+    key_id: str = ""
+    """Which of the given keys has signed the file: the eight hex digits between the plus signs of its line."""
     entries: list[Entry] = []
     payloads: list[ProvenPayload] = []
     state: str = ""

@@ -111,9 +111,8 @@ class TreeChecker:
             head = open_checkpoint(note, self._keys)
             if head is None:
                 message = f"an earlier checkpoint, of `{note.split()[0][:200]}`, is not signed by any key of this log"
-                self._report.add_fault(
-                    "other_log", _WHOLE_TREE, f"{message}: it was changed, or this log has replaced it"
-                )
+                causes = "it was changed, this log has replaced it, or this log ends before its keys were renewed"
+                self._report.add_fault("other_log", _WHOLE_TREE, f"{message}: {causes}")
             elif head.size:
                 self._earlier.setdefault(head.size, set()).add(head.root)
         for record in self._records.iter_records(TREE):

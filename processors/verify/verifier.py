@@ -191,7 +191,7 @@ class Verifier:
         if self._history.latest.has_newer_keys:
             raise BadInput(
                 "the log says that the tenant's keys were renewed after those given here; ask for the new key or "
-                "enrolment. If nobody has renewed them, they are stolen: run `sluicegate keys renew`"
+                "enrolment. If nobody has renewed them, they are stolen: run `sluicegate keys renew --overrule`"
             )
         msgspec.structs.replace(self._history.latest, unknown_at=None).check_understood()
         records.close()  # each forked process opens the file for itself

@@ -21,7 +21,7 @@ from sluicegate.infra.plan.desired import Plan, plan_tenant
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
@@ -145,12 +145,17 @@ def prepare(
 def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, out: Reporter) -> ControlState:
     """Read the control state, after a renewal of the keys is finished. A new log gets this build's versions."""
     from sluicegate.admin.active_policy import load_control_state
-    from sluicegate.admin.renewal import finish_renewal
+    from sluicegate.admin.renewal import check_keys_are_current, finish_renewal
     from sluicegate.clients.operator import Operator
 
     if renewal is not None:
         finish_renewal(settings, renewal)
-    state = load_control_state(settings)
+    try:
+        state = load_control_state(settings)
+    except LoginRefused:
+        check_keys_are_current(settings)  # a renewal changes the passwords, too
+        raise
+    check_keys_are_current(settings, state)
     msgspec.structs.replace(state, unknown_at=None).check_understood()
     if state.can_upgrade and state.active is None:
         with Operator(settings, operator) as client:

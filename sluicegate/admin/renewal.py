@@ -12,12 +12,13 @@ import secrets
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from sluicegate.infra import acls, admin
+from sluicegate.infra.embedded import ensure_embedded
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.errors import BadInput, LoginRefused
@@ -30,11 +31,20 @@ from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.kafka.client import RETRY_SEC, Publisher
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, derive_agent_secret
-from sluicegate.streams.keys.logins import OPERATOR, SERVICES, delete_passwords, load_logins, resolve_login
+from sluicegate.streams.keys.logins import (
+    ADMIN,
+    AUDITOR_LOGIN,
+    OPERATOR,
+    SERVICES,
+    delete_passwords,
+    load_logins,
+    resolve_login,
+)
 from sluicegate.streams.keys.renewals import build_former_id, count_listed_renewals, is_former_id
 from sluicegate.streams.keys.tls import AUDIT_TOKEN
 
 if TYPE_CHECKING:
+    from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
 
 LOGIN_SEC_MAX: Final = 10.0
@@ -55,12 +65,14 @@ class RenewalPlan(msgspec.Struct):
     logins: list[str]
 
 
-def plan_renewal(settings: Settings, reason: str | None) -> None:
+def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = False) -> None:
     """Make new keys and write them down; nothing uses them yet. Does nothing if a renewal waits to be finished.
 
-    Raises BadInput on an enrolled host, while a process runs in the run folder, or if a key file is missing.
+    Raises BadInput on an enrolled host, while a process runs in the run folder, if a key file is missing, and as
+    `check_keys_are_current` does.
     """
     settings.refuse_if_enrolled("renew the tenant's keys")
+    settings.check_format()
     if keys.has_secret(settings, keys.PENDING_RENEWAL):
         return
     for path in sorted((settings.run_dir / "run").glob("*.lock")):
@@ -68,6 +80,9 @@ def plan_renewal(settings: Settings, reason: str | None) -> None:
             if not try_lock(lock):
                 raise BadInput(f"`{path.stem}` runs with the present keys; stop all processes, then run this again")
     former_key = base64.b64decode(keys.read_secret(settings, f"operator.{OPERATOR}.key", "restore it from a backup"))
+    # Our own renewal would take the place of the one that we lack, and all that was signed since would stop counting.
+    with ensure_embedded(settings) if settings.embedded else nullcontext():
+        check_keys_are_current(settings, overrule=overrule)
     number = count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) + 1
     folder, files = keys.get_keys_dir(settings), dict(_renew_signing_keys(settings, number))
     for name, former in (
@@ -85,6 +100,27 @@ def plan_renewal(settings: Settings, reason: str | None) -> None:
         number, reason, former_key, files, deleted, _list_logins(settings) if is_self_managed(settings) else []
     )
     keys.write_private(folder / keys.PENDING_RENEWAL, msgspec.json.encode(plan))
+
+
+def check_keys_are_current(settings: Settings, state: ControlState | None = None, *, overrule: bool = False) -> None:
+    """Raise BadInput unless the run folder's keys have been through the same renewals as the log.
+
+    Without ``state`` the log is read, if possible as `admin`, whose password no renewal changes. ``overrule`` accepts
+    a renewal that the folder lacks: only a person can tell a thief's from one that came after a backup.
+    """
+    from sluicegate.clients.operator import read_control_state
+
+    state = state or read_control_state(settings, ADMIN if is_self_managed(settings) else AUDITOR_LOGIN)
+    if state.has_newer_keys and not overrule:
+        raise BadInput(
+            f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after it. Only "
+            "if none of you has renewed them, they are stolen: then run `sluicegate keys renew --overrule`"
+        )
+    if count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) > len(state.renewals_ms):
+        raise BadInput(
+            f"Kafka's data is from before the keys in `{settings.run_dir}` were renewed; bring newer data back, or "
+            "restore a backup from before that renewal and run `sluicegate keys renew` again"
+        )
 
 
 def _renew_signing_keys(settings: Settings, number: int) -> Iterator[tuple[str, bytes]]:

@@ -112,7 +112,7 @@ def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
     ]
     fields = {
         name: getattr(report, name)
-        for name in ("log", "log_size", "state", "faults", "checked", "not_proven", "payloads")
+        for name in ("log", "log_size", "key_id", "state", "faults", "checked", "not_proven", "payloads")
     }
     out.print_json({"proven": True, "job_id": proof.job_id, "agent_id": proof.agent_id, **fields, "events": events})
     out.say(f"job {escape_line(proof.job_id)} of {escape_line(proof.agent_id)}, in the log {escape_line(report.log)}\n")
@@ -131,7 +131,7 @@ def _print_story(out: Output, report: ProofReport) -> None:
         out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")
     included = (
         f"these {len(report.entries)} records are among the first {report.log_size} of the log, "
-        "which your key has signed"
+        f"which your key {report.key_id} has signed"
     )
     out.say("\n".join(["\nchecked:", *(f"- {line}" for line in (included, *report.checked))]))
     out.say("\n".join(["\nthis file does not prove:", *(f"- {line}" for line in report.not_proven)]))
@@ -152,5 +152,11 @@ def _format_facts(event: Event) -> str:
 
     if not isinstance(event, Decision) or not event.facts:
         return ""
-    facts = (f"{fact.name} {'unknown' if fact.value is None else format(fact.value, '.15g')}" for fact in event.facts)
+    facts = (f"{fact.name} {_format_value(fact.value)}" for fact in event.facts)
     return f"; facts: {escape_line(', '.join(facts))}"
+
+
+def _format_value(value: float | None) -> str:
+    from sluicegate.policies.rules.windows import OVERFLOW_VALUE
+
+    return "unknown" if value is None else "above every limit" if value == OVERFLOW_VALUE else format(value, ".15g")

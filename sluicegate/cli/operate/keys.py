@@ -157,6 +157,10 @@ def _format_log_key(settings: Settings) -> str:
 @app.command()
 def renew(
     yes: Annotated[bool, Option("--yes", help="Do it. Without this, it only says what would happen.")] = False,
+    overrule: Annotated[
+        bool,
+        Option("--overrule", help="The log has a renewal that a thief made. What was signed since stops counting."),
+    ] = False,
     reason: ReasonOption = "",
     as_json: JsonOption = False,
 ) -> None:
@@ -176,7 +180,7 @@ def renew(
             "this ends every enrolment, and changes the keys and passwords of agents and workers; "
             "stop all processes, then add --yes"
         )
-    plan_renewal(settings, reason or None)
+    plan_renewal(settings, reason or None, overrule=overrule)
     prepared = prepare_for_command(out, settings, "", OPERATOR, "active")
     if prepared.broker is not None:
         prepared.broker.stop()

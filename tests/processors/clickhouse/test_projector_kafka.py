@@ -240,6 +240,6 @@ def test_counts_match_the_log_after_kills_between_typed_rows_and_events(
         assert [row for row in ends if row["behind"]] == []
         for topic, table in TOPICS_AND_TABLES.items():
             sql = f"SELECT count(), uniqExact(partition, offset) FROM events WHERE topic = '{topic}'"
-            assert auditor.query(sql).rows == [[written[topic]] * 2]
+            assert auditor.query(sql, raw=True).rows == [[written[topic]] * 2]
             sql = f"SELECT count(), uniqExact(log_partition, log_offset) FROM {table}"
-            assert auditor.query(sql).rows == [[written[topic]] * 2]
+            assert auditor.query(sql, raw=True).rows == [[written[topic]] * 2]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from typing import Any
 
@@ -12,6 +13,7 @@ from test_desk_contract import NO_SECOND_REVIEW_CONTRACT
 
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.schemas.events import Refused, SecondReviewDrawn, Threshold
+from sluicegate.streams.keys.identity import Ed25519Signer
 
 SHARES_A_LIMIT = "constraint_types: { max_rows: { type: integer, merge: min } }\n"
 TWO = [Threshold(layer="safety", rule="hold", approve=2)]
@@ -144,6 +146,17 @@ def test_a_removed_reviewers_approval_of_an_open_request_no_longer_counts(tier: 
     ended = desk.resolution()
     assert ended is not None
     assert [verdict.approver_id for verdict in ended.verdicts] == ["bob", "cleo"]
+
+
+def test_an_approval_with_a_key_that_was_replaced_since_no_longer_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thief's approval was half a quorum even after the stolen key was replaced. Its owner can approve anew."""
+    desk, new_key = Desk(NO_SECOND_REVIEW_CONTRACT), Ed25519Signer("person/ann", b"n" * 32)
+    desk.open_request(thresholds=TWO)
+    assert desk.send_verdict("r1", "approve", "ann") is None
+    activate(desk, NO_SECOND_REVIEW_CONTRACT, people(ann={"public_key": base64.b64encode(new_key.public()).decode()}))
+    assert (desk.send_verdict("r1", "approve", "bob"), desk.outcome()) == (None, None)
+    monkeypatch.setattr(desk, "signer", lambda _: new_key)
+    assert (desk.send_verdict("r1", "approve", "ann"), desk.outcome()) == (None, "approved")
 
 
 def test_a_timeout_does_not_approve_if_nobody_could_decide() -> None:
