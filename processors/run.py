@@ -326,7 +326,7 @@ def start_projector(service: RunningService) -> None:
     service.stack.enter_context(run_telemetry(settings))
     tree = service.stack.enter_context(running_tree(settings))
     if settings.starts_clickhouse_on_demand:
-        serve_on_demand(settings, service.listen_for_stop(), service.announce, tree)
+        serve_on_demand(settings, service.listen_for_stop(), service.announce, tree, lambda: tree.has_kafka)
     else:
         from sluicegate.processors.clickhouse.process import serve
 

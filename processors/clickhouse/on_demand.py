@@ -169,14 +169,16 @@ def serve_on_demand(
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, Any]]], object],
     tree: AuditBackend | None = None,
+    has_kafka: Callable[[], bool] = lambda: True,
 ) -> None:
     """Answer audit requests until ``stop`` is set. ``announce`` gets the health report; ``tree`` gives proofs.
 
+    It is ready while ``has_kafka`` says so: nothing here talks to Kafka unless ClickHouse runs.
     Raises as `AuditService`. A failure of ClickHouse ends nothing: the request that needed it gets the error.
     """
     with closing(OnDemandStore(settings)) as store, AuditService(store, settings, tree) as service:
         service.start()
-        announce(lambda: {"ready": True, "clickhouse": "running" if store.is_running else "stopped"})
+        announce(lambda: {"ready": has_kafka(), "clickhouse": "running" if store.is_running else "stopped"})
         copy_at = time.monotonic() + FIRST_COPY_SEC
         while not stop.wait(CHECK_SEC):
             if time.monotonic() >= copy_at:

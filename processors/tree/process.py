@@ -54,6 +54,8 @@ class TreeService:
         """The last checkpoint, and its size."""
         self.signed_at = self.witnessed_at = time.monotonic()
         """When all of the log was last found to be signed, and when the witness last had that checkpoint."""
+        self.has_kafka = True
+        """False from a question that Kafka has not answered until the next one that it has."""
 
     @contextmanager
     def use_current(self) -> Iterator[TreeWriter]:
@@ -66,8 +68,10 @@ class TreeService:
                 self._access = self._access or KafkaAccess(self._settings, self._codec)
                 parts = (self._codec, self._settings.tenant, self._trusted, self._signer)
                 self._writer = self._writer or TreeWriter(self._access, self.store, *parts)
+                self.has_kafka = True  # a new writer has asked; catching up may take long
                 self._writer.update()
-            except BaseException:
+            except BaseException as error:
+                self.has_kafka = not isinstance(error, Unavailable)
                 self._disconnect()
                 raise
             self.checkpoint, self.signed_at = (self._writer.state.checkpoint, self._writer.state.signed_size), began
