@@ -112,8 +112,11 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
         selection = _Selection(writer)
         agent_id = selection.add_job(job_id, agent_id)
         selection.add_context(job_id, agent_id)
-        if not with_content and any(_has_plain_content(event) for _, event in selection.found.values()):
-            raise BadInput("this job is not encrypted, so its proof would show payload and output; use --payload")
+        if not with_content and any(has_plain_content(event) for _, event in selection.found.values()):
+            raise BadInput(
+                "this job is not encrypted, so its proof would show payload and output; "
+                "only `sluicegate audit job ID --proof FILE --payload` makes it"
+            )
         get_node, records, schemas = cache(store.get_node), [], {}
         for record in sorted((record for record, _ in selection.found.values()), key=get_position):
             leaf = store.find_leaf(get_position(record)) or 0
@@ -130,7 +133,8 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
     return proof
 
 
-def _has_plain_content(event: ev.Event) -> bool:
+def has_plain_content(event: ev.Event) -> bool:
+    """Return whether an event holds a payload or output that is not encrypted."""
     return any(isinstance(value, ev.Sealed) and value.algorithm == NONE for value in msgspec.structs.astuple(event))
 
 

@@ -13,7 +13,7 @@ from sluicegate.processors.verify.payloads import Erasures
 from sluicegate.processors.verify.recorded_secrets import MASTER_HOLDERS
 from sluicegate.processors.verify.report import VerifyReport, iter_events
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Acknowledged, Command, KeysErased
+from sluicegate.schemas.events import Acknowledged, Command, KeysErased, KeysRenewed
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import Record
@@ -26,6 +26,8 @@ CONTROL_AGE_MS_MAX: Final = 20_000
 """How old a gate's control may be when another gate takes over its keys: the freshness limit plus a transaction."""
 CLOCK_SKEW_MS_MAX: Final = 2 * 3_600_000
 """How far brokers' clocks may be apart, or be set back, before that is a fault."""
+COMMAND_DELAY_MS_MAX: Final = 60_000
+"""How long after a command an event may still lack it, if the brokers' clocks agree."""
 
 
 class ControlHistory:
@@ -53,6 +55,7 @@ class ControlHistory:
         self._epoch_keys = epoch_keys
         self._commands: dict[int, Record] = {}
         self._command_offsets: list[int] = []
+        self._upgrades: list[Record] = []
         self._controls: dict[tuple[str, int], Control] = {}
         self._states: dict[int, ControlState] = {}
         self._snapshots: dict[int, FoldResult | None] = {}
@@ -69,12 +72,18 @@ class ControlHistory:
         self._states[-1] = state
         self._commands = {record.offset: record for record in commands}
         self._command_offsets = list(self._commands)
+        self._upgrades = []
         for record in commands:
             before, state = state, fold(state, record)
             self._states[record.offset], self.latest = state, state
             event = self._codec.decode_or_none(record.value, before.logic_version)
+            # Only a renewal with the right signature gets as far as this code.
+            if isinstance(event, KeysRenewed) and state.last_result and state.last_result.code == "unknown_key":
+                report.overruled_ms.append(record.timestamp_ms)
             if not isinstance(event, Command):
                 continue
+            if event.kind == "upgrade" and state.last_result is not None and state.last_result.accepted:
+                self._upgrades.append(record)
             if event.kind == "erase" and state.last_result is not None and state.last_result.accepted:
                 self.erasures.add(event)
             if event.kind == "reveal" and state.last_result is not None and state.last_result.accepted:
@@ -156,6 +165,15 @@ class ControlHistory:
                 record,
                 f"judged under {event.control_offset}, hours after the command at {following.offset} was written",
             )
+        elif following is not None and following.timestamp_ms + COMMAND_DELAY_MS_MAX < record.timestamp_ms:
+            # A wrong clock looks the same, and a fault stays for good. But an upgrade is rare, so a wrong clock is
+            # unlikely to meet one, and an offset from before it would have forged findings taken as recorded.
+            upgrade = next((one for one in self._upgrades if one.offset > event.control_offset), None)
+            if upgrade is not None and upgrade.timestamp_ms + COMMAND_DELAY_MS_MAX < record.timestamp_ms:
+                message = f"judged under {event.control_offset}, over a minute after the upgrade at {upgrade.offset}"
+                report.add_fault("control_offset", record, message)
+            else:
+                report.assume("late_command")
         if command is not None and command.timestamp_ms > record.timestamp_ms + CLOCK_SKEW_MS_MAX:
             report.add_fault(
                 "control_offset", record, f"the command at {event.control_offset} was written after this event"

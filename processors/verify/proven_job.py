@@ -47,6 +47,7 @@ NOT_PROVEN: Final = (
     "the facts from the agent's past, such as sums and its level, and the risk tags that were read in the arguments",
     "the review of the output, and what the job really did",
     "whatever else the story says and is not listed as checked, such as who looked: only the log's key vouches for it",
+    "that no key was stolen at that time: a key that was replaced later still verifies what it had signed",
     "the times: they are those of the operator's Kafka",
 )
 
@@ -412,7 +413,7 @@ class JobChecker:
         ):
             self._fail(f"request {request.request_id} was approved by fewer people than its rules ask for")
         else:
-            people = ", ".join(vote.member for vote in votes if vote.verdict == "approve")
+            people = ", ".join(dict.fromkeys(vote.member for vote in votes if vote.verdict == "approve"))
             self._report.checked.append(f"the approval by {people} meets what the rules ask for")
 
     def _check_grant(self, granted: ev.Granted) -> None:

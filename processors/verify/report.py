@@ -70,6 +70,8 @@ class VerifyReport(msgspec.Struct):
     tree: TreeReport | None = None
     can_upgrade: bool = False
     """Whether the log still accepts older logic or detectors than this version has."""
+    overruled_ms: list[int] = []
+    """When others renewed the tenant's keys, which `keys renew --overrule` has undone; ms since the epoch."""
     elapsed_sec: float = 0.0
     """How long it took, if measured."""
 
@@ -117,6 +119,7 @@ Assumption = Literal[
     "detectors_differ",
     "older_difference",
     "wording",
+    "late_command",
 ]
 ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
     "content_erased": "what was read in a payload or output that is erased",
@@ -130,6 +133,10 @@ ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
     "detectors_differ": "those among these findings for which this version would find something else",
     "older_difference": "an earlier version's list of what a policy changes",
     "wording": "a sentence that this version words differently",
+    "late_command": (
+        "that a step did not know of a command, such as a pause, over a minute after it was written; unless a "
+        "broker's clock was wrong then, THE STEP IGNORED IT"
+    ),
 }
 """What `verify` had to take as recorded, and why."""
 

@@ -150,6 +150,7 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
 
     if renewal is not None:
         finish_renewal(settings, renewal)
+        out.note("the renewal of the keys is finished; `sluicegate keys public` prints the log's new key")
     try:
         state = load_control_state(settings)
     except LoginRefused:

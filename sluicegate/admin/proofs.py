@@ -41,6 +41,10 @@ def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | Non
             Auditor(settings).proof(job_id, agent_id, with_content=with_content), "the projector's answer"
         )
     tenant, codec, folder = read_header(copy)[0], Codec(read_registry(copy)), TempFolder()
+    if tenant != settings.tenant:
+        raise BadInput(
+            f"`{copy}` is not a log of tenant `{settings.tenant}`; only its own operator can make its proofs"
+        )
     keys = (load_public_keys(settings), load_log_signer(settings))
     with closing(TreeStore(folder.path)) as store:
         writer = TreeWriter(CopyAccess(load_records(copy)), store, codec, tenant, *keys)

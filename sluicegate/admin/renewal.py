@@ -113,12 +113,13 @@ def check_keys_are_current(settings: Settings, state: ControlState | None = None
     state = state or read_control_state(settings, ADMIN if is_self_managed(settings) else AUDITOR_LOGIN)
     if state.has_newer_keys and not overrule:
         raise BadInput(
-            f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after it. Only "
+            f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after it "
+            "into an empty run folder. Only "
             "if none of you has renewed them, they are stolen: then run `sluicegate keys renew --overrule`"
         )
     if count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) > len(state.renewals_ms):
         raise BadInput(
-            f"Kafka's data is from before the keys in `{settings.run_dir}` were renewed; bring newer data back, or "
+            f"Kafka's data lacks the last renewal of the keys in `{settings.run_dir}`; bring newer data back, or "
             "restore a backup from before that renewal and run `sluicegate keys renew` again"
         )
 

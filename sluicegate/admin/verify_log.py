@@ -18,6 +18,7 @@ from sluicegate.processors.verify.tree import compare_unsigned, find_listed_keys
 from sluicegate.processors.verify.verifier import PROCESSORS, READ_WHOLE, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.codec import Codec, Registry
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys import folder as keys
@@ -69,6 +70,11 @@ def build_verifier(
     settings: Settings, log: Log[StoredRecords], trust: Trust = DEFAULT_TRUST, registry: Registry | None = None
 ) -> Verifier:
     """A verifier for one run over a log, with the secrets that this host has. Raises BadInput without public keys."""
+    if not trust.log_keys and log.tenant != settings.tenant:
+        raise BadInput(
+            f"this log is of tenant `{escape_line(log.tenant)}`, and the keys here are of `{settings.tenant}`; "
+            "give its public key with --key"
+        )
     codec = Codec(registry or get_registry(settings.registry_url))
     public = _read_listed_keys(codec, log, trust.log_keys) if trust.log_keys else keys.load_public_keys(settings)
 

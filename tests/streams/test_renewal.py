@@ -57,4 +57,4 @@ def test_a_thief_who_renews_first_stops_the_tenant_but_does_not_get_it() -> None
     world.renew()
     world.submit("j1", "job.crm.read")
     assert world.grants("j1")
-    assert len(world.state().renewals_ms) == 1
+    assert len(world.state().renewals_ms) == len(world.verify().overruled_ms) == 1

@@ -40,6 +40,8 @@ _UNTOLD: Final = (
 def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None, *, with_payload: bool) -> None:
     """Write the proof of a job into a new file. Exits 1 when the log holds nothing about it."""
     from sluicegate.admin.proofs import add_payloads, fetch_proof
+    from sluicegate.processors.tree.proof import has_plain_content
+    from sluicegate.processors.verify.proof import decode_records
     from sluicegate.schemas.files.atomic import write_atomically
     from sluicegate.streams.keys.seeds import create_auditor_keyring
 
@@ -60,6 +62,8 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
         raise BadInput(f"`{file}` cannot be written ({error.strerror}); give another file") from None
     out.print_json({"job_id": job, "agent_id": proof.agent_id, "records": len(proof.records), "file": str(file)})
     content = "and the PAYLOAD in clear" if with_payload else "but no readable payload"
+    if any(has_plain_content(event) for _, event in decode_records(proof)):
+        content = "and, since it is not encrypted, the PAYLOAD and any OUTPUT in clear, also one that is held"
     out.say(
         f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the whole policy, "
         f"{content}"

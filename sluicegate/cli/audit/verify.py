@@ -199,6 +199,7 @@ def _report_to_dict(report: VerifyReport, store_report: RowReport | None) -> dic
         "without_key": report.without_key,
         "as_recorded": report.as_recorded,
         "assumed": report.assumed,
+        "overruled_ms": report.overruled_ms,
         "tree": report.tree,
         "reading_room": store_report,
         "faults_count": report.faults_count,
@@ -279,6 +280,11 @@ def _print_report(
     for code, explanation in ASSUMPTIONS.items():
         if code in report.assumed:
             out.say(f"taken as recorded, {format_count(report.assumed[code], 'time')}: {explanation}")
+    for at_ms in report.overruled_ms:
+        out.say(
+            f"a renewal of the keys at {format_time(at_ms)} was overruled: what was written with its keys is a fault, "
+            "and so is a later decision whose sums or counts include those jobs"
+        )
     if report.can_upgrade:
         out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
     if report.tree is not None:

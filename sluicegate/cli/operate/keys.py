@@ -142,7 +142,12 @@ def _read_backup(file: Path) -> dict[str, bytes]:
 @app.command()
 def public(as_json: JsonOption = False) -> None:
     """Print the public key of the log. With it, anybody can check a proof, a checkpoint or a copy of the log."""
-    out, key = Output(as_json), _format_log_key(load_settings())
+    from sluicegate.streams.keys.folder import PENDING_RENEWAL, has_secret
+
+    out, settings = Output(as_json), load_settings()
+    if has_secret(settings, PENDING_RENEWAL):
+        raise BadInput("a renewal of the keys was interrupted; finish it with `sluicegate keys renew --yes`")
+    key = _format_log_key(settings)
     out.print_json({"key": key})
     out.say(key)
 

@@ -122,7 +122,7 @@ def test_a_proof_has_no_content_and_no_other_job(log: SignedLog) -> None:
 def test_content_in_clear_is_given_only_on_request() -> None:
     """Without encryption the records themselves show it. An edited payload cannot pass for the agent's."""
     with closing(SignedLog(edited())) as plain:
-        with pytest.raises(BadInput, match="use --payload"):
+        with pytest.raises(BadInput, match="--payload` makes it"):
             build_proof(plain.writer, "j1")
         proof = plain.prove("j1", payload=True)
         sent, changed = check_proof(proof, [KEY]).payloads

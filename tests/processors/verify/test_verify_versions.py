@@ -17,7 +17,7 @@ from sluicegate.processors.verify import payloads
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import BY_RETENTION
 from sluicegate.schemas.key_ids import to_month
-from sluicegate.schemas.versions import DETECTOR_VERSION
+from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import KEY_EVENTS
 
@@ -48,6 +48,25 @@ def test_a_detector_version_that_the_log_does_not_accept_is_a_fault(tmp_path: Pa
     world = make_erasure_world(tmp_path)
     pay(world)
     assert not world.verify(change_last(world, ev.Decision, detector_version=claimed)).clean
+
+
+@pytest.mark.parametrize(
+    ("kind", "delay_sec", "expected"),
+    [("upgrade", 5, set()), ("upgrade", 90, {"control_offset"}), ("resume", 90, {"late_command"})],
+)
+def test_an_offset_from_before_a_command_is_believed_for_a_minute(
+    kind: Any, delay_sec: int, expected: set[str]
+) -> None:
+    """For two hours after an upgrade, such an offset let a forger claim the former detectors."""
+    world = World()
+    before = world.state().offset
+    versions: dict[str, Any] = {"logic_version": LOGIC_VERSION, "detector_version": DETECTOR_VERSION}
+    world.command(kind, **(versions if kind == "upgrade" else {}))
+    world.advance(delay_sec)
+    world.submit("j1", "job.deploy.web")
+    assert (world.verify().faults, world.verify().assumed) == ([], {})
+    report = world.verify(change_last(world, ev.Decision, control_offset=before))
+    assert {*(fault.kind for fault in report.faults), *report.assumed} & {"control_offset", "late_command"} == expected
 
 
 def test_of_an_older_version_only_the_findings_are_taken_as_recorded(
