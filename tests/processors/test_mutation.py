@@ -61,7 +61,8 @@ PRELOAD: Final = (
     *("re2", "sluicegate.schemas.records", "sluicegate.schemas.events"),
 )
 PROCESSES: Final = 2
-TIMEOUT_SEC: Final = 120.0
+TIMEOUT_SEC: Final = 300.0
+"""Processor time after which a mutant counts as an endless loop."""
 EQUIVALENT: Final[list[dict[str, str]]] = yaml.safe_load((SUPPORT / "mutants_equivalent.yaml").read_text())[
     "equivalent"
 ]

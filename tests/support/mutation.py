@@ -13,6 +13,7 @@ import importlib.abc
 import importlib.util
 import json
 import os
+import resource
 import sys
 import time
 from collections import Counter
@@ -148,19 +149,23 @@ def _outcome(package: str, mutant: dict[str, str], tests: Sequence[str], timeout
     child = os.fork()
     if child == 0:
         try:
+            # Processor time: by the clock, a survivor on a busy machine would pass for an endless loop.
+            resource.setrlimit(resource.RLIMIT_CPU, (int(timeout_sec), int(timeout_sec)))
             _judge_in_child(package, mutant, tests)
         finally:
             os._exit(3)
-    ends = time.monotonic() + timeout_sec
+    ends = time.monotonic() + 10 * timeout_sec
     while time.monotonic() < ends:
-        ended, status = os.waitpid(child, os.WNOHANG)
+        ended, status, usage = os.wait4(child, os.WNOHANG)
+        if ended and os.WIFSIGNALED(status) and usage.ru_utime + usage.ru_stime > 0.9 * timeout_sec:
+            return TIMED_OUT
         if ended:
             code = os.waitstatus_to_exitcode(status)
             return {0: SURVIVED, 1: KILLED, 2: KILLED}.get(code, BROKEN)
         time.sleep(0.02)
     os.kill(child, 9)
     os.waitpid(child, 0)
-    return TIMED_OUT
+    return BROKEN
 
 
 def main() -> None:
