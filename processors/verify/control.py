@@ -19,8 +19,9 @@ from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
+from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.control.state import ControlState, FoldResult
-from sluicegate.streams.keys.identity import Ed25519Verifier, derive_names_key
+from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, derive_names_key
 
 CONTROL_AGE_MS_MAX: Final = 20_000
 """How old a gate's control may be when another gate takes over its keys: the freshness limit plus a transaction."""
@@ -77,8 +78,12 @@ class ControlHistory:
             before, state = state, fold(state, record)
             self._states[record.offset], self.latest = state, state
             event = self._codec.decode_or_none(record.value, before.logic_version)
-            # Only a renewal with the right signature gets as far as this code.
-            if isinstance(event, KeysRenewed) and state.last_result and state.last_result.code == "unknown_key":
+            # The first operator's key is always known, so then this code means: well signed, but not our next keys.
+            if (
+                isinstance(event, KeysRenewed)
+                and dict(record.headers).get(KEY_ID) == ROOT_OPERATOR.encode()
+                and state.last_result == FoldResult(event.command_id, accepted=False, code="unknown_key")
+            ):
                 report.overruled_ms.append(record.timestamp_ms)
             if not isinstance(event, Command):
                 continue

@@ -48,6 +48,13 @@ def test_stolen_keys_count_no_more() -> None:
     assert world.write_renewal(NEXT_OPERATOR) == "repeated"
 
 
+def test_a_renewal_by_an_unknown_signer_is_not_called_overruled() -> None:
+    """That sentence explains faults away, so only a holder of the tenant's keys may cause it."""
+    world = RenewalWorld()
+    assert world.write_renewal(Ed25519Signer("operator/stranger", b"s" * 32)) == "unknown_key"
+    assert world.verify().overruled_ms == []
+
+
 def test_a_thief_who_renews_first_stops_the_tenant_but_does_not_get_it() -> None:
     """Processes wait for keys that they do not have. The owner's own renewal then counts, and the thief's does not."""
     world = RenewalWorld()
