@@ -62,19 +62,15 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
 
 def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> None:
     """Drop approvals by people whose key was removed or replaced, because it may have been stolen."""
-    keys = _map_people_to_keys(ctx)
-    valid_votes = [
-        vote
-        for vote in entry.votes
-        if vote.ref.verdict == "deny"
-        or (vote.ref.approver_id in keys and vote.public_key in ("", keys[vote.ref.approver_id]))
-    ]
+    valid_votes = [vote for vote in entry.votes if vote.ref.verdict == "deny" or _is_key_current(ctx, vote)]
     if len(valid_votes) < len(entry.votes):
         entry.votes, entry.in_second_review = valid_votes, False
 
 
-def _map_people_to_keys(ctx: DeskContext) -> dict[str, str]:
-    return {person.id: person.public_key or "" for person in ctx.control.desk.people}
+def _is_key_current(ctx: DeskContext, vote: Vote) -> bool:
+    approver = ctx.control.desk.get_person(vote.ref.approver_id)
+    current_key = None if approver is None else approver.public_key
+    return current_key is not None and vote.public_key in ("", current_key)
 
 
 def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
@@ -235,7 +231,8 @@ def _build_vote(ctx: DeskContext, verdict: Verdict, person: str, voter: Voter) -
         reason=verdict.reason,
         constraints=verdict.constraints,
     )
-    public_key = _map_people_to_keys(ctx).get(person, "")
+    approver = ctx.control.desk.get_person(person)
+    public_key = "" if approver is None else approver.public_key or ""
     return Vote(ref=evidence, member=voter.member, permit=verdict.permit, public_key=public_key)
 
 

@@ -87,12 +87,14 @@ class ControlHistory:
                 report.overruled_ms.append(record.timestamp_ms)
             if not isinstance(event, Command):
                 continue
-            if event.kind == "upgrade" and state.last_result is not None and state.last_result.accepted:
-                self._upgrades.append(record)
-            if event.kind == "erase" and state.last_result is not None and state.last_result.accepted:
-                self.erasures.add(event)
-            if event.kind == "reveal" and state.last_result is not None and state.last_result.accepted:
-                self._epoch_keys.learn_key(event)
+            if state.last_result is not None and state.last_result.accepted:
+                match event.kind:
+                    case "upgrade":
+                        self._upgrades.append(record)
+                    case "erase":
+                        self.erasures.add(event)
+                    case "reveal":
+                        self._epoch_keys.learn_key(event)
             check_difference(record, event, before, state, report)
 
     def learn_erasures(self, key_events: Iterable[Record]) -> None:

@@ -114,8 +114,8 @@ def check_keys_are_current(settings: Settings, state: ControlState | None = None
     if state.has_newer_keys and not overrule:
         raise BadInput(
             f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after it "
-            "into an empty run folder. Only "
-            "if none of you has renewed them, they are stolen: then run `sluicegate keys renew --overrule`"
+            "into an empty run folder. Only if none of you has renewed them, they are stolen: then run "
+            "`sluicegate keys renew --overrule`"
         )
     if count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) > len(state.renewals_ms):
         raise BadInput(

@@ -62,7 +62,7 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
         raise BadInput(f"`{file}` cannot be written ({error.strerror}); give another file") from None
     out.print_json({"job_id": job, "agent_id": proof.agent_id, "records": len(proof.records), "file": str(file)})
     content = "and the PAYLOAD in clear" if with_payload else "but no readable payload"
-    if any(has_plain_content(event) for _, event in decode_records(proof)):
+    if with_payload and any(has_plain_content(event) for _, event in decode_records(proof)):
         content = "and, since it is not encrypted, the PAYLOAD and any OUTPUT in clear, also one that is held"
     out.say(
         f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the whole policy, "
