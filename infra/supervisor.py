@@ -182,10 +182,9 @@ class Supervisor:
         self._thread = threading.Thread(target=self._supervise, name="supervisor", daemon=True)
         self._thread.start()
 
-    def wait_ready(self, timeout_sec: float = READY_SEC_MAX, *, later: bool = True, optional: str = "") -> None:
+    def wait_ready(self, timeout_sec: float = READY_SEC_MAX, *, later: bool = True) -> None:
         """Wait until every service is ready, however slow the machine is; those that start later only with ``later``.
 
-        The service ``optional`` is waited for only until it is restarted for the first time.
         ``timeout_sec`` limits the time in which no further process gets ready and the others are idle. Raises
         Unavailable with the last log lines of one that is not ready.
         """
@@ -195,7 +194,6 @@ class Supervisor:
                 state
                 for state in self.status()
                 if state.state not in ("ready", "stopped")
-                and not (state.name == optional and state.restarts)
                 and (later or self._get_child(state.name, state.instance).name not in self._later)
             ]
             if not states:

@@ -328,9 +328,16 @@ def start_projector(service: RunningService) -> None:
     if settings.starts_clickhouse_on_demand:
         serve_on_demand(settings, service.listen_for_stop(), service.announce, tree, lambda: tree.has_kafka)
     else:
-        from sluicegate.processors.clickhouse.process import serve
+        from sluicegate.processors.clickhouse.process import serve_through_outages
 
-        serve(settings, service.listen_for_stop(), lambda projector: service.announce(projector.status), tree=tree)
+        outage = {"ready": False, "running": True, "state": "ClickHouse does not answer; checkpoints are still signed"}
+        serve_through_outages(
+            settings,
+            service.listen_for_stop(),
+            lambda projector: service.announce(projector.status),
+            lambda: service.announce(lambda: outage, lambda: tree.has_kafka),
+            tree,
+        )
 
 
 def start_oversight(service: RunningService) -> None:

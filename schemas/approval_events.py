@@ -224,6 +224,9 @@ class VerdictAccepted(Journal, kw_only=True):
     ticket_system: Annotated[str | None, "the enrolled ticket system that reported it, from the signature"] = None
     ticket: Ticket | None = None
     still_needed: Annotated[list[str], "rules that need more people to agree"] = []
+    dropped_approvers: Annotated[
+        list[str], "people whose earlier approval no longer counts, because their key was removed or replaced"
+    ] = []
 
 
 class ViewAccepted(Journal, kw_only=True):

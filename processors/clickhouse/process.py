@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
@@ -16,6 +17,7 @@ from sluicegate.processors.clickhouse.service import (
     AuditService,
 )
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
@@ -23,6 +25,10 @@ from sluicegate.streams.log.clickhouse_embedded import run_embedded
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
+
+log = logging.getLogger(__name__)
+
+RETRY_SEC: Final = 10.0
 
 
 def serve(
@@ -61,3 +67,25 @@ def serve(
             service.start()
             on_start(projector)
             projector.run(stop)
+
+
+def serve_through_outages(
+    settings: Settings,
+    stop: threading.Event,
+    on_start: Callable[[Projector], object],
+    on_outage: Callable[[], object],
+    tree: AuditBackend,
+) -> None:
+    """Like `serve`, but when a ClickHouse server is away, call ``on_outage``, wait, and begin again.
+
+    The tree is signed in this process, so its end would let whoever can stop that server stop the checkpoints.
+    """
+    while not stop.is_set():
+        try:
+            serve(settings, stop, on_start, tree=tree)
+        except Unavailable as error:
+            if not settings.clickhouse_dsn:
+                raise
+            log.error("the log is not copied to ClickHouse for now: %s", error)  # noqa: TRY400  # it says what to do
+            on_outage()
+            stop.wait(RETRY_SEC)

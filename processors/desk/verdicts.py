@@ -44,10 +44,9 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
     person = authenticate_person(ctx, verdict, "verdict", verdict.verdict_id, entry)
     if person is None:
         return
-    if entry is not None:
-        _drop_removed_approvals(ctx, entry)
-        if verdict.shown_whole and person not in entry.shown_to:  # no full view of the request was recorded
-            verdict = msgspec.structs.replace(verdict, shown_whole=None)
+    dropped = [] if entry is None else _drop_removed_approvals(ctx, entry)
+    if entry is not None and verdict.shown_whole and person not in entry.shown_to:  # no full view was recorded
+        verdict = msgspec.structs.replace(verdict, shown_whole=None)
     duty = load_duty(ctx, person)
     code, message = check_verdict(ctx, verdict, person, entry, request)
     voter: Voter | Fault = (code or "", message)
@@ -57,14 +56,15 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
         code, message = voter if isinstance(voter, tuple) else ("unknown_request", message)
         refuse(ctx, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
         return
-    _count_verdict(ctx, verdict, entry, request, person, duty, voter)
+    _count_verdict(ctx, verdict, entry, request, person, duty, voter, dropped)
 
 
-def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> None:
-    """Drop approvals by people whose key was removed or replaced, because it may have been stolen."""
-    valid_votes = [vote for vote in entry.votes if vote.ref.verdict == "deny" or _is_key_current(ctx, vote)]
-    if len(valid_votes) < len(entry.votes):
-        entry.votes, entry.in_second_review = valid_votes, False
+def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> list[str]:
+    """Drop approvals by people whose key was removed or replaced, because it may have been stolen. Returns them."""
+    dropped = [vote for vote in entry.votes if vote.ref.verdict == "approve" and not _is_key_current(ctx, vote)]
+    if dropped:
+        entry.votes, entry.in_second_review = [vote for vote in entry.votes if vote not in dropped], False
+    return [vote.ref.approver_id for vote in dropped]
 
 
 def _is_key_current(ctx: DeskContext, vote: Vote) -> bool:
@@ -164,6 +164,7 @@ def _count_verdict(
     person: str,
     duty: ReviewerDuty,
     voter: Voter,
+    dropped_approvers: list[str],
 ) -> None:
     """Count the verdict, and end the request if no more are needed."""
     entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
@@ -190,6 +191,7 @@ def _count_verdict(
         ticket_system=None if (signer := find_ticket_system(ctx)) is None else signer[0],
         ticket=verdict.ticket,
         still_needed=[] if denied else sorted(missing),
+        dropped_approvers=dropped_approvers,
     )
     lacking = find_missing_evidence(ctx, verdict)
     if lacking:

@@ -382,7 +382,9 @@ class JobChecker:
         if request is None or (control := self._find_control(request.policy_digest)) is None:
             self._fail(f"the approval {request_id} has no request under a published policy")
             return
-        accepted = [one for one in self._list(ev.VerdictAccepted) if one.request_id == request.request_id]
+        accepted: list[ev.VerdictAccepted] = []
+        for latest in (one for one in self._list(ev.VerdictAccepted) if one.request_id == request.request_id):
+            accepted = [*(one for one in accepted if one.approver_id not in latest.dropped_approvers), latest]
         votes = [CountedVerdict(one.acting_for or one.approver_id, one.verdict) for one in accepted]
         facts = {fact.name: fact.value for fact in request.facts}
         action = RequestedAction(request.agent_id, request.topic, frozenset(request.risk_tags), facts)

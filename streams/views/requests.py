@@ -366,6 +366,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             batch_id=event.batch_id,
             edited=tuple(event.edited),
         )
+        if event.dropped_approvers:
+            self.votes = [earlier for earlier in self.votes if earlier.person not in event.dropped_approvers]
+            self.in_second_review = False
         self.votes.append(vote)
         self.still_needed = tuple(event.still_needed)
         self.claims.pop(event.approver_id, None)

@@ -23,6 +23,7 @@ from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Handling
+from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_person_signer
@@ -135,7 +136,8 @@ def test_a_pause_holds_and_a_resume_lets_go(cli: Cli) -> None:
     assert (paused["acknowledged"], paused["missing"]) == (["0"], [])
     held = cli.submit_job("cleaner", "job.report.read")
     assert held["state"] == "paused"
-    assert "agent:cleaner" in cli("control", "show").out
+    assert "agent:cleaner" in (state := cli("control", "show").out)
+    assert f"logic {LOGIC_VERSION}, detectors {DETECTOR_VERSION}\n" in state
     assert cli("control", "resume", "agent:cleaner").code == 0
     assert cli.await_job("cleaner", held["job_id"], "queued")["decision"]["decision"] == "ALLOW"
     assert cli("control", "resume", "agent:cleaner").code == 2

@@ -78,6 +78,12 @@ def get_request(fold: DeskFold, now_ms: int = 0, reader: str | None = None, requ
     return request
 
 
+def test_a_dropped_approval_is_no_longer_listed() -> None:
+    """Its reviewer was told "you have decided", so a request that needed them waited until it expired."""
+    fold = desk(verdict_accepted_by("rosa"), verdict_accepted_by("ken", at_ms=3_000, dropped_approvers=["rosa"]))
+    assert [vote.person for vote in get_request(fold).votes] == ["ken"]
+
+
 def test_claim_expires_by_the_readers_clock() -> None:
     """No event marks the end of a lease. A later reader sees the request as unclaimed."""
     fold = desk(handled("claim", "rosa", until_ms=5_000))

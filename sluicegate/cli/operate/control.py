@@ -295,6 +295,8 @@ def _print_state(out: Output, state: ControlState, now_ms: int) -> None:
             out.say(f"EMERGENCY ACCESS: {details}: {escape_line(access.reason)}")
     active = None if state.active is None else state.active.name
     out.say(f"policy {active or 'none'}, control offset {state.offset}")
+    upgrade_hint = "; `sluicegate control upgrade` turns on those of this version" if state.can_upgrade else ""
+    out.say(f"logic {state.logic_version}, detectors {state.detector_version_min}{upgrade_hint}")
     for scope in state.pauses:
         out.say(f"paused: {escape_line(scope)}")
     for label, entries in (("stopped", state.stops), ("revoked", state.revocations)):

@@ -95,10 +95,9 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     try:
         supervisor.start()
         with out.show_progress(supervisor.describe_start):
-            optional = "projector" if settings.clickhouse_dsn else ""  # jobs go on while that server is away
-            supervisor.wait_ready(later=False, optional=optional)
+            supervisor.wait_ready(later=False)
             _print_first_ready(out, prepared)
-            supervisor.wait_ready(optional=optional)
+            supervisor.wait_ready()
         _print_all_ready(out, prepared, supervisor)
         _monitor(out, prepared, supervisor, operator)
     except KeyboardInterrupt:

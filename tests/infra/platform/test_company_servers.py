@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import os
 import ssl
 import subprocess
@@ -10,7 +11,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Final
@@ -24,10 +25,13 @@ from podman import build_python_container, running_podman
 from project_sources import ROOT
 from testcontainers.core.config import testcontainers_config
 from waiting import until
+from witness import running_witness
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.infra.supervisor import build_health_url
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.settings import Settings
 
@@ -141,3 +145,41 @@ def test_jobs_go_on_while_clickhouse_is_away(
         command, environment = [*SLUICEGATE, "verify"], os.environ | tenant.environment
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_SEC, check=True)
         assert "ClickHouse was not compared" in done.stderr
+
+
+@contextmanager
+def running_clickhouse(folder: Path, address: str) -> Iterator[None]:
+    """A server that has the same address and data at each start."""
+    command = [sys.executable, f"{ROOT}/tests/support/clickhouse_server.py", f"{folder}/data", address, "plan.sql"]
+    with subprocess.Popen(command, cwd=folder) as server:
+        try:
+            until(lambda: is_answering(f"http://{address}/ping"), wait_sec=WAIT_SEC)
+            yield
+        finally:
+            server.terminate()
+
+
+def test_checkpoints_go_on_when_clickhouse_stops(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The projector, which signs them, ended with each failed write. It stays, and catches up afterwards."""
+    address = f"{HOST}:{free_port_on(HOST)}"
+    dsn = f"http://projector:secret@{address}"
+    (tmp_path / "plan.sql").write_text("\n".join(plan_server(Settings(tenant="outage", clickhouse_dsn=dsn), "")))
+    monkeypatch.setenv("SLUICEGATE_CLICKHOUSE_DSN", dsn)
+    with running_witness() as (url, checkpoints), ExitStack() as stack:
+        monkeypatch.setenv("SLUICEGATE_WITNESS_URL", url)
+        with running_clickhouse(tmp_path, address):
+            tenant = stack.enter_context(running_up(broker, kafka_dir, tmp_path, "outage"))
+            ready_path = get_ready_path(tenant.settings().run_dir, "projector", "0")
+            health_url = build_health_url(json.loads(ready_path.read_text())["health_port"])
+        submit(tenant, "first")
+        log = tenant.settings().run_dir / "logs" / "projector.0.log"
+        until(lambda: "ClickHouse does not answer" in httpx2.get(health_url, trust_env=False).text, wait_sec=WAIT_SEC)
+        count = len(checkpoints)
+        submit(tenant, "second")
+        until(lambda: len(checkpoints) > count, log.read_text, WAIT_SEC)
+        with running_clickhouse(tmp_path, address):
+            until(lambda: httpx2.get(health_url, trust_env=False).is_success, log.read_text, WAIT_SEC)
+            auditor, sql = Auditor(tenant.settings()), "SELECT job_id FROM jobs ORDER BY job_id"
+            until(lambda: auditor.query(sql).rows == [["first"], ["second"]], wait_sec=WAIT_SEC)

@@ -12,7 +12,7 @@ from desk_world import CONTRACT, OVERSIGHT, Desk, contract_with, people
 from test_desk_contract import NO_SECOND_REVIEW_CONTRACT
 
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
-from sluicegate.schemas.events import Refused, SecondReviewDrawn, Threshold
+from sluicegate.schemas.events import Refused, SecondReviewDrawn, Threshold, VerdictAccepted
 from sluicegate.streams.keys.identity import Ed25519Signer
 
 SHARES_A_LIMIT = "constraint_types: { max_rows: { type: integer, merge: min } }\n"
@@ -155,6 +155,7 @@ def test_an_approval_with_a_key_that_was_replaced_since_no_longer_counts(monkeyp
     assert desk.send_verdict("r1", "approve", "ann") is None
     activate(desk, NO_SECOND_REVIEW_CONTRACT, people(ann={"public_key": base64.b64encode(new_key.public()).decode()}))
     assert (desk.send_verdict("r1", "approve", "bob"), desk.outcome()) == (None, None)
+    assert [one.dropped_approvers for one in desk.events("approval.events", VerdictAccepted)] == [[], ["ann"]]
     monkeypatch.setattr(desk, "signer", lambda _: new_key)
     assert (desk.send_verdict("r1", "approve", "ann"), desk.outcome()) == (None, "approved")
 

@@ -202,10 +202,10 @@ def test_the_logs_key_cannot_make_a_false_history_fit(
         assert message in " ".join(forged.check("j1", payload=True).faults)
 
 
-def forge(world: World, cls: type, change: Callable[[Any], Any]) -> SignedLog:
-    """Change the first event of a class, and sign a new tree."""
+def forge(world: World, cls: type, change: Callable[[Any], Any], index: int = 0) -> SignedLog:
+    """Change the first event of a class, or that at ``index``, and sign a new tree."""
     records = world.records()
-    at = next(at for at, record in enumerate(records) if type(CODEC.decode(record.value)) is cls)
+    at = [at for at, record in enumerate(records) if type(CODEC.decode(record.value)) is cls][index]
     records[at] = msgspec.structs.replace(records[at], value=CODEC.encode(change(CODEC.decode(records[at].value))))
     return SignedLog(world, records)
 
@@ -226,6 +226,18 @@ def test_the_logs_key_cannot_retell_a_denial(cls: type, change: Callable[[Any], 
     world.decide("j1", "deny", reason="not today")
     with closing(forge(world, cls, change)) as forged:
         assert message in " ".join(forged.check("j1").faults)
+
+
+def test_an_approval_that_was_dropped_is_not_part_of_the_quorum() -> None:
+    """Its key was replaced, perhaps after a theft."""
+    world = World()
+    world.submit("j1", "job.deploy.web", ask=ev.Ask(reason="two people", approvals=2))
+    world.decide("j1", "approve", "ken")
+    world.decide("j1", "approve", "mia")
+    with closing(SignedLog(world)) as honest:
+        assert not honest.check("j1").faults
+    with closing(forge(world, ev.VerdictAccepted, replace(dropped_approvers=["ken"]), index=-1)) as forged:
+        assert "by fewer people" in " ".join(forged.check("j1").faults)
 
 
 def test_an_edited_payload_is_the_one_that_its_reviewer_signed() -> None:
