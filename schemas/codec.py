@@ -108,6 +108,10 @@ class Codec:
         """Return the schema of wire bytes. Raises Undecodable if it is none of ours."""
         return self._get_reader(value)[2]
 
+    def count_fields(self, value: bytes) -> int:
+        """Return how many fields the schema of wire bytes has; later ones only add some. Raises as `get_version`."""
+        return len(self._get_reader(value)[1]["fields"])
+
     def decode(self, value: bytes, logic_version: int = LOGIC_VERSION) -> Event:
         """Return the event in wire bytes; fields that its schema lacks have their defaults.
 

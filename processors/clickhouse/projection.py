@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -46,13 +47,14 @@ def to_rows(record: Record, codec: Codec) -> RecordRows:
     if not is_allowed_on_topic(name, record.topic):
         return RecordRows(_build_event_row(record, MISPLACED, {MISPLACED: name}))
     body = to_stored_body(event)
+    # Without the fields that came after the record's schema, so that every version makes the same row.
+    count = codec.count_fields(record.value)
+    row = _build_event_row(record, name, body if count == len(body) else dict(islice(body.items(), count)))
     if record.topic in COPY_TOPICS:
-        return RecordRows(_build_event_row(record, name, body))
+        return RecordRows(row)
     table = get_tables()[name]
     position = (record.topic, record.partition, record.offset, record.timestamp_ms)
-    return RecordRows(
-        _build_event_row(record, name, body), table, (*position, *[column.read(body) for column in table.columns])
-    )
+    return RecordRows(row, table, (*position, *[column.read(body) for column in table.columns]))
 
 
 def _build_event_row(record: Record, kind: str, body: dict[str, Any]) -> tuple[Any, ...]:

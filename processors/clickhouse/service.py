@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 TOKEN_FILE: Final = "audit-token"
 ENDPOINT_FILE: Final = "audit-endpoint"
 PATHS: Final = ("/", "/ping")
-TREE_PATHS: Final = ("/proof", "/checkpoint")
+TREE_PATHS: Final = ("/proof", "/checkpoint", "/version")
 """The tree answers these, also while ClickHouse does not run."""
 _CLICKHOUSE_ERRORS: Final = {
     HTTPStatus.BAD_REQUEST: (36, "BAD_ARGUMENTS"),

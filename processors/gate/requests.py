@@ -23,6 +23,7 @@ from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
 
 if TYPE_CHECKING:
+    from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.streams.control.scopes import BreakGlass
 
 REVIEW_SEC: Final = 24 * 3600
@@ -94,16 +95,23 @@ def seal_effects(ctx: GateContext, intent: Intent, request_id: str, effects: Seq
 def _get_terms(
     ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef], *, all_evaluated: bool
 ) -> RequestSettings:
+    return resolve_terms(
+        ctx.control.policy, intent, _to_request_subject(intent, job), rules, all_evaluated=all_evaluated
+    )
+
+
+def resolve_terms(
+    policy: CompiledPolicy, intent: Intent, requested: RequestedAction, rules: list[RuleRef], *, all_evaluated: bool
+) -> RequestSettings:
     """Return the policy's terms for a request.
 
     If the submitter asked for the approval, only a person can give it: the submitter may have shortened the deadline.
     """
-    policy = ctx.control.policy
     can_auto_approve = all_evaluated and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
     return policy.requests.resolve_settings(
         rules,
         policy.get_action(intent.topic),
-        _to_request_subject(intent, job),
+        requested,
         timeout_may_approve=can_auto_approve,
         layer_settings=_get_submitter_terms(intent),
     )
@@ -133,6 +141,14 @@ def request_break_glass_review(
     request.excluded = [*request.excluded, break_glass.by.removeprefix("person/")]
     job.review_id = request.request_id
     send_request(ctx, request)
+
+
+def derive_request_id(intent: Intent, number: int, last_seq: int) -> str:
+    """Return the id of a job's request with this number, opened after the gate's event ``last_seq``.
+
+    The sequence number keeps it unique when a job id is used again. Reviewers sign it, so a verdict fits one job only.
+    """
+    return derive_id("request", intent.agent_id, intent.job_id, number, last_seq)
 
 
 def build_job_request(
@@ -167,8 +183,7 @@ def build_job_request(
     return build_request(
         ctx,
         timeout_sec,
-        # The sequence number keeps the id unique when a job id is used again.
-        request_id=derive_id("request", intent.agent_id, intent.job_id, job.requests, ctx.state.seq),
+        request_id=derive_request_id(intent, job.requests, ctx.state.seq),
         kind=kind,
         queue=queue,
         tier=tier,

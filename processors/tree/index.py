@@ -77,8 +77,10 @@ def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
         yield f"job/{job_id}"
     if isinstance(event, (ev.RequestOpened, ev.VerdictAccepted, ev.Resolved)):
         yield f"approval/{event.request_id}"
-    elif isinstance(event, (ev.PermitOffered, ev.PermitGiven, ev.PermitEnded)):
+    elif isinstance(event, (ev.PermitOffered, ev.PermitGiven, ev.PermitEnded, ev.PermitCommandAccepted)):
         yield f"approval/{event.permit_id}"
+    elif isinstance(event, ev.DutyChanged) and event.action == "delegate":
+        yield f"delegation/{event.person}/{event.to}"
     elif isinstance(event, ev.LoginAccepted):
         yield f"login/{derive_person_id(event.subject)}"
 

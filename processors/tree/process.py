@@ -24,6 +24,7 @@ from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
+from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
 from sluicegate.streams.process.metrics import get_metrics
@@ -85,9 +86,11 @@ class TreeService:
             pass
 
     def answer(self, request: Request) -> Reply:
-        """Answer an authorised `GET /checkpoint`, or `GET /proof` with `job`, and perhaps `agent` and `content`."""
+        """Answer an authorised `GET /version`, `/checkpoint`, or `/proof` with `job`, `agent` and `content`."""
         path, _, query = request.target.partition("?")
         given = dict(parse_qsl(query))
+        if path == "/version":
+            return build_json_reply(HTTPStatus.OK, {"logic_version": LOGIC_VERSION})
         try:
             with self.use_current() as writer:
                 if path == "/checkpoint":

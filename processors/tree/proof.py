@@ -205,6 +205,7 @@ class _Selection:
             *(f"scope/{scope}" for scope in (f"job:{job_id}", format_job_scope(agent_id, job_id))),
         ]
         self._add([*(position for name in names for position in self._find(name)), *self._iter_causes()])
+        self._add(self._iter_delegations())
         self._add([*self._iter_causes(), *self._iter_activations()])
         digests = {getattr(event, "policy_digest", None) for _, event in self.found.values()}
         activations = [command for command in self._list(ev.Command) if command.kind == "activate"]
@@ -231,9 +232,16 @@ class _Selection:
             if cause is not None and cause.topic != OUTPUTS and not isinstance(event, ev.Refused):
                 yield cause.topic, cause.partition, cause.offset
 
+    def _iter_delegations(self) -> Iterator[Position]:
+        for record, event in self.found.values():
+            if isinstance(event, ev.VerdictAccepted) and event.acting_for is not None:
+                yield from self._store.find_last(f"delegation/{event.acting_for}/{event.approver_id}", 1, record.offset)
+
     def _iter_activations(self) -> Iterator[Position]:
         for decision in self._list(ev.Decision):
             yield from self._store.find_last(f"activation/{decision.policy_digest}", 1, decision.control_offset)
+        for signed in (*self._list(ev.DutyChanged), *self._list(ev.PermitCommandAccepted)):  # for the signer's key then
+            yield from self._store.find_last(ACTIVATIONS, 1, signed.control_offset)
         for verdict in self._list(ev.VerdictAccepted):
             requests = self._list(ev.ApprovalRequest)  # a second review has none of its own
             for request in [one for one in requests if one.request_id == verdict.request_id] or requests:
@@ -242,10 +250,11 @@ class _Selection:
                 yield from (position for position in (*own, *latest) if own and position >= own[0])
 
     def _iter_logins(self) -> Iterator[Position]:
-        """Yield the last login at the OIDC provider of everybody who gave a verdict, or was stood in for."""
+        """Yield the last login at the OIDC provider of all who gave a verdict or a permit, or were stood in for."""
         policies = [compile_snapshot(event.digest, event.documents) for event in self._list(ev.SnapshotPublished)]
         for record, event in self.found.values():
             people = (event.approver_id, event.acting_for) if isinstance(event, ev.VerdictAccepted) else ()
+            people = (event.by, None) if isinstance(event, ev.PermitCommandAccepted) else people
             for person in filter(None, people):
                 entries = filter(None, (policy.get_reviewer(person) for policy in policies))
                 ids = {person, *(derive_person_id(entry.subject) for entry in entries if entry.subject)}

@@ -311,7 +311,10 @@ class Replayer:
             first.erased and step.processor.name == "workflows"
         )
         is_output_removed = not matches and self._is_output_removed(step, source, group)
-        is_older = replay.detector_version < DETECTOR_VERSION and any(isinstance(one, _WITH_FINDINGS) for one in events)
+        # A later version is a fault of its own. Recomputing its findings would only add false ones.
+        is_older = replay.detector_version != DETECTOR_VERSION and any(
+            isinstance(one, _WITH_FINDINGS) for one in events
+        )
         if not (is_withheld or is_older) and (matches or not (first.erased or tainted or is_output_removed)):
             return first
         self._build_index()

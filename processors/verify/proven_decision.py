@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import combinations
 from typing import Any
 
@@ -17,14 +17,14 @@ from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.payloads import BOOLEAN_FACTS_MAX
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
-from sluicegate.schemas.events import Decision, Intent
+from sluicegate.schemas.events import Decision, Intent, RuleRef
 from sluicegate.schemas.files.tool_definitions import definition_hash
 
 
-def find_decision_fault(
+def recompute_decision(
     policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, payload: Any = ERASED_PAYLOAD
-) -> str | None:
-    """Return why a decision does not follow from its policy, its intent and its facts, or None.
+) -> list[Subject] | str:
+    """Return each reading of a decision's facts from which it follows by its policy and intent, or why there is none.
 
     ``texts`` are those of the policy's files. With the parsed ``payload``, the facts that `actions.yaml` declares are
     read from it again.
@@ -43,8 +43,8 @@ def find_decision_fault(
         ]:
             return f"the payload has another `{wrong[0]}`"
     subjects = _iter_subjects(policy, intent, decision, payload)
-    if any(_gives(policy, texts, intent, decision, subject) for subject in subjects):
-        return None
+    if fitting := [subject for subject in subjects if _gives(policy, texts, intent, decision, subject)]:
+        return fitting
     return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
 
 
@@ -55,6 +55,11 @@ def is_within(policy: CompiledPolicy, constraints: str, limits: Mapping[str, Any
         return policy.merge_constraints(others, own) == policy.merge_constraints(own, {})
     except (ConstraintError, AttributeError, TypeError, ValueError):
         return False
+
+
+def _identify(rules: Iterable[RuleRef]) -> list[tuple[str, ...]]:
+    """A rule's `key` is not enough: it has only a part of the hash by which the rule's settings are found."""
+    return [(rule.layer, rule.id, rule.content_hash, rule.decision) for rule in rules]
 
 
 def _gives(
@@ -68,9 +73,10 @@ def _gives(
         if judgement.decision == "ALLOW" and decision.constraints != "{}"
         else judgement.decision
     )
-    if any(rule.layer == GATE_LAYER for rule in decision.rules) and decision.rules != rules:
-        return kind != "DENY" and decision.decision == "REQUIRE_APPROVAL"
-    is_same = [rule.key for rule in rules] == [rule.key for rule in decision.rules]
+    is_same = _identify(rules) == _identify(decision.rules)
+    if not is_same and decision.rules and decision.rules[-1].layer == GATE_LAYER:
+        asking = _identify([rule for rule in rules if rule.decision == "REQUIRE_APPROVAL"])
+        return asking == _identify(decision.rules[:-1]) and kind != "DENY" and decision.decision == "REQUIRE_APPROVAL"
     if all(rule.reason in texts for rule in rules) and decision.reason != judgement.reason:
         return False  # only our own sentences may have been worded otherwise
     is_bounded = kind == "DENY" or is_within(policy, decision.constraints, judgement.constraints)

@@ -18,7 +18,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
-from sluicegate.streams.log.tables import EVENTS, PERMANENT_TOPICS, POSITION_COLUMNS, get_tables
+from sluicegate.streams.log.tables import EVENTS, PERMANENT_TOPICS, POSITION_COLUMNS, UNDECODABLE, get_tables
 
 PartitionOffsets = Mapping[tuple[str, int], int]
 """An offset of each partition, by logical topic and partition."""
@@ -138,14 +138,20 @@ class RowVerifier:
         expected_row = rows.event if table == EVENTS else rows.typed
         if list(expected_row) == list(row):
             return
+        names, kind = list_columns(table), EVENT_COLUMN_NAMES.index("type")
+        is_undecodable = table == EVENTS and row[kind] == UNDECODABLE
+        # Its `body` is only our sentence about the error.
+        ignored = "body" if is_undecodable and expected_row[kind] == UNDECODABLE else None
         differing = [
             f"`{name}`"
-            for name, expected, actual in zip(list_columns(table), expected_row, row, strict=True)
-            if not _is_equal(expected, actual)
+            for name, expected, actual in zip(names, expected_row, row, strict=True)
+            if name != ignored and not _is_equal(expected, actual)
         ]
         if differing:
             position = (record.topic, record.partition, record.offset)
             message = f"the row in `{table}` differs from its record in {', '.join(differing)}"
+            if is_undecodable and ignored is None:
+                message += "; if an earlier version could not read the record, build ClickHouse again"
             self._report.add_fault("row_altered", position, message)
 
 

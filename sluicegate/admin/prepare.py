@@ -163,7 +163,7 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
             client.command("upgrade", EVERYTHING, None, logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
     elif state.can_upgrade:
         out.note(
-            "this version behaves as the earlier one; when all processes are new, run `sluicegate control upgrade`"
+            "new detectors count at once; `sluicegate control upgrade` turns on the new logic once all are upgraded"
         )
     return state
 

@@ -165,6 +165,17 @@ class Auditor:
         """
         return str(self._request("/checkpoint", None, 0)["checkpoint"])
 
+    def logic_version(self) -> int:
+        """Return the newest logic that the projector has, which decides what events it can read.
+
+        Returns:
+            The version, as `sluicegate control upgrade` names it.
+
+        Raises:
+            Unavailable: The audit service does not answer.
+        """
+        return int(self._request("/version", None, 0)["logic_version"])
+
     def health(self) -> dict[str, Any]:
         """Return the status of the projector.
 

@@ -508,12 +508,13 @@ def _activate_snapshot(
         proposed=None,
         activated=(*former, snapshot.digest)[-ACTIVATED_MAX:],
         break_glass_accesses=tuple(
-            access for access in state.break_glass_accesses if _can_break_glass(terms, access.by)
+            access for access in state.break_glass_accesses if can_break_glass(terms, access.by)
         ),
     )
 
 
-def _can_break_glass(terms: SnapshotTerms, key_id: str) -> bool:
+def can_break_glass(terms: SnapshotTerms, key_id: str) -> bool:
+    """Return whether a policy lets this person open emergency access."""
     person = terms.persons.get(key_id)
     return person is not None and terms.break_glass_role in person.roles
 

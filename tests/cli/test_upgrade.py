@@ -181,6 +181,7 @@ def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float)
         works = [partial(five_jobs, agent, reviewer) for agent in agents]
         with repeating(lambda: old_agent.ask("calls 1"), *works) as failed:
             await_work("0")
+            old.run_command(folder, "audit", "query", "SELECT count() FROM jobs")  # so that it writes rows
             new.run_command(folder, "init")
             staying.enter_context(new_processes(new, "keys"))
             staying.enter_context(new_processes(new, *SHARED))
@@ -188,6 +189,9 @@ def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float)
             first = await_work("0", "new")
             early = try_command(new, "control", "upgrade")
             assert "run another version" in early.stderr or "already" in early.stdout, early
+            if "already" not in early.stdout:
+                assert "projector" in early.stderr, early
+                assert "ClickHouse was not compared" in try_command(new, "verify").stderr
             assert not failed.wait(side_by_side_sec)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
             assert all(psutil.pid_exists(process["pid"]) for process in up.first_output["processes"].values())

@@ -20,8 +20,8 @@ from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 def iter_breaks(old: Any, new: Any, path: str) -> Iterator[str]:
     """Yield what differs between two Avro types, except what is new at the end of an event or of an enum.
 
-    A new field must have a default. Records inside an event never change: older agents read an event up to its last
-    field that they know.
+    A new field must have an empty default, as its column has in older rows of ClickHouse. Records inside an event never
+    change: older agents read an event up to its last field that they know.
     """
     kinds = [one.get("type") if isinstance(one, dict) else None for one in (old, new)]
     if isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
@@ -30,7 +30,7 @@ def iter_breaks(old: Any, new: Any, path: str) -> Iterator[str]:
         for field, kept in zip_longest(list[Any](old["fields"]), list[Any](new["fields"]), fillvalue=dict[str, Any]()):
             name = f"{path}.{(field or kept)['name']}"
             if not field:
-                yield from [name] if "." in path or "default" not in kept else []
+                yield from [name] if "." in path or kept.get("default", "none") else []
             elif (field["name"], field.get("default")) != (kept.get("name"), kept.get("default")):
                 yield name
             else:
@@ -59,13 +59,14 @@ def test_todays_schemas_only_add_to_the_released_ones() -> None:
     [
         (lambda fields: [*fields, {"name": "more", "type": "long", "default": 0}], []),
         (lambda fields: [*fields, {"name": "more", "type": "long"}], ["Intent.more"]),
+        (lambda fields: [*fields, {"name": "more", "type": "long", "default": 1}], ["Intent.more"]),
         (lambda fields: [fields[1], fields[0], *fields[2:]], ["Intent.job_id", "Intent.agent_id"]),
         (lambda fields: [fields[0] | {"type": "bytes"}, *fields[1:]], ["Intent.job_id"]),
         (lambda fields: [fields[0] | {"default": "j1"}, *fields[1:]], ["Intent.job_id"]),
     ],
 )
 def test_a_breaking_change_is_noticed(change: Any, breaks: list[str]) -> None:
-    """Only a field with a default may be added."""
+    """Only a field with an empty default may be added."""
     intent = schema_json("Intent")
     assert list(iter_breaks(intent, intent | {"fields": change(intent["fields"])}, "Intent")) == breaks
 

@@ -236,9 +236,12 @@ def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords]
     from sluicegate.admin.verify_log import verify_audit_store
     from sluicegate.clients.auditor import Auditor
     from sluicegate.schemas.codec import Codec
+    from sluicegate.schemas.versions import LOGIC_VERSION
     from sluicegate.streams.contract.registry import get_registry
     from sluicegate.streams.log.reading import fetch_offset_ranges
 
+    if Auditor(settings).logic_version() < LOGIC_VERSION:
+        raise Unavailable("the projector runs an earlier version, whose tables lack columns; upgrade it first")
     with out.show_status("comparing ClickHouse"):
         codec = Codec(get_registry(settings.registry_url))
         return verify_audit_store(
@@ -306,6 +309,8 @@ def _print_report(
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
     unproven = 0 if report.tree is None else report.tree.unsigned + report.tree.expired
     but = f", but {format_count(unproven, 'record')} cannot be compared with a checkpoint" if unproven else ""
+    if late := report.assumed.get("late_command"):
+        but += f"{' and' if but else ', but'} {format_count(late, 'event')} may have ignored a command"
     out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
 
 

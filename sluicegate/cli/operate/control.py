@@ -18,7 +18,7 @@ from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOptio
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
 from sluicegate.clients.handler.stopping import STOP_WITHIN_SEC
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import CommandKind, StopAnswered
 from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.operator import Operator
     from sluicegate.clients.stops import RunningAttempt, StopReport
     from sluicegate.streams.control.state import ControlState
+    from sluicegate.streams.settings import Settings
 
 app = typer.Typer(
     no_args_is_help=True, help="Pause, stop and revoke jobs, grant emergency access, and finish an upgrade."
@@ -121,8 +122,8 @@ def revoke(
 def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
     """Turn on the logic of this version, once every process runs it. There is no way back.
 
-    From then on the findings of earlier detectors no longer count. It refuses while a gate, outputs, desk or workflows
-    of another version runs. A worker, agent API or web UI of an earlier version stops.
+    From then on the findings of earlier detectors no longer count. It refuses while a gate, outputs, desk, workflows
+    or projector of another version runs. A worker, agent API or web UI of an earlier version stops.
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.clients.operator import list_other_builds
@@ -136,13 +137,24 @@ def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json:
     if not state.can_upgrade:
         out.print_json({"kind": "upgrade", **fields, "command_id": None})
         out.say(f"{text} already")
-    elif others := list_other_builds(settings):
+    elif others := [*list_other_builds(settings), *(["projector"] if _is_projector_older(settings) else [])]:
         raise BadInput(
             f"these processes run another version: {escape_line(', '.join(others))}; replace them, "
             "and try again in 20 s"
         )
     else:
         send_scope_command("upgrade", "everything", reason, operator, as_json, text, "verify", **fields)
+
+
+def _is_projector_older(settings: Settings) -> bool:
+    """Such a projector would copy the new events as unreadable, and leave them out of proofs."""
+    from sluicegate.clients.auditor import Auditor
+    from sluicegate.schemas.versions import LOGIC_VERSION
+
+    try:
+        return Auditor(settings).logic_version() < LOGIC_VERSION
+    except SluicegateError:  # it does not run, or this host may not ask it
+        return False
 
 
 def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool) -> None:

@@ -213,8 +213,8 @@ def forge(world: World, cls: type, change: Callable[[Any], Any], index: int = 0)
 @pytest.mark.parametrize(
     ("cls", "change", "message"),
     [
-        (ev.Resolved, replace(outcome="approved", by="policy:timeout"), "approved by its deadline"),
-        (ev.Resolved, replace(outcome="approved", by=None), "by fewer people"),
+        (ev.Resolved, replace(outcome="approved", by="policy:timeout"), "does not follow from a decision"),
+        (ev.Resolved, replace(outcome="approved", by=None), "does not follow from a decision"),
         (ev.Closed, replace(outcome="succeeded", by=None), "does not fit its result"),
         (ev.Closed, replace(reason="the CFO forbids it"), "no such verdict of ken"),
     ],

@@ -13,6 +13,9 @@ from renewal_world import RenewalWorld
 from tree_world import SignedLog, verify_as_stranger
 from world import CODEC, World
 
+from sluicegate.policies.output.review import Review
+from sluicegate.processors.base.control import Control
+from sluicegate.processors.outputs import content_review
 from sluicegate.processors.verify import payloads
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import BY_RETENTION
@@ -87,6 +90,18 @@ def test_of_an_older_version_only_the_findings_are_taken_as_recorded(
     forgeries: list[dict[str, Any]] = [{"decision": "ALLOW"}, {"facts": lower}, {"risk_tags": []}]
     for changes in forgeries:
         assert not world.verify(change_last(world, ev.Decision, **changes)).clean, changes
+
+
+def test_findings_of_a_later_version_give_one_fault_and_no_accusation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """During an upgrade the old `verify` said that somebody else had written the new steps' records."""
+    world = World()
+    with monkeypatch.context() as patch:
+        patch.setattr(Control, "detector_version", DETECTOR_VERSION + 1)
+        world.submit("j1", "job.crm.read")
+        world.start(grant := world.grants("j1")[0])
+        patch.setattr(content_review, "_review", lambda *_: Review(decision="QUARANTINE", rule="new", reason="new"))
+        world.finish(grant)
+    assert {fault.kind for fault in world.verify().faults} == {"detector_version"}
 
 
 @pytest.mark.parametrize(

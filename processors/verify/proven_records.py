@@ -1,0 +1,150 @@
+"""The records of one proof, and the policies and keys that operators have signed in them. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+
+from sluicegate.processors.base.control import Control, load_snapshot_terms
+from sluicegate.processors.tree.proof import Proof
+from sluicegate.schemas import events as ev
+from sluicegate.streams.contract.engine import Record, get_position
+from sluicegate.streams.contract.topics import is_allowed_on_topic, to_kafka_name
+from sluicegate.streams.control.members import apply_member_event
+from sluicegate.streams.control.state import ControlState, Snapshot
+from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
+from sluicegate.streams.keys.renewals import list_keys_ever
+from sluicegate.streams.log.reading import get_time_order
+
+E = TypeVar("E")
+Entry = tuple[Record, ev.Event]
+
+
+class ProvenRecords:
+    """The decoded records of a proof whose file is intact. ``trusted`` are the keys that it lists.
+
+    Attributes:
+        entries: The records that had an effect, by position, oldest first.
+        snapshots: The policies that an operator has published, by digest.
+        controls: Each of these with each set of keys, after one without a policy for each set.
+    """
+
+    def __init__(
+        self, proof: Proof, tenant: str, trusted: Mapping[str, Ed25519Verifier], entries: Sequence[Entry]
+    ) -> None:
+        self._proof, self._tenant = proof, tenant
+        self._key_sets = list_keys_ever(trusted)
+        placed = (entry for entry in entries if is_allowed_on_topic(type(entry[1]).__name__, entry[0].topic))
+        self.entries = {
+            get_position(entry[0]): entry for entry in sorted(placed, key=lambda one: get_time_order(one[0]))
+        }
+        self._state = ControlState()
+        self.snapshots: dict[str, Snapshot] = {}
+        self.controls: list[Control] = [Control(self._state, tenant, None, keys) for keys in self._key_sets]
+        self._read_control()
+
+    def list_all(self, cls: type[E]) -> list[E]:
+        """Return the events of a class, oldest first."""
+        return [event for _, event in self.entries.values() if isinstance(event, cls)]
+
+    def list_own(self, cls: type[E]) -> list[E]:
+        """Return the events of a class about this job; a permit brings some about another."""
+        own = (self._proof.job_id, self._proof.agent_id)
+        return [
+            one for one in self.list_all(cls) if (getattr(one, "job_id", None), getattr(one, "agent_id", None)) == own
+        ]
+
+    def get_cause(self, event: ev.Journal) -> Entry | None:
+        """Return the input that an event answers, if the proof has it."""
+        return self.entries.get((event.cause.topic, event.cause.partition, event.cause.offset))
+
+    def _find_signer(self, record: Record) -> tuple[str, Control] | None:
+        """Return who has signed a record with a public key that the proof vouches for, and under which policy."""
+        topic = to_kafka_name(self._tenant, record.topic)
+        for control in self.controls:
+            keys = partial(control.get_verifier, at_ms=record.timestamp_ms)
+            checked = check_signature(record.headers, topic, record.key, record.value, keys)
+            if checked.code is None and checked.principal is not None:
+                return checked.principal.key_id, control
+        return None
+
+    def is_signed_by(self, record: Record, key_id: str) -> bool:
+        """Return whether a record is signed with a public key that the proof gives to ``key_id``."""
+        return (signer := self._find_signer(record)) is not None and signer[0] == key_id
+
+    def describe_signer(self, record: Record) -> str:
+        """Return who has signed a record, in words."""
+        name, _, member_id = dict(record.headers)[KEY_ID].decode().partition("#")
+        member = next((one for one in self.list_all(ev.MemberEnrolled) if one.member_id == member_id), None)
+        name = name.partition("/")[2]
+        return name if member is None else f"the enrolled {member.role} {member.name}, for {name}"
+
+    def find_request(self, request_id: str) -> ev.ApprovalRequest | None:
+        """Return a request. A second review has none of its own: it is about that of the first."""
+        draws = (one.request_id for one in self.list_all(ev.SecondReviewDrawn) if one.second_request_id == request_id)
+        request_id = next(draws, request_id)
+        return next(
+            (request for request in self.list_all(ev.ApprovalRequest) if request.request_id == request_id), None
+        )
+
+    def list_verdicts(self) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:
+        """Return the verdicts that were counted, each with what was sent. Their signatures are not checked."""
+        pairs = ((accepted, self.get_cause(accepted)) for accepted in self.list_all(ev.VerdictAccepted))
+        return [(accepted, cause[1]) for accepted, cause in pairs if cause and isinstance(cause[1], ev.Verdict)]
+
+    # --- policies, enrolments and commands
+
+    def _read_control(self) -> None:
+        """Take what operators have signed. Other records of the control topics had no effect, and are not told."""
+        members = self._state.members
+        for record, event in list(self.entries.values()):
+            if isinstance(event, ev.SnapshotPublished):
+                snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
+                is_whole = hashlib.sha256(event.documents.encode()).hexdigest() == event.digest
+                if is_whole and self.is_signed_by(record, event.publisher) and load_snapshot_terms(snapshot):
+                    self.snapshots[event.digest] = snapshot
+                    continue
+                del self.entries[get_position(record)]
+            elif isinstance(event, (ev.MemberEnrolled, ev.MemberRevoked)):
+                changed = apply_member_event(ControlState(members=members), event, record.timestamp_ms)
+                if self.is_signed_by(record, event.by) and not isinstance(changed, str):
+                    members = changed
+                    continue
+                del self.entries[get_position(record)]
+        logins = {
+            login.subject: login for login in self.list_all(ev.LoginAccepted) if self._is_reported(login, members)
+        }
+        # `Control` takes no login from a web UI that is revoked now. Each record's own time is checked with its key.
+        states = [ControlState(active=snapshot, members=members, logins=logins) for snapshot in self.snapshots.values()]
+        self.controls += [self._build_control(state, keys) for state in states for keys in self._key_sets]
+        for position, (record, event) in list(self.entries.items()):
+            if isinstance(event, ev.Command) and not self.is_signed_by(record, event.by):
+                del self.entries[position]
+
+    def _build_control(self, state: ControlState, keys: dict[str, Ed25519Verifier]) -> Control:
+        control = Control(state, self._tenant, None, keys)
+        members = {name: msgspec.structs.replace(member, revoked_at_ms=None) for name, member in state.members.items()}
+        control.desk = Control(msgspec.structs.replace(state, members=members), self._tenant, None, keys).desk
+        return control
+
+    def _is_reported(self, login: ev.LoginAccepted, members: Mapping[str, Any]) -> bool:
+        """Check that the web UI which a login names has signed the same groups for the same person."""
+        record, report = self.get_cause(login) or (None, None)
+        if (
+            record is None
+            or not isinstance(report, ev.LoginChecked)
+            or (report.subject, report.groups) != (login.subject, login.groups)
+        ):
+            return False
+        control = Control(ControlState(members=dict(members)), self._tenant, None, {})
+        topic, key_id = to_kafka_name(self._tenant, record.topic), f"web/web#{login.member_id}"
+        keys = {key_id: control.get_verifier(key_id, record.timestamp_ms)}
+        return check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
+
+    def find_control(self, digest: str) -> Control | None:
+        """Return the published policy with this digest, if the proof has it."""
+        return next((one for one in self.controls if one.state.active and one.state.active.digest == digest), None)
