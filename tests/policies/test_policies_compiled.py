@@ -265,3 +265,19 @@ def test_the_conditions_of_a_topic_are_found_once() -> None:
     """Every decision needs them."""
     policy = compile_policy(rules={"rules": [{"match": {"agent": {"one_of": ["a"]}}, "decision": "deny"}]})
     assert policy.get_conditions("job.x") is policy.get_conditions("job.x")
+
+
+def test_a_ticket_system_speaks_only_for_the_people_of_its_entry() -> None:
+    """One that is not listed speaks for nobody."""
+    reviewers = {"people": [{"id": "ann", "name": "Ann"}], "ticket_systems": {"helpdesk": {"people": ["ann"]}}}
+    policy = compile_policy(reviewers=reviewers)
+    assert [list(policy.get_ticket_entry("id", name).people) for name in ("helpdesk", "other")] == [["ann"], []]
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"), [("A-17", ["order:A-17"]), (17, ["order:17"]), ("two words", []), (True, []), (1.5, [])]
+)
+def test_only_an_id_or_a_whole_number_is_a_reference(value: Any, expected: list[str]) -> None:
+    """The log keeps it readable for good."""
+    policy = compile_policy({"topics": ["job.asks"], "references": {"order": "order"}})
+    assert policy.get_action("job.asks").read_references({"order": value}) == expected

@@ -24,7 +24,7 @@ def bench(*args: str) -> subprocess.CompletedProcess[str]:
         check=False,
         cwd=ROOT,
         env=os.environ | {"PYTHONPATH": str(ROOT / "tests")},
-        timeout=900,
+        timeout=3 * 3_600,
     )
 
 

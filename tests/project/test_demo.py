@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from auditors_page import PAGE, answered_by
+from auditors_page import PAGE, QUESTION, QUESTION_COUNT, answered_by
 from project_sources import ROOT
 from second_checker import check
 
@@ -119,7 +119,7 @@ def test_the_second_checker_finds_the_forged_grant(whole: DemoRun) -> None:
 def test_the_page_for_auditors_is_true(whole: DemoRun, audit_store: AuditStore) -> None:
     """Each question on the page, asked about the demo's log, has the answer that is printed below it."""
     page = PAGE.read_text("utf-8")
-    assert page.count("\n### ") == 15
+    assert len(QUESTION.findall(page)) == QUESTION_COUNT
     assert answered_by(whole.copy, audit_store) == page, "run tests/support/auditors_page.py to update the page"
 
 
