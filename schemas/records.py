@@ -232,6 +232,12 @@ class Fact(msgspec.Struct, kw_only=True):
         WORDING,
         "`claimed`, `payload`, `condition` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`",
     ]
+    is_boolean: Annotated[bool, "whether 1 and 0 are true and false; rules and routes tell them from numbers"] = False
+
+    @property
+    def typed_value(self) -> float | bool | None:
+        """The value as the policy saw it."""
+        return self.value == 1 if self.is_boolean else self.value
 
 
 class Share(msgspec.Struct, kw_only=True):

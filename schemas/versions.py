@@ -15,5 +15,8 @@ DETECTOR_VERSION: Final = 1
 
 Raise it once per release that changes them. A build has only this one, and takes earlier findings as recorded.
 """
-CLIENT_ID_SUFFIX: Final = f".v{LOGIC_VERSION}.{DETECTOR_VERSION}"
-"""How the Kafka client id of a step ends. So `sluicegate control upgrade` sees which build each one runs."""
+MEMBER_ID_SUFFIX: Final = f".v{LOGIC_VERSION}.{DETECTOR_VERSION}"
+"""How the `group.instance.id` of a step ends. So `sluicegate control upgrade` sees which build each one runs.
+
+A client id would not do: Kafka keeps that of the first process when another comes back under the same instance id.
+"""

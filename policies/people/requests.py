@@ -78,8 +78,11 @@ class RuleSettings(msgspec.Struct, frozen=True):
         """
         return self.on_timeout or ("escalate" if self.any_of and implied == "approve" else implied)
 
-    def get_quorums(self, queue: str) -> tuple[Quorum, ...]:
-        """Return the alternative quorums of the rule in ``queue``; empty if any one eligible person is enough."""
+    def get_quorums(self, queue: str | None) -> tuple[Quorum, ...]:
+        """Return the alternative quorums of the rule; empty if any one eligible person is enough.
+
+        ``queue`` is that of the request, or None if people from outside it may decide, too.
+        """
         if self.any_of or self.route in (None, queue):
             return self.any_of
         return (Quorum(groups=self.route or ""),)
@@ -190,6 +193,10 @@ class RequestPolicy:
         if on_timeout == "approve" and (tier == "high" or not timeout_may_approve):
             on_timeout = "deny" if tier == "high" else "escalate"
         timeouts = [settings.timeout_sec for _, settings in rule_settings if settings.timeout_sec is not None]
+        # Otherwise a person whom another rule names would also meet the rule that has chosen the queue.
+        has_others = any(
+            quorum.groups not in ("", queue) for _, settings in rule_settings for quorum in settings.get_quorums(queue)
+        )
         return RequestSettings(
             queue=queue,
             tier=tier,
@@ -200,7 +207,7 @@ class RequestPolicy:
                     layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=quorum.groups
                 )
                 for rule, layer_settings in rule_settings
-                for quorum in layer_settings.get_quorums(queue)
+                for quorum in layer_settings.get_quorums(None if has_others else queue)
             ],
             extension_sec=min((settings.extension_sec for _, settings in rule_settings), default=0),
         )

@@ -371,5 +371,6 @@ def _to_recorded_facts(
             source = "condition"
         else:
             continue
-        recorded.append(Fact(name=name, value=None if value is None else float(value), source=source))
+        number = None if value is None else float(value)
+        recorded.append(Fact(name=name, value=number, source=source, is_boolean=isinstance(value, bool)))
     return recorded

@@ -146,10 +146,10 @@ def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, fa
         return False
     if not {*intent.risk_tags} <= {*given.risk_tags}:  # the agent itself says that this job is riskier
         return False
-    return {*_list_barred(ctx, intent)}.isdisjoint(given.given_by) and permit.has_budget_for(_compute_share(facts))
+    return {*_list_barred(ctx, intent)}.isdisjoint(given.given_by) and permit.has_budget_for(compute_share(facts))
 
 
-def _compute_share(facts: Mapping[str, FactValue]) -> int | None:
+def compute_share(facts: Mapping[str, FactValue]) -> int | None:
     """Return what a job takes from a budget, in millionths: 0 if its topic has no amount, None if that is unusable."""
     if AMOUNT not in facts:
         return 0
@@ -174,7 +174,7 @@ def use_permits(
         if permit_id not in job.permit_ids:  # a job that is judged again counts once
             has_target = any(scope.kind == "target" for scope in store.list_chosen_scopes(permit.given))
             job.is_first_use |= has_target and not permit.uses and not permit.given.permit.conversation_only
-            store.record_use(ctx, permit, intent.job_id, intent.topic, _compute_share(coverage.reasons.rest.facts) or 0)
+            store.record_use(ctx, permit, intent.job_id, intent.topic, compute_share(coverage.reasons.rest.facts) or 0)
     job.permit_ids = [*dict.fromkeys([*job.permit_ids, *permits])]
     job.permitted_by = sorted({*job.permitted_by, *(name for one in permits.values() for name in one.given.given_by)})
     job.permitted_scopes = [scope.digests.partition(" ")[0] for scope in coverage.scopes]

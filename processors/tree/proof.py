@@ -240,6 +240,9 @@ class _Selection:
     def _iter_activations(self) -> Iterator[Position]:
         for decision in self._list(ev.Decision):
             yield from self._store.find_last(f"activation/{decision.policy_digest}", 1, decision.control_offset)
+        for record, event in self.found.values():
+            if isinstance(event, ev.Command) and event.kind == "break_glass":  # for how long it could be opened then
+                yield from self._store.find_last(ACTIVATIONS, 1, record.offset)
         for signed in (*self._list(ev.DutyChanged), *self._list(ev.PermitCommandAccepted)):  # for the signer's key then
             yield from self._store.find_last(ACTIVATIONS, 1, signed.control_offset)
         for verdict in self._list(ev.VerdictAccepted):

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final
@@ -57,8 +56,6 @@ from sluicegate.streams.contract.engine import OutputRecord, Position, Record, S
 from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
-BOOLEAN_FACTS_MAX: Final = 6
-"""The journal has 0 and 1 for false and true. For up to this many facts of a decision, both readings are tried."""
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After this many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
@@ -319,13 +316,11 @@ class Replayer:
             return first
         self._build_index()
         is_unreadable = bool(first.erased) or self._keys.was_withheld
-        for answers in self._iter_answers(source.key, group, tainted | ({RETRY_COUNT} if is_unreadable else set())):
-            answers.is_output_removed, answers.has_older_findings = is_output_removed, is_older
-            replay.substitutes = {**replay.substitutes, **answers.substitutes}
-            replay.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
-            rerun = self._run_once(step, store, source, replay, RECOMPUTED)
-            if self._matches_journal(step, rerun, group):
-                break
+        answers = self._build_answers(source.key, group, tainted | ({RETRY_COUNT} if is_unreadable else set()))
+        answers.is_output_removed, answers.has_older_findings = is_output_removed, is_older
+        replay.substitutes = {**replay.substitutes, **answers.substitutes}
+        replay.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
+        rerun = self._run_once(step, store, source, replay, RECOMPUTED)
         if answers.judged_by_facts:
             tainted_by_key[source.key] = tainted | ({RETRY_COUNT} if answers.decision else {RETRY_COUNT, "*"})
         if answers.used_findings and not is_unreadable:
@@ -364,24 +359,16 @@ class Replayer:
             for output, (record, event) in zip(outputs, group, strict=True)
         )
 
-    def _iter_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> Iterator[RecordedAnswers]:
-        """Yield the answers from a group of events, once for each way to read its facts of 0 or 1.
-
-        The journal does not show whether such a fact was a number or a boolean.
-        """
+    def _build_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> RecordedAnswers:
+        """Return the answers that a group of events gives."""
         events: list[Event] = [event for _, event in group]
         decision = next((event for event in events if isinstance(event, Decision)), None)
         if decision is None:
             decision = self._find_later_decision(key, group)
         facts = [] if decision is None else decision.facts
         names = {fact.name for fact in facts if fact.name in tainted or ("*" in tainted and parse_window(fact.name))}
-        ambiguous = [fact.name for fact in facts if fact.source == "payload" and fact.value in (0, 1)][
-            :BOOLEAN_FACTS_MAX
-        ]
-        for count in range(len(ambiguous) + 1):
-            for booleans in itertools.combinations(ambiguous, count):
-                tables = (self._requests, self._payloads, self._intents, self._offers)
-                yield RecordedAnswers(events, decision, *tables, tainted=names, booleans=booleans)
+        tables = (self._requests, self._payloads, self._intents, self._offers)
+        return RecordedAnswers(events, decision, *tables, tainted=names)
 
     def _find_later_decision(self, key: bytes, group: EventGroup) -> Decision | None:
         """Return the later decision of a job that first waits for a pause, the desk, or fewer open requests."""

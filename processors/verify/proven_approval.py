@@ -10,14 +10,15 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from sluicegate.policies.people.offers import is_barred
-from sluicegate.policies.people.requests import RequestedAction
+from sluicegate.policies.people.requests import RequestedAction, merge_permits
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.reasons import Reasons, can_user_confirm, find_permit_limits, find_reasons
 from sluicegate.processors.base.control import Control, load_snapshot_terms
-from sluicegate.processors.gate.permit_store import list_chosen_scopes
-from sluicegate.processors.gate.requests import derive_request_id, resolve_terms
+from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_scopes
+from sluicegate.processors.gate.permits import compute_share
+from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
@@ -29,12 +30,20 @@ AFTER_APPROVAL: Final = "after that approval"
 
 
 class JudgedIntent(NamedTuple):
-    """A decision that was recomputed, its policy, and each reading of its facts from which it follows."""
+    """A decision that was recomputed, its policy, and what that has judged."""
 
     decision: ev.Decision
     intent: ev.Intent
     control: Control
-    subjects: Sequence[Subject]
+    subject: Subject
+
+
+class Edit(NamedTuple):
+    """A reviewer has approved the job with this hash only with changes; ``sha256`` is that of the changed payload."""
+
+    person: str
+    replaced_hash: str
+    sha256: str | None
 
 
 class _Submission:
@@ -43,10 +52,9 @@ class _Submission:
     def __init__(self) -> None:
         self.met: dict[str, str] = {}
         """How each rule was met, in words, by its key."""
-        self.requests: dict[str, str | None] = {}
-        """The request that met each rule, if one did."""
-        self.edited_after_seq: int | None = None
-        """The last decision that a reviewer has approved only with changes."""
+        self.constraints: list[str] = []
+        """Those that people have signed, as JSON."""
+        self.edits: list[Edit] = []
 
 
 class ApprovalChecker:
@@ -60,7 +68,7 @@ class ApprovalChecker:
         self._desks = [control.desk for control in records.controls if control.is_ready]
         self._submissions: dict[int, _Submission] = {}
         self._permissions: dict[int, str] = {}
-        self._requests: dict[int, set[str | None]] = {}
+        self._constraints: dict[int, list[str]] = {}
         self._emergency_ends_ms: dict[int, int] = {}
         self._approvals: dict[str, str] = {}
         self.faults: list[str] = []
@@ -69,13 +77,13 @@ class ApprovalChecker:
         """Return in words why a request of this job counts as approved; None if it does not."""
         return self._approvals.get(request_id)
 
-    def get_request_ids(self, decision: ev.Decision) -> set[str | None]:
-        """Return the requests whose approvals a decision rests on."""
-        return self._requests.get(decision.seq, set())
+    def list_constraints(self, decision: ev.Decision) -> list[str]:
+        """Return the constraints of the approvals and permits that a decision rests on, each as JSON."""
+        return self._constraints.get(decision.seq, [])
 
-    def is_edited(self, submission_seq: int) -> bool:
-        """Return whether a reviewer has approved a decision so far with changes."""
-        return self._submissions.get(submission_seq, _Submission()).edited_after_seq is not None
+    def get_edit(self, submission_seq: int) -> Edit | None:
+        """Return the last edit that the decisions so far have got."""
+        return next(reversed(self._submissions.get(submission_seq, _Submission()).edits), None)
 
     def find_permission(self, decision: ev.Decision, granted: ev.Granted) -> str | None:
         """Return what let a job run after a decision, in words; None if the proof has nothing."""
@@ -94,37 +102,43 @@ class ApprovalChecker:
                 else "by the policy alone"
             ]
         else:
-            unmet = [rule for rule in decision.rules if rule.key not in submission.met]
-            if unmet or decision.request_id:  # the gate asks again if a second reviewer has disagreed
-                self._meet_rules(judged, unmet, submission)
-            emergency = self._find_emergency_access(judged)
-            ways = [submission.met.get(rule.key, emergency) or "" for rule in decision.rules]
-            self._requests[decision.seq] = {submission.requests.get(rule.key) for rule in decision.rules}
-            if decision.request_id is not None:
-                ways = ways if decision.request_id in self._approvals else []
-            elif not decision.submitted_hash:
-                ways = [way.replace(AFTER_APPROVAL, "after an earlier approval of the same job") for way in ways]
-        edited_after = submission.edited_after_seq
-        lacks_edit = edited_after is not None and (edited_after == decision.seq or not decision.submitted_hash)
+            ways = self._list_ways(judged, submission)
+        self._constraints[decision.seq] = [*submission.constraints]
+        lacks_edit = any(decision.job_hash == edit.replaced_hash for edit in submission.edits)
+        lacks_edit |= bool(submission.edits) and not decision.submitted_hash
         if ways and all(ways) and not lacks_edit:
             self._permissions[decision.seq] = ", and ".join(dict.fromkeys(ways))
 
+    def _list_ways(self, judged: JudgedIntent, submission: _Submission) -> list[str]:
+        """Return in words how each rule of a decision was met; an empty text for one that was not."""
+        decision = judged.decision
+        if any(rule.layer == GATE_LAYER for rule in decision.rules):  # earlier constraints no longer fit the policy
+            submission.met, submission.constraints = {}, []
+        unmet = [rule for rule in decision.rules if rule.key not in submission.met]
+        if unmet or decision.request_id:  # the gate also asks again if a second reviewer has disagreed
+            self._meet_rules(judged, unmet, submission)
+        emergency = self._find_emergency_access(judged)
+        ways = [submission.met.get(rule.key, emergency) or "" for rule in decision.rules]
+        if decision.request_id is not None:
+            return ways if decision.request_id in self._approvals else []
+        earlier = AFTER_APPROVAL if decision.submitted_hash else "after an earlier approval of the same job"
+        return [way.replace(AFTER_APPROVAL, earlier) for way in ways]
+
     def _meet_rules(self, judged: JudgedIntent, unmet: list[ev.RuleRef], submission: _Submission) -> None:
         decision, policy = judged.decision, judged.control.policy
-        readings = [(one, find_reasons(policy, one, judged.intent.risk_tags, unmet)) for one in judged.subjects]
-        rules: list[ev.RuleRef] = []
+        reasons = find_reasons(policy, judged.subject, judged.intent.risk_tags, unmet)
         if decision.request_id is not None:
-            way, rules = AFTER_APPROVAL, self._check_request(judged, unmet, readings, submission)
+            way, rules = AFTER_APPROVAL, self._check_request(judged, unmet, reasons, submission)
         elif decision.asks_user:
             way = "WITHOUT A REVIEWER, on the agent's report that its user confirms it"
-            if decision.pool == AGENT_POOL and self._is_confirmed(decision):
-                rules = next((why.rules for one, why in readings if can_user_confirm(policy, one, why)), [])
+            is_allowed = decision.pool == AGENT_POOL and can_user_confirm(policy, judged.subject, reasons)
+            rules = reasons.rules if is_allowed and self._is_confirmed(decision) else []
         else:
             way = f"under the permit {', '.join(decision.permit_ids)}"
-            rules = next((why.rules for _, why in readings if self._is_permitted(judged, why)), [])
-        keys = [rule.key for rule in rules]
-        submission.met |= dict.fromkeys(keys, way)
-        submission.requests |= dict.fromkeys(keys, decision.request_id)
+            rules = reasons.rules if self._is_permitted(judged, reasons) else []
+            for permit_id in decision.permit_ids if rules else ():
+                submission.constraints += [sent.constraints for _, sent in self._list_approvals(permit_id)]
+        submission.met |= dict.fromkeys((rule.key for rule in rules), way)
 
     # --- requests
 
@@ -132,7 +146,7 @@ class ApprovalChecker:
         self,
         judged: JudgedIntent,
         unmet: list[ev.RuleRef],
-        readings: Sequence[tuple[Subject, Reasons]],
+        reasons: Reasons,
         submission: _Submission,
     ) -> list[ev.RuleRef]:
         """Return the rules that the request of a decision has met; none unless it was approved."""
@@ -143,7 +157,7 @@ class ApprovalChecker:
         if request is None or {one.outcome for one in ends if one.request_id == request_id} != {"approved"}:
             return []
         counted = self._list_counted(request_id)
-        if fault := _find_request_fault(judged, unmet, readings, request) or self._find_vote_fault(request, counted):
+        if fault := _find_request_fault(judged, unmet, reasons, request) or self._find_vote_fault(request, counted):
             self.faults.append(f"request {request_id} {fault}")
             return []
         people = ", ".join(one.acting_for or one.approver_id for one in counted if one.verdict == "approve")
@@ -152,8 +166,10 @@ class ApprovalChecker:
             if people
             else "NO PERSON approved: the policy lets this request pass when nobody answers in time"
         )
-        if any(one.edited for one in counted):
-            submission.edited_after_seq = judged.decision.seq
+        for accepted, sent in self._list_approvals(request_id):
+            submission.constraints.append(sent.constraints)
+            if sent.edited:
+                submission.edits.append(Edit(accepted.approver_id, request.job_hash, sent.edited_sha256))
         return request.rules
 
     def _list_counted(self, request_id: str) -> list[ev.VerdictAccepted]:
@@ -167,11 +183,15 @@ class ApprovalChecker:
                 counted = [*kept, latest]
         return counted
 
+    def _list_approvals(self, request_id: str) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:
+        counted = self._list_counted(request_id)
+        return [pair for pair in self._records.list_verdicts() if pair[0] in counted and pair[1].verdict == "approve"]
+
     def _find_vote_fault(self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]) -> str | None:
         """Return why these verdicts do not approve a request whose terms are those of its policy, or None."""
         if not counted:
             return None if request.on_timeout == "approve" else "has no approval, and its policy needs one"
-        if fault := self._find_voter_fault(counted):
+        if fault := self._find_voter_fault(counted, self._list_queues(request, request.queue)):
             return fault
         for one in counted:
             if not any(self._is_eligible(desk, request, one) for desk in self._desks):
@@ -182,28 +202,44 @@ class ApprovalChecker:
             return "was approved although people had denied it"
         # Whoever edits the payload decides alone: the others have approved another one.
         votes = [vote for vote, one in zip(votes, counted, strict=True) if one.edited][-1:] or votes
-        draws = (one for one in self._records.list_all(ev.SecondReviewDrawn) if one.request_id == request.request_id)
-        lacks_second = any(one.drawn and one.before_grant and one.seq > counted[-1].seq for one in draws)
-        if lacks_second or all(thresholds.count_missing(votes) for thresholds in by_desk):
+        if all(thresholds.count_missing(votes) for thresholds in by_desk):
             return "was approved by fewer people than its rules ask for"
+        if (second := self._list_second_review(request, counted)) is not None:
+            if any(one.verdict == "deny" for one in second):
+                return "was approved although its second reviewer had denied it"
+            if not second or all(thresholds.count_missing(votes[:-1]) for thresholds in by_desk):
+                return "lacks the second review that must come before the job"
         return None
 
-    def _find_voter_fault(self, counted: Sequence[ev.VerdictAccepted]) -> str | None:
+    def _list_second_review(
+        self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]
+    ) -> list[ev.VerdictAccepted] | None:
+        """Return the verdicts after the draw of a second review before the grant; None if none was needed."""
+        draws = [one for one in self._records.list_all(ev.SecondReviewDrawn) if one.request_id == request.request_id]
+        draw = max(draws, key=lambda one: one.seq, default=None)
+        later = [one for one in counted if draw is not None and one.seq > draw.seq]
+        is_certain = request.tier == "high" and all(desk.second_review_rate >= 1 for desk in self._desks)
+        # When an approval is dropped, the request needs its quorum again, and a later policy may draw no more.
+        is_drawn = draw is not None and draw.drawn and draw.before_grant
+        return later if is_certain or (is_drawn and not any(one.dropped_approvers for one in later)) else None
+
+    def _find_voter_fault(self, counted: Sequence[ev.VerdictAccepted], queues: set[str]) -> str | None:
         names = [name for one in counted for name in (one.approver_id, one.acting_for) if name]
         if twice := [name for name in names if names.count(name) > 1]:
             return f"counts {twice[0]} twice"
         for one in counted:
-            if one.acting_for and not self._may_stand_in(one):
+            if one.acting_for and not self._may_stand_in(one, queues):
                 return f"counts {one.approver_id} for {one.acting_for}, who has not made them their deputy"
         return None
 
-    def _may_stand_in(self, accepted: ev.VerdictAccepted) -> bool:
+    def _may_stand_in(self, accepted: ev.VerdictAccepted, queues: set[str]) -> bool:
         person, absent = accepted.approver_id, accepted.acting_for
         if any(absent in desk.list_represented(person, accepted.at_ms) for desk in self._desks):
             return True
         return any(
             isinstance(duty, ev.Duty)
             and (duty.action, duty.person, duty.to) == ("delegate", absent, person)
+            and (not duty.queues or not queues.isdisjoint(duty.queues))
             and accepted.at_ms < (duty.until_ms or 0)
             and self._records.is_signed_by(record, f"person/{absent}")
             for record, duty in self._records.entries.values()
@@ -215,11 +251,11 @@ class ApprovalChecker:
         if desk.is_read_only(accepted.approver_id) or any(is_barred(request, name) for name in ids):
             return False
         thresholds = Thresholds(desk, request.rules, request.thresholds)
-        return thresholds.is_eligible(member, self._list_queues(request), request.queue)
+        return thresholds.is_eligible(member, self._list_queues(request, request.queue), request.queue)
 
-    def _list_queues(self, request: ev.ApprovalRequest) -> set[str]:
-        """Return the queues that a request can have been in: its own, and those that the policy lets it reach."""
-        queues = {request.queue}
+    def _list_queues(self, request: ev.ApprovalRequest, first: str) -> set[str]:
+        """Return the queues that a request can have been in: the first, and those that the policy lets it reach."""
+        queues = {first}
         if request.tier != "high":
             queues |= {queue for desk in self._desks if desk.auto_rebalance for queue in desk.queues}
         for step in sorted(self._records.list_all(ev.RequestEscalated), key=lambda one: one.seq):
@@ -231,9 +267,13 @@ class ApprovalChecker:
     # --- the other ways
 
     def _is_confirmed(self, decision: ev.Decision) -> bool:
+        recorded = self._records.list_own(ev.ConfirmationRecorded)
+        causes = (self._records.get_cause(one) for one in recorded if one.submission_seq == decision.submission_seq)
         return any(
-            one.answer in ("confirmed", "prompted") and one.submission_seq == decision.submission_seq
-            for one in self._records.list_own(ev.ConfirmationRecorded)
+            isinstance(sent, ev.Confirmation)
+            and sent.answer in ("confirmed", "prompted")
+            and (sent.job_id, sent.job_hash) == (decision.job_id, decision.submitted_hash or decision.job_hash)
+            for _, sent in filter(None, causes)
         )
 
     def _is_permitted(self, judged: JudgedIntent, reasons: Reasons) -> bool:
@@ -249,24 +289,38 @@ class ApprovalChecker:
             return False
         if not any(rule.key in scope.rules.split() for scope in list_chosen_scopes(given)):
             return False
+        if not StoredPermit(given).has_budget_for(compute_share(judged.subject.facts)):
+            return False
         barred = (judged.intent.on_behalf_of, judged.control.get_agent_owner(judged.intent.agent_id))
         votes = [CountedVerdict(person, "approve") for person in self._list_givers(given) if person not in barred]
+        settings = judged.control.policy.requests.get_rule_settings(rule)
+        if settings.route and not settings.any_of:
+            request = self._records.find_request(given.permit_id)
+            queues = set() if request is None else self._list_queues(request, settings.route)
+            return any(desk.can_serve(one.member, queue) for desk in self._desks for one in votes for queue in queues)
         thresholds = [
             ev.Threshold(layer=rule.layer, rule=rule.id, approve=one.approve, deny=one.deny, groups=one.groups)
-            for one in judged.control.policy.requests.get_rule_settings(rule).any_of
+            for one in settings.any_of
         ]
         return any(not Thresholds(desk, [rule], thresholds).count_missing(votes) for desk in self._desks)
 
     def _list_givers(self, given: ev.PermitGiven) -> Iterable[str]:
-        """Yield the people who have signed a permit, with an approval or after the user's confirmation."""
-        counted = self._list_counted(given.permit_id)
-        for accepted, verdict in self._records.list_verdicts() if self._find_voter_fault(counted) is None else ():
-            if accepted in counted and verdict.verdict == "approve" and verdict.permit is not None:
-                yield accepted.acting_for or accepted.approver_id
+        """Yield the people who have signed at least this permit, with an approval or after the user's confirmation."""
+        request = self._records.find_request(given.permit_id)
+        queues = set() if request is None else self._list_queues(request, request.queue)
+        if self._find_voter_fault(self._list_counted(given.permit_id), queues) is None:
+            for accepted, verdict in self._list_approvals(given.permit_id):
+                if _is_within_permit(given.permit, verdict.permit):
+                    yield accepted.acting_for or accepted.approver_id
         for command in self._records.list_all(ev.PermitCommandAccepted):
             record, sent = self._records.get_cause(command) or (None, None)
-            is_give = isinstance(sent, ev.PermitCommand) and (sent.action, sent.permit_id) == ("give", given.permit_id)
-            if record is not None and is_give and self._records.is_signed_by(record, f"person/{command.by}"):
+            if (
+                record is not None
+                and isinstance(sent, ev.PermitCommand)
+                and (sent.action, sent.permit_id, sent.agent_id) == ("give", given.permit_id, given.agent_id)
+                and _is_within_permit(given.permit, sent.permit)
+                and self._records.is_signed_by(record, f"person/{command.by}")
+            ):
                 yield command.by
 
     def _find_emergency_access(self, judged: JudgedIntent) -> str | None:
@@ -274,9 +328,13 @@ class ApprovalChecker:
         decision, intent, active = judged.decision, judged.intent, judged.control.state.active
         terms = None if active is None or decision.break_glass is None else load_snapshot_terms(active)
         tags = judged.control.policy.get_action(intent.topic).risk_tags
-        for command in self._records.list_all(ev.Command):
+        every_terms = filter(None, map(load_snapshot_terms, self._records.snapshots.values()))
+        longest_ms = max((one.break_glass_sec_max for one in every_terms), default=0) * 1000
+        for record, command in self._records.entries.values():
             if (
                 terms is not None
+                and isinstance(command, ev.Command)
+                and (command.until_ms or 0) <= record.timestamp_ms + longest_ms
                 and (command.kind, command.command_id) == ("break_glass", decision.break_glass)
                 and can_break_glass(terms, command.by)
                 and is_covered(command.scope, intent.agent_id, intent.topic, tags, intent.job_id)
@@ -286,10 +344,14 @@ class ApprovalChecker:
         return None
 
 
+def _is_within_permit(given: ev.Permit, signed: ev.Permit | None) -> bool:
+    return merge_permits([given, signed]) == given
+
+
 def _find_request_fault(
     judged: JudgedIntent,
     unmet: list[ev.RuleRef],
-    readings: Sequence[tuple[Subject, Reasons]],
+    reasons: Reasons,
     request: ev.ApprovalRequest,
 ) -> str | None:
     """Return how a request differs from the one that the gate opens for a decision, or None."""
@@ -300,15 +362,13 @@ def _find_request_fault(
         return "is about another job"
     if (request.agent_owner, request.on_behalf_of) != (control.get_agent_owner(intent.agent_id), intent.on_behalf_of):
         return "does not name the people whose own job this is"
-    keys = [rule.key for rule in request.rules]
-    for subject, reasons in readings:
-        requested = RequestedAction(intent.agent_id, intent.topic, frozenset(subject.risk_tags), subject.facts)
-        known = {rule.key: rule for rule in (*reasons.rules, *decision.rules)}
-        # If a permit lifts a part of the job, the request also has rules that the first match had hidden.
-        if {rule.key for rule in unmet} <= {*keys} <= {*known}:
-            rules = [known[key] for key in keys]
-            terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=not decision.errors)
-            fields = ("queue", "tier", "on_timeout", "thresholds")
-            if all(getattr(request, name) == getattr(terms, name) for name in fields):
-                return None
-    return "asks for other people, or fewer, than its policy does"
+    keys, known = [rule.key for rule in request.rules], {rule.key: rule for rule in (*reasons.rules, *decision.rules)}
+    # If a permit lifts a part of the job, the request also has rules that the first match had hidden.
+    if not {rule.key for rule in unmet} <= {*keys} <= {*known}:
+        return "has other rules than its decision"
+    requested = RequestedAction(intent.agent_id, intent.topic, frozenset(decision.risk_tags), judged.subject.facts)
+    rules = [known[key] for key in keys]
+    terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=not decision.errors)
+    if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):
+        return "asks for other people, or fewer, than its policy does"
+    return None

@@ -15,7 +15,7 @@ import msgspec
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.tree.proof import Proof
-from sluicegate.processors.verify.proven_approval import ApprovalChecker, JudgedIntent
+from sluicegate.processors.verify.proven_approval import ApprovalChecker, Edit, JudgedIntent
 from sluicegate.processors.verify.proven_decision import is_within, recompute_decision
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
@@ -38,6 +38,7 @@ NOT_PROVEN: Final = (
     "that the key's holder has signed no other history; `verify --against` this file, on the whole log, shows that",
     "that this policy was the newest, that nothing was paused, and that no reviewer had lost their rights",
     "the facts from the agent's past, such as sums and its level, and the risk tags that were read in the arguments",
+    "conditions on a path, which depend on the agent's folder, and that the draw for a second review was fair",
     "the review of the output, and what the job really did",
     "whatever else the story says and is not listed as checked, such as who looked: only the log's key vouches for it",
     "that no key was stolen at that time: a key that was replaced later still verifies what it had signed",
@@ -87,6 +88,8 @@ class JobChecker:
             self._check_decision(decision)
         for accepted in self._records.list_all(ev.VerdictAccepted):
             self._check_verdict(accepted)
+        for fault in self._approvals.faults:
+            self._fail(fault)
         for resolution in self._records.list_all(ev.Resolution):
             self._check_resolution(resolution)
         for resolved in self._records.list_all(ev.Resolved):
@@ -94,8 +97,6 @@ class JobChecker:
         for granted in self._records.list_own(ev.Granted):
             self._check_grant(granted)
         self._check_outcome()
-        for fault in self._approvals.faults:
-            self._fail(fault)
         self._report.state = reduce(apply, self._records.list_own(ev.SubmissionEvent), JobView()).state or "refused"
         self._report.faults = list(dict.fromkeys(self._report.faults))
         self._report.entries = list(self._records.entries.values())
@@ -146,6 +147,7 @@ class JobChecker:
     def _check_decision(self, decision: ev.Decision) -> None:
         name, control = f"the decision {decision.decision}", self._records.find_control(decision.policy_digest)
         record, intent = self._find_intent(decision) or (None, None)
+        edit = self._approvals.get_edit(decision.submission_seq)
         activations = [
             command
             for at, command in self._records.entries.values()
@@ -160,16 +162,16 @@ class JobChecker:
             or intent.job_hash != (decision.submitted_hash or decision.job_hash)
         ):
             self._fail(f"{name} is not about the job that the agent has submitted")
-        elif decision.submitted_hash and not self._approvals.is_edited(decision.submission_seq):
+        elif decision.submitted_hash and edit is None:
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
         else:
             texts = collect_policy_texts(self._records.snapshots[decision.policy_digest].documents)
             payload = self._payloads.get(decision.job_hash, ERASED_PAYLOAD)
-            subjects = recompute_decision(control.policy, texts, intent, decision, payload)
-            if isinstance(subjects, str):
-                self._fail(f"{name} cannot be recomputed: {subjects}")
+            subject = recompute_decision(control.policy, texts, intent, decision, payload)
+            if isinstance(subject, str):
+                self._fail(f"{name} cannot be recomputed: {subject}")
                 return
-            self._approvals.add_decision(JudgedIntent(decision, intent, control, subjects))
+            self._approvals.add_decision(JudgedIntent(decision, intent, control, subject))
             has_payload = decision.job_hash in self._payloads
             source = "the payload and the other recorded facts" if has_payload else "the recorded facts"
             self._report.checked.append(f"{name} follows from policy {decision.policy_snapshot} and {source}")
@@ -179,21 +181,18 @@ class JobChecker:
                 else ["that the facts were in the payload; a proof with --payload shows that, unless it was erased"]
             )
             self._check_sender(record, intent, control)
-            if decision.submitted_hash:
-                self._check_edit(decision.job_hash)
+            if decision.submitted_hash and edit is not None:
+                self._check_edit(decision.job_hash, edit)
 
-    def _check_edit(self, digest: str) -> None:
-        """Check that a reviewer has signed the edited payload with this job hash."""
+    def _check_edit(self, digest: str, edit: Edit) -> None:
+        """Check that the last reviewer who edited the job has signed the payload with this job hash."""
         self._report.checked.append("a reviewer EDITED the payload, and the gate judged the edited one again")
-        signed = {
-            verdict.edited_sha256: accepted for accepted, verdict in self._records.list_verdicts() if verdict.edits
-        }
         opened = self._proof.payloads.get(digest)
         if opened is None:
             self._report.not_proven.append("what the edit was, and that the edited job is what the reviewer signed")
-        elif accepted := signed.get(hash_payload(opened.text.encode(), opened.salt)):
-            self._report.checked.append(f"the EDITED payload is the one that {accepted.approver_id} signed")
-        elif None in signed:
+        elif edit.sha256 == hash_payload(opened.text.encode(), opened.salt):
+            self._report.checked.append(f"the EDITED payload is the one that {edit.person} signed")
+        elif edit.sha256 is None:
             self._report.not_proven.append("that the EDITED payload is the reviewer's: their verdict has no hash of it")
         else:
             self._fail("the edited payload is not the one that a reviewer has signed")
@@ -294,7 +293,10 @@ class JobChecker:
             one for one in self._records.list_own(ev.Decision) if granted.submission_seq <= one.seq < granted.seq
         ]
         decision = max(earlier, key=lambda one: one.seq, default=None)
-        if decision is None or decision.job_hash != granted.job_hash or decision.decision == "DENY":
+        attempts = [(one.submission_seq, one.attempt) for one in self._records.list_own(ev.Granted)]
+        if attempts.count((granted.submission_seq, granted.attempt)) > 1:
+            self._fail(f"attempt {granted.attempt} was granted twice")
+        elif decision is None or decision.job_hash != granted.job_hash or decision.decision == "DENY":
             self._fail(f"attempt {granted.attempt} was granted without a decision that allows this job")
         elif (reason := self._approvals.find_permission(decision, granted)) is None:
             self._fail(f"attempt {granted.attempt} was granted without the approval that its decision asks for")
@@ -305,21 +307,17 @@ class JobChecker:
         else:
             self._report.checked.append(f"attempt {granted.attempt} was granted {reason}")
             if decision.permit_ids:
-                self._report.not_proven.append("that the permit is for this agent and job, and not used up or ended")
-            if granted.attempt > 1:
+                self._report.not_proven.append(
+                    "that the permit covers this job and still held, or, if no rule has a route, who could give it"
+                )
+            if len(self._records.list_own(ev.Granted)) > 1 or granted.attempt > 1:
                 self._report.not_proven.append("that the job had not already run in an earlier attempt")
             if granted.pool == AGENT_POOL:
                 self._report.not_proven.append("that the agent kept to its permission: it runs this job itself")
 
     def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
         control = self._records.find_control(decision.policy_digest)
-        request_ids = {decision.again_after, *self._approvals.get_request_ids(decision)}
-        approvals = (
-            one
-            for _, one in self._records.list_verdicts()
-            if one.verdict == "approve" and one.request_id in request_ids
-        )
-        limits = [decision.constraints, *(one.constraints for one in approvals)]
+        limits = [decision.constraints, *self._approvals.list_constraints(decision)]
         return control is not None and all(is_within(control.policy, granted.constraints, one) for one in limits)
 
     def _check_outcome(self) -> None:

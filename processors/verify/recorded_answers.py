@@ -78,13 +78,11 @@ class RecordedAnswers:
         offers: Mapping[tuple[str, str], ev.PermitOffered],
         *,
         tainted: Collection[str] = (),
-        booleans: Collection[str] = (),
     ) -> None:
         """``decision`` has the facts.
 
         ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id, ``offers`` by agent and job id.
-        ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision. ``booleans``
-        are facts whose recorded 0 or 1 was false or true.
+        ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision.
         """
         self._events = events
         self.decision = decision
@@ -93,8 +91,7 @@ class RecordedAnswers:
         self._intents = intents
         self._offers = offers
         self.tainted = tainted
-        self.booleans = booleans
-        self.facts = {} if decision is None else {fact.name: fact.value for fact in decision.facts}
+        self.facts = {} if decision is None else {fact.name: fact.typed_value for fact in decision.facts}
         self.used_recorded = False
         """Whether something was taken as recorded that does not follow from facts."""
         self.is_output_removed = False
@@ -386,8 +383,7 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         if payload is not ERASED_PAYLOAD:
             return super().extract_declared_facts(action, payload)
         self.answers.judged_by_facts = True
-        recorded, booleans = self.answers.facts, self.answers.booleans
-        return {name: recorded[name] == 1 if name in booleans else recorded.get(name) for name in action.facts}
+        return {name: self.answers.facts.get(name) for name in action.facts}
 
     def evaluate_conditions(self, intent: ev.Intent, payload: Any) -> dict[str, FactValue]:
         if payload is not ERASED_PAYLOAD:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -22,7 +23,7 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
-from sluicegate.schemas.versions import CLIENT_ID_SUFFIX
+from sluicegate.schemas.versions import MEMBER_ID_SUFFIX
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, DECISIONS, SNAPSHOTS, to_kafka_name
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 ACKNOWLEDGED_SEC_MAX: Final = 20.0
 MEMBERS_REFRESH_SEC: Final = 1.0
+_VERSION_SUFFIX: Final = re.compile(r"\.v\d+\.\d+$")
 MEMBERS_SEC_MAX: Final = 10.0
 POLL_SEC: Final = 0.1
 
@@ -356,22 +358,22 @@ def listen_for_acks(settings: Settings, user: str = "") -> Iterator[AckListener]
 
 def list_group_members(settings: Settings, user: str = OPERATOR, *, application: str = "gate") -> list[str]:
     """List the running processes of the gate or another ``application``. Raises Unavailable if Kafka is down."""
-    return sorted(_describe_group(settings, user, application))
+    return sorted({_VERSION_SUFFIX.sub("", member) for member in _describe_group(settings, user, application)})
 
 
 def list_other_builds(settings: Settings) -> list[str]:
     """List the running steps whose logic or detectors are not those of this build. Raises Unavailable."""
     return [
-        f"{name}.{instance}"
+        f"{name}.{_VERSION_SUFFIX.sub('', member)}"
         for name, application in APPLICATIONS.items()
         if application.exactly_once
-        for instance, client_id in sorted(_describe_group(settings, OPERATOR, name).items())
-        if not client_id.endswith(CLIENT_ID_SUFFIX)
+        for member in sorted(_describe_group(settings, OPERATOR, name))
+        if not member.endswith(MEMBER_ID_SUFFIX)
     ]
 
 
-def _describe_group(settings: Settings, user: str, application: str) -> dict[str, str]:
-    """Return the client id of each running instance of an application.
+def _describe_group(settings: Settings, user: str, application: str) -> list[str]:
+    """Return the name of each running instance of an application; that of a step ends with its version.
 
     Kafka creates the group coordinator on first use, and moves it to another broker when its broker
     stops. Until that is done it returns an error, and the request is retried.
@@ -400,7 +402,4 @@ def _describe_group(settings: Settings, user: str, application: str) -> dict[str
             if error.args[0].code() not in retriable_codes or time.monotonic() > deadline:
                 raise translate_error(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
-    return {
-        (member.group_instance_id or member.client_id).removeprefix(f"{group}."): member.client_id
-        for member in description.members
-    }
+    return [(member.group_instance_id or member.client_id).removeprefix(f"{group}.") for member in description.members]

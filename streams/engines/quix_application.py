@@ -44,7 +44,7 @@ from quixstreams.processing import ProcessingContext
 from quixstreams.state.rocksdb import RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
-from sluicegate.schemas.versions import CLIENT_ID_SUFFIX
+from sluicegate.schemas.versions import MEMBER_ID_SUFFIX
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import (
     ABORTING_SEC_MAX,
@@ -247,8 +247,8 @@ class StepApplication(QuixApplication):
             commit_interval=CHECKPOINT_SEC_MAX,  # `commit_if_due` commits sooner
             consumer_extra_config={
                 **extra_config,
-                "client.id": f"{config.member}{CLIENT_ID_SUFFIX}",
-                "group.instance.id": config.member,
+                "client.id": config.member,
+                "group.instance.id": f"{config.member}{MEMBER_ID_SUFFIX}",
                 "session.timeout.ms": config.session_timeout_ms,
                 "heartbeat.interval.ms": min(config.session_timeout_ms, SESSION_TIMEOUT_MS) // 3,
                 "max.poll.interval.ms": max(POLL_INTERVAL_MS_MAX, config.session_timeout_ms),

@@ -253,3 +253,13 @@ def each_job_once(settings: Settings, left_ms: float) -> str:
     ]
     joining, leaving = (max(wait for wait, late in waits if late == after) for after in (False, True))
     return f"{len(submitted)} jobs; longest wait for a decision {joining} ms, and {leaving} ms once the old ones leave"
+
+
+@pytest.mark.system
+def test_the_upgrade_is_accepted_after_a_restart_under_the_same_names(folder: Path) -> None:
+    """Kafka went on reporting the client ids of the old processes, so `control upgrade` refused for good."""
+    this, following = Checkout(str(ROOT)), build_next_version(folder / "next")
+    with this.running(folder, "sluicegate", "up", "--json"):
+        pass
+    with following.running(folder, "sluicegate", "up", "--json"):
+        until(lambda: not try_command(following, "control", "upgrade").returncode, str, WAIT_SEC)

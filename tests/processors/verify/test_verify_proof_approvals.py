@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
@@ -16,17 +16,18 @@ from permit_world import make_permit_world
 from test_gate_break_glass import world_with_break_glass
 from test_gate_confirmations import CONFIRMS, edit_rules
 from test_verify_classes import edited
-from tree_world import SignedLog
+from tree_world import SignedLog, verify_as_stranger
 from world import PEOPLE, World, agent_key, policy_files
 
 from sluicegate.policies.people.thresholds import Thresholds
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.requests import build_request
-from sluicegate.processors.desk import verdicts
+from sluicegate.processors.desk import second_review, verdicts
 from sluicegate.processors.desk.eligibility import Voter
 from sluicegate.processors.gate import judge, requests
 from sluicegate.processors.gate import permits as gate_permits
 from sluicegate.processors.gate import step as gate_step
+from sluicegate.processors.gate.facts import collect_facts
 from sluicegate.processors.verify.proven_job import ProofReport
 from sluicegate.schemas import events as ev
 from sluicegate.streams.control import state as control_state
@@ -35,23 +36,32 @@ from sluicegate.streams.keys.identity import Ed25519Signer
 SIGNERS: Final = {**PEOPLE, "ian": Ed25519Signer("person/ian", b"i" * 32)}
 """Ken and Mia are in finance. Rosa owns the agent, and Ian is an intern."""
 TWO: Final = {"thresholds": [{"approve": 2, "from": ["finance"]}]}
+FACTS: Final = {"vip": {"path": "vip"}, "account": {"path": "account", "kind": "text"}}
+ALWAYS_SECOND: Final = {"approval_queue_policy": {}, "fatigue_controls": {"sampled_second_review_rate": 1.0}}
 
 
-def make_world(rule: dict[str, Any]) -> World:
+def make_world(rule: dict[str, Any], **documents: Any) -> World:
+    return World(build_files(rule, **documents))
+
+
+def build_files(rule: dict[str, Any], signers: Mapping[str, Ed25519Signer] = SIGNERS, **documents: Any) -> Any:
     people = [
         {"id": name, "name": name.title(), "public_key": base64.b64encode(key.public()).decode()}
-        for name, key in SIGNERS.items()
+        for name, key in signers.items()
     ]
     queues = {"finance": {"members": ["ken", "mia", "rosa"]}, "helpdesk": {"members": ["ian"]}}
     wire = {"id": "wire", "match": {"topics": ["job.wire.*"]}, "decision": "require_approval", "reason": "money"}
     files = {
         "reviewers.yaml": yaml.safe_dump({"people": people, "queues": queues}),
         "wires.yaml": yaml.safe_dump({"rules": [{**wire, "route": "finance", **rule}]}),
-        "actions.yaml": yaml.safe_dump({"actions": [{"topics": ["job.wire.*"], "risk_tags": ["read"]}]}),
+        "actions.yaml": yaml.safe_dump(
+            {"actions": [{"topics": ["job.wire.*"], "risk_tags": ["read"], "facts": FACTS}]}
+        ),
+        **{f"{name}.yaml": yaml.safe_dump(document) for name, document in documents.items()},
     }
     found = policy_files(**files)
     del found["safety-policy.yaml"]
-    return World(found)
+    return found
 
 
 def send(world: World, person: str, event: ev.Event) -> None:
@@ -64,11 +74,11 @@ def decide(world: World, *people: str, job_id: str = "j1", verdict: str = "appro
         send(world, person, world.verdict(job_id, verdict, person))
 
 
-def check(world: World, job_id: str = "j1") -> ProofReport:
+def check(world: World, job_id: str = "j1", *, payload: bool = False) -> ProofReport:
     """Check the proof of a job that was granted."""
     assert job_id in [one.job_id for one in world.events("job.decisions", ev.Granted)]
     with closing(SignedLog(world)) as signed:
-        return signed.check(job_id)
+        return signed.check(job_id, payload=payload)
 
 
 def change_requests(patch: pytest.MonkeyPatch, change: Callable[[ev.ApprovalRequest], dict[str, Any]]) -> None:
@@ -227,3 +237,129 @@ def test_an_approval_with_edits_does_not_prove_the_job_without_them() -> None:
         patch.setattr(gate_step, "get_edited_intent", lambda _ctx, intent, _resolution: intent)
         world = edited()
     assert "without the approval" in " ".join(check(world).faults)
+
+
+def test_two_routes_need_a_person_of_each() -> None:
+    """The second rule's person also met the first rule, so the job ran without anybody from the first queue."""
+    other = {"id": "help", "match": {"topics": ["job.wire.*"]}, "decision": "require_approval", "route": "helpdesk"}
+    for people in (("ken", "ian"), ("ian", "ken")):
+        world = make_world({}, other={"rules": [other]})
+        world.submit("j1", "job.wire.pay")
+        decide(world, people[0])
+        assert not world.grants("j1")
+        decide(world, people[1])
+        assert check(world).faults == []
+
+
+def test_a_stranger_verifies_a_route_by_a_boolean(tmp_path: Path) -> None:
+    """The journal had only a 1, which does not match `true`, so an honest request was called foreign."""
+    contract = {"approval_queue_policy": {}, "routes": [{"match": {"vip": True}, "queue": "helpdesk"}]}
+    world = make_permit_world(tmp_path, build_files({"route": None}, contract=contract))
+    world.submit("j1", "job.wire.pay", b'{"vip":true}')
+    decide(world, "ian")
+    with closing(SignedLog(world)) as signed:
+        assert (verify_as_stranger(signed.records).faults, signed.check("j1").faults) == ([], [])
+
+
+def test_the_constraints_of_a_dropped_approval_do_not_count() -> None:
+    """An honest job was not proven after a reviewer's key had been replaced."""
+    world = make_world({"approvals": 2, "route": None})
+    world.submit("j1", "job.wire.pay")
+    send(world, "ian", world.verdict("j1", "approve", "ian", constraints='{"max_runtime_sec":10}'))
+    world.activate(build_files({"approvals": 2, "route": None}, {**SIGNERS, "ian": Ed25519Signer("ian", b"n" * 32)}))
+    decide(world, "ken", "mia")
+    assert check(world).faults == []
+
+
+@pytest.mark.parametrize(
+    ("match", "message"),
+    [
+        ({"account": {"one_of": ["ours"]}}, "the payload has another"),
+        ({"agent": {"one_of": ["reader"]}}, "the payload has another"),
+        ({"amount_usd_below": 100}, "its topic has no fact `amount_usd`"),
+    ],
+)
+def test_a_decision_cannot_rest_on_an_invented_fact(match: Any, message: str) -> None:
+    """Conditions on texts, and facts of other topics, were believed although the payload was there."""
+    rules = [
+        {"id": "free", "match": match, "decision": "allow"},
+        {"id": "rest", "match": {"topics": ["*"]}, "decision": "deny"},
+    ]
+    actions = [
+        {"topics": ["job.wire.*"], "facts": FACTS},
+        {"topics": ["job.pay.*"], "facts": {"amount_usd": {"path": "n"}}},
+    ]
+    world, collect = make_world({}, wires={"rules": rules}, actions={"actions": actions}), collect_facts
+    conditions = world.policy.get_conditions("job.wire.pay")
+    invented: dict[str, Any] = {one.name: True for one in conditions} or {"amount_usd": 5.0}
+
+    def invent(*args: Any) -> Any:
+        found = collect(*args)
+        facts = [
+            ev.Fact(name=name, value=float(value), source="payload", is_boolean=value is True)
+            for name, value in invented.items()
+        ]
+        subject = replace(found.subject, facts={**found.subject.facts, **invented})
+        return type(found)(subject, [*found.facts, *facts], found.features, found.level)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(judge, "collect_facts", invent)
+        world.submit("j1", "job.wire.pay", b'{"account":"thief"}')
+    assert message in " ".join(check(world, payload=True).faults)
+
+
+def test_a_rule_of_the_gate_does_not_remove_constraints() -> None:
+    """The gate adds it when earlier constraints no longer fit the policy."""
+    world = make_world({"constraints": {"max_runtime_sec": 60}})
+    rule = ev.RuleRef(layer="gate", id="constraints-changed", content_hash="", decision="REQUIRE_APPROVAL")
+
+    def loosen(_ctx: Any, _job: Any, judgement: Any, rules: list[ev.RuleRef]) -> Any:
+        return replace(judgement, constraints={}), [*rules, rule]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(judge, "_merge_approved_constraints", loosen)
+        world.submit("j1", "job.wire.pay")
+        decide(world, "ken")
+    assert "cannot be recomputed" in check(world).faults[0]
+
+
+def test_a_second_review_that_is_certain_cannot_be_left_out() -> None:
+    """At a lower rate, the proof says that it cannot show a fair draw."""
+    honest, world = (make_world({"tier": "high"}, contract=ALWAYS_SECOND) for _ in range(2))
+    for one in (honest, world):
+        one.submit("j1", "job.wire.pay")
+    decide(honest, "ken", "mia")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(second_review, "draw_before_grant", lambda *_: False)
+        decide(world, "ken")
+    assert check(honest).faults == []
+    assert "lacks the second review" in " ".join(check(world).faults)
+
+
+def test_a_delegation_holds_only_for_its_queues() -> None:
+    """Mia has let Ian act for her at the helpdesk."""
+    world = make_world({})
+    duty = ev.Duty(duty_id="d", desk=DEFAULT_DESK, action="delegate", person="mia", to="ian", queues=["helpdesk"])
+    send(world, "mia", replace(duty, until_ms=world.log.clock_ms + 60_000))
+    world.submit("j1", "job.wire.pay")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(verdicts, "resolve_voter", lambda *_: Voter("mia", "mia"))
+        decide(world, "ian")
+    assert "has not made them their deputy" in " ".join(check(world).faults)
+
+
+@pytest.mark.parametrize(
+    ("name", "result", "signed", "message"),
+    [
+        ("merge_permits", permits.PERMIT, {"permit": replace(permits.PERMIT, uses_max=1)}, "without the approval"),
+        ("_merge_constraints", "{}", {"constraints": '{"max_runtime_sec":10}'}, "wider constraints"),
+    ],
+)
+def test_a_permit_is_no_wider_than_what_was_signed(name: str, result: Any, signed: Any, message: str) -> None:
+    """Neither in its limits nor in its constraints."""
+    world = World(permits.files())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(verdicts, name, lambda *_: result)
+        permits.permitted(world, **signed)
+    permits.submit(world, "j1")
+    assert message in " ".join(check(world).faults)
