@@ -75,7 +75,7 @@ def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
     is_a_claim = isinstance(event, ev.Refused) and not event.authenticated and record.topic == topics.DECISIONS
     if (job_id := getattr(event, "job_id", None)) and not is_a_claim:
         yield f"job/{job_id}"
-    if isinstance(event, (ev.RequestOpened, ev.VerdictAccepted, ev.Resolved)):
+    if isinstance(event, (ev.RequestOpened, ev.RequestEscalated, ev.VerdictAccepted, ev.Resolved)):
         yield f"approval/{event.request_id}"
     elif isinstance(event, (ev.PermitOffered, ev.PermitGiven, ev.PermitEnded, ev.PermitCommandAccepted)):
         yield f"approval/{event.permit_id}"

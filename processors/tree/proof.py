@@ -243,8 +243,9 @@ class _Selection:
         for record, event in self.found.values():
             if isinstance(event, ev.Command) and event.kind == "break_glass":  # for how long it could be opened then
                 yield from self._store.find_last(ACTIVATIONS, 1, record.offset)
-        for signed in (*self._list(ev.DutyChanged), *self._list(ev.PermitCommandAccepted)):  # for the signer's key then
-            yield from self._store.find_last(ACTIVATIONS, 1, signed.control_offset)
+        for _, event in self.found.values():  # for the signer's key then, and for the queue above
+            if isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
+                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
         for verdict in self._list(ev.VerdictAccepted):
             requests = self._list(ev.ApprovalRequest)  # a second review has none of its own
             for request in [one for one in requests if one.request_id == verdict.request_id] or requests:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.requests import RequestedAction, merge_permits
 from sluicegate.policies.people.terms import DeskTerms
@@ -23,6 +25,7 @@ from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
 from sluicegate.streams.control.scopes import is_covered
 
@@ -65,7 +68,8 @@ class ApprovalChecker:
 
     def __init__(self, records: ProvenRecords) -> None:
         self._records = records
-        self._desks = [control.desk for control in records.controls if control.is_ready]
+        self._desks: list[DeskTerms] = []
+        """Those that can have counted the verdicts for the decision that is being checked."""
         self._submissions: dict[int, _Submission] = {}
         self._permissions: dict[int, str] = {}
         self._constraints: dict[int, list[str]] = {}
@@ -127,12 +131,17 @@ class ApprovalChecker:
     def _meet_rules(self, judged: JudgedIntent, unmet: list[ev.RuleRef], submission: _Submission) -> None:
         decision, policy = judged.decision, judged.control.policy
         reasons = find_reasons(policy, judged.subject, judged.intent.risk_tags, unmet)
+        # A permit is older than its job. For a request, an earlier policy must not lend its laxer terms.
+        self._desks = self._records.list_desks(None if decision.request_id is None else decision)
         if decision.request_id is not None:
             way, rules = AFTER_APPROVAL, self._check_request(judged, unmet, reasons, submission)
         elif decision.asks_user:
-            way = "WITHOUT A REVIEWER, on the agent's report that its user confirms it"
+            reports = self._list_confirmations(decision)
+            is_signed = any(self._records.is_signed_by(record, f"agent/{decision.agent_id}") for record in reports)
+            source = "the agent's report" if is_signed else "a report, whose signature this file cannot show,"
+            way = f"WITHOUT A REVIEWER, on {source} that its user confirms it"
             is_allowed = decision.pool == AGENT_POOL and can_user_confirm(policy, judged.subject, reasons)
-            rules = reasons.rules if is_allowed and self._is_confirmed(decision) else []
+            rules = reasons.rules if is_allowed and reports else []
         else:
             way = f"under the permit {', '.join(decision.permit_ids)}"
             rules = reasons.rules if self._is_permitted(judged, reasons) else []
@@ -194,6 +203,8 @@ class ApprovalChecker:
         if fault := self._find_voter_fault(counted, self._list_queues(request, request.queue)):
             return fault
         for one in counted:
+            if one.choice is not None:
+                return f"counts the choice `{one.choice}`, which it does not offer"
             if not any(self._is_eligible(desk, request, one) for desk in self._desks):
                 return f"counts {one.acting_for or one.approver_id}, who may not decide it"
         votes = [CountedVerdict(one.acting_for or one.approver_id, one.verdict) for one in counted]
@@ -266,15 +277,16 @@ class ApprovalChecker:
 
     # --- the other ways
 
-    def _is_confirmed(self, decision: ev.Decision) -> bool:
+    def _list_confirmations(self, decision: ev.Decision) -> list[Record]:
         recorded = self._records.list_own(ev.ConfirmationRecorded)
         causes = (self._records.get_cause(one) for one in recorded if one.submission_seq == decision.submission_seq)
-        return any(
-            isinstance(sent, ev.Confirmation)
+        return [
+            record
+            for record, sent in filter(None, causes)
+            if isinstance(sent, ev.Confirmation)
             and sent.answer in ("confirmed", "prompted")
             and (sent.job_id, sent.job_hash) == (decision.job_id, decision.submitted_hash or decision.job_hash)
-            for _, sent in filter(None, causes)
-        )
+        ]
 
     def _is_permitted(self, judged: JudgedIntent, reasons: Reasons) -> bool:
         """Return whether the policy lets permits lift these reasons, and people have signed one for each rule."""
@@ -296,6 +308,8 @@ class ApprovalChecker:
         settings = judged.control.policy.requests.get_rule_settings(rule)
         if settings.route and not settings.any_of:
             request = self._records.find_request(given.permit_id)
+            if request is not None and settings.tier == "high":  # whatever that request says
+                request = replace(request, tier="high")
             queues = set() if request is None else self._list_queues(request, settings.route)
             return any(desk.can_serve(one.member, queue) for desk in self._desks for one in votes for queue in queues)
         thresholds = [

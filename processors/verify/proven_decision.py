@@ -92,6 +92,9 @@ def is_within(policy: CompiledPolicy, constraints: str, limits: Mapping[str, Any
     """Check that constraints are at least as tight as ``limits``. Texts are JSON."""
     try:
         own, others = json.loads(constraints), json.loads(limits) if isinstance(limits, str) else limits
+        # An equal one needs no type, which a later policy may have removed.
+        others = {name: value for name, value in others.items() if name not in own or own[name] != value}
+        own = {name: value for name, value in own.items() if name in others}
         return policy.merge_constraints(others, own) == policy.merge_constraints(own, {})
     except (ConstraintError, AttributeError, TypeError, ValueError):
         return False

@@ -36,8 +36,9 @@ _BLOCKING_KINDS: Final = ("intent", "lost_attempt", "output")
 NOT_PROVEN: Final = (
     "that the log has no other record about this job, such as a later finding",
     "that the key's holder has signed no other history; `verify --against` this file, on the whole log, shows that",
-    "that this policy was the newest, that nothing was paused, and that no reviewer had lost their rights",
-    "the facts from the agent's past, such as sums and its level, and the risk tags that were read in the arguments",
+    "that this policy was in force: it may have been replaced, or have waited for a sign-off",
+    "that nothing was paused, and that no reviewer had lost their rights",
+    "the hour, facts from the agent's past, such as sums and its level, and risk tags that were read in the arguments",
     "conditions on a path, which depend on the agent's folder, and that the draw for a second review was fair",
     "the review of the output, and what the job really did",
     "whatever else the story says and is not listed as checked, such as who looked: only the log's key vouches for it",

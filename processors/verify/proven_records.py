@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
@@ -148,3 +149,19 @@ class ProvenRecords:
     def find_control(self, digest: str) -> Control | None:
         """Return the published policy with this digest, if the proof has it."""
         return next((one for one in self.controls if one.state.active and one.state.active.digest == digest), None)
+
+    def list_desks(self, decision: ev.Decision | None = None) -> list[DeskTerms]:
+        """Return the people and queues of each policy; with a ``decision``, of its own and those activated later."""
+        digests = {*self.snapshots}
+        if decision is not None:
+            activations = [
+                (record.offset, event.policy_digest)
+                for record, event in self.entries.values()
+                if isinstance(event, ev.Command) and event.kind == "activate"
+            ]
+            own = (
+                at for at, digest in activations if digest == decision.policy_digest and at <= decision.control_offset
+            )
+            since = max(own, default=0)
+            digests &= {digest for at, digest in activations if at >= since}
+        return [one.desk for one in self.controls if one.state.active and one.state.active.digest in digests]

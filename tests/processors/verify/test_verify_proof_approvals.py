@@ -28,6 +28,9 @@ from sluicegate.processors.gate import judge, requests
 from sluicegate.processors.gate import permits as gate_permits
 from sluicegate.processors.gate import step as gate_step
 from sluicegate.processors.gate.facts import collect_facts
+from sluicegate.processors.tree import proof
+from sluicegate.processors.tree.index import ACTIVATIONS
+from sluicegate.processors.verify.proven_decision import is_within
 from sluicegate.processors.verify.proven_job import ProofReport
 from sluicegate.schemas import events as ev
 from sluicegate.streams.control import state as control_state
@@ -49,7 +52,10 @@ def build_files(rule: dict[str, Any], signers: Mapping[str, Ed25519Signer] = SIG
         {"id": name, "name": name.title(), "public_key": base64.b64encode(key.public()).decode()}
         for name, key in signers.items()
     ]
-    queues = {"finance": {"members": ["ken", "mia", "rosa"]}, "helpdesk": {"members": ["ian"]}}
+    queues = {
+        "finance": {"members": ["ken", "mia", "rosa"], "escalates_to": "helpdesk"},
+        "helpdesk": {"members": ["ian"]},
+    }
     wire = {"id": "wire", "match": {"topics": ["job.wire.*"]}, "decision": "require_approval", "reason": "money"}
     files = {
         "reviewers.yaml": yaml.safe_dump({"people": people, "queues": queues}),
@@ -363,3 +369,34 @@ def test_a_permit_is_no_wider_than_what_was_signed(name: str, result: Any, signe
         permits.permitted(world, **signed)
     permits.submit(world, "j1")
     assert message in " ".join(check(world).faults)
+
+
+def test_a_permit_is_proven_after_an_escalation() -> None:
+    """The proof lacked the escalation, and so the giver's right."""
+    world = make_world({"permit": {"uses_max": 9, "lasts_sec": 3600}})
+    world.submit("first", "job.wire.pay")
+    request_id = world.request("first").request_id
+    send(world, "ken", ev.Handling(handling_id="h", request_id=request_id, desk=DEFAULT_DESK, action="escalate"))
+    send(world, "ian", world.verdict("first", "approve", "ian", permit=permits.PERMIT))
+    world.submit("j1", "job.wire.pay")
+    assert check(world).faults == []
+
+
+def test_an_earlier_policy_does_not_lend_its_terms_to_a_request() -> None:
+    """The operator adds the records of the policy from before second reviews were introduced."""
+    world = make_world({"tier": "high"})
+    world.activate(build_files({"tier": "high"}, contract=ALWAYS_SECOND))
+    world.submit("j1", "job.wire.pay")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(second_review, "draw_before_grant", lambda *_: False)
+        decide(world, "ken")
+        patch.setattr(proof._Selection, "_iter_activations", lambda own: own._store.find_first(ACTIVATIONS, 9))
+        assert "lacks the second review" in " ".join(check(world).faults)
+
+
+def test_an_equal_constraint_needs_no_type() -> None:
+    """A grant keeps a reviewer's constraint after a policy has removed its type."""
+    policy = World().policy
+    assert is_within(policy, '{"rows_max":5}', '{"rows_max":5}')
+    assert not is_within(policy, '{"rows_max":6}', '{"rows_max":5}')
+    assert not is_within(policy, "{}", '{"rows_max":5}')
