@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -32,6 +33,7 @@ from waiting import until
 from bench.checkout import Checkout
 from bench.jobs import USER_COMMAND
 from sluicegate.clients.agent import Agent
+from sluicegate.clients.operator import list_group_members
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.infra.supervisor import build_health_url
 from sluicegate.schemas.codec import Codec
@@ -259,7 +261,18 @@ def each_job_once(settings: Settings, left_ms: float) -> str:
 def test_the_upgrade_is_accepted_after_a_restart_under_the_same_names(folder: Path) -> None:
     """Kafka went on reporting the client ids of the old processes, so `control upgrade` refused for good."""
     this, following = Checkout(str(ROOT)), build_next_version(folder / "next")
-    with this.running(folder, "sluicegate", "up", "--json"):
-        pass
-    with following.running(folder, "sluicegate", "up", "--json"):
-        until(lambda: not try_command(following, "control", "upgrade").returncode, str, WAIT_SEC)
+    first, run_dir = str(folder / "first"), str(Settings().run_dir)
+    this.run_command(folder, "init")
+    shutil.copytree(run_dir, first)  # a run folder lets only one process have a name
+    with ExitStack() as stack:
+        for version, own_dir in ((this, first), (following, run_dir)):
+            environment = os.environ | {"SLUICEGATE_RUN_DIR": own_dir}
+            for name in ("keys", "gate"):
+                words = [str(version.bin_dir / "sluicegate"), "run", name, "--instance", "0"]
+                stack.callback((process := stack.enter_context(subprocess.Popen(words, env=environment))).kill)
+            until(lambda: list_group_members(Settings()) == ["0"], str, WAIT_SEC)
+            if version is this:
+                old_gate = process
+        until(lambda: announced("gate", "0").get("ready"), str, WAIT_SEC)
+        old_gate.kill()
+        until(lambda: "is at logic" in try_command(following, "control", "upgrade").stdout, str, WAIT_SEC)
