@@ -77,7 +77,8 @@ def output(token: str, job: str) -> Any:
 @pytest.mark.usefixtures("token")
 def test_a_job_is_decided_run_and_verified() -> None:
     """The blocks of docs/deploy.md, from empty volumes. A person logs in and sees the job."""
-    assert json.loads(shell(FIRST_JOB))["output"] == {"echo": {"name": "sales"}}
+    answer = json.loads(shell(FIRST_JOB))
+    assert answer.get("output") == {"echo": {"name": "sales"}}, answer
     assert re.search(r"\d\d rows in ClickHouse compared.*\nclean", shell(CHECK))
     with client("web", 8443) as page:
         origin, code = re.findall(r"(https://\S+)/login\?code=(\S+)", shell(LOGIN))[0]
