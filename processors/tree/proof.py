@@ -243,8 +243,8 @@ class _Selection:
         for record, event in self.found.values():
             if isinstance(event, ev.Command) and event.kind == "break_glass":  # for how long it could be opened then
                 yield from self._store.find_last(ACTIVATIONS, 1, record.offset)
-        for _, event in self.found.values():  # for the signer's key then, and for the queue above
-            if isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
+            elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
+                # For the signer's key then, and for the queue above.
                 yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
         for verdict in self._list(ev.VerdictAccepted):
             requests = self._list(ev.ApprovalRequest)  # a second review has none of its own

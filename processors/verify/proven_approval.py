@@ -341,13 +341,14 @@ class ApprovalChecker:
         """Return in words the emergency access that a decision names, if the policy allows it and it covers the job."""
         decision, intent, active = judged.decision, judged.intent, judged.control.state.active
         terms = None if active is None or decision.break_glass is None else load_snapshot_terms(active)
+        if terms is None:
+            return None
         tags = judged.control.policy.get_action(intent.topic).risk_tags
         every_terms = filter(None, map(load_snapshot_terms, self._records.snapshots.values()))
         longest_ms = max((one.break_glass_sec_max for one in every_terms), default=0) * 1000
         for record, command in self._records.entries.values():
             if (
-                terms is not None
-                and isinstance(command, ev.Command)
+                isinstance(command, ev.Command)
                 and (command.until_ms or 0) <= record.timestamp_ms + longest_ms
                 and (command.kind, command.command_id) == ("break_glass", decision.break_glass)
                 and can_break_glass(terms, command.by)

@@ -210,10 +210,8 @@ class JobChecker:
             self._report.not_proven.append("that the agent signed the intent: its key then is not in this proof")
 
     def _check_verdict(self, accepted: ev.VerdictAccepted) -> None:
-        (record, verdict), request = (
-            self._records.get_cause(accepted) or (None, None),
-            self._records.find_request(accepted.request_id),
-        )
+        record, verdict = self._records.get_cause(accepted) or (None, None)
+        request = self._records.find_request(accepted.request_id)
         name = f"the verdict of {accepted.approver_id}"
         if record is None or not isinstance(verdict, ev.Verdict) or request is None:
             self._fail(f"{name}, or its request, is missing")

@@ -31,7 +31,6 @@ class ProvenRecords:
     Attributes:
         entries: The records that had an effect, by position, oldest first.
         snapshots: The policies that an operator has published, by digest.
-        controls: Each of these with each set of keys, after one without a policy for each set.
     """
 
     def __init__(
@@ -43,9 +42,9 @@ class ProvenRecords:
         self.entries = {
             get_position(entry[0]): entry for entry in sorted(placed, key=lambda one: get_time_order(one[0]))
         }
-        self._state = ControlState()
         self.snapshots: dict[str, Snapshot] = {}
-        self.controls: list[Control] = [Control(self._state, tenant, None, keys) for keys in self._key_sets]
+        self._controls: list[Control] = [Control(ControlState(), tenant, None, keys) for keys in self._key_sets]
+        """One without a policy for each set of keys, and then each snapshot with each set."""
         self._read_control()
 
     def list_all(self, cls: type[E]) -> list[E]:
@@ -63,19 +62,15 @@ class ProvenRecords:
         """Return the input that an event answers, if the proof has it."""
         return self.entries.get((event.cause.topic, event.cause.partition, event.cause.offset))
 
-    def _find_signer(self, record: Record) -> tuple[str, Control] | None:
-        """Return who has signed a record with a public key that the proof vouches for, and under which policy."""
+    def is_signed_by(self, record: Record, key_id: str) -> bool:
+        """Return whether a record is signed with a public key that the proof gives to ``key_id``."""
         topic = to_kafka_name(self._tenant, record.topic)
-        for control in self.controls:
+        for control in self._controls:
             keys = partial(control.get_verifier, at_ms=record.timestamp_ms)
             checked = check_signature(record.headers, topic, record.key, record.value, keys)
             if checked.code is None and checked.principal is not None:
-                return checked.principal.key_id, control
-        return None
-
-    def is_signed_by(self, record: Record, key_id: str) -> bool:
-        """Return whether a record is signed with a public key that the proof gives to ``key_id``."""
-        return (signer := self._find_signer(record)) is not None and signer[0] == key_id
+                return checked.principal.key_id == key_id
+        return False
 
     def describe_signer(self, record: Record) -> str:
         """Return who has signed a record, in words."""
@@ -101,7 +96,7 @@ class ProvenRecords:
 
     def _read_control(self) -> None:
         """Take what operators have signed. Other records of the control topics had no effect, and are not told."""
-        members = self._state.members
+        members = ControlState().members
         for record, event in list(self.entries.values()):
             if isinstance(event, ev.SnapshotPublished):
                 snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
@@ -121,7 +116,7 @@ class ProvenRecords:
         }
         # `Control` takes no login from a web UI that is revoked now. Each record's own time is checked with its key.
         states = [ControlState(active=snapshot, members=members, logins=logins) for snapshot in self.snapshots.values()]
-        self.controls += [self._build_control(state, keys) for state in states for keys in self._key_sets]
+        self._controls += [self._build_control(state, keys) for state in states for keys in self._key_sets]
         for position, (record, event) in list(self.entries.items()):
             if isinstance(event, ev.Command) and not self.is_signed_by(record, event.by):
                 del self.entries[position]
@@ -148,7 +143,7 @@ class ProvenRecords:
 
     def find_control(self, digest: str) -> Control | None:
         """Return the published policy with this digest, if the proof has it."""
-        return next((one for one in self.controls if one.state.active and one.state.active.digest == digest), None)
+        return next((one for one in self._controls if one.state.active and one.state.active.digest == digest), None)
 
     def list_desks(self, decision: ev.Decision | None = None) -> list[DeskTerms]:
         """Return the people and queues of each policy; with a ``decision``, of its own and those activated later."""
@@ -164,4 +159,4 @@ class ProvenRecords:
             )
             since = max(own, default=0)
             digests &= {digest for at, digest in activations if at >= since}
-        return [one.desk for one in self.controls if one.state.active and one.state.active.digest in digests]
+        return [one.desk for one in self._controls if one.state.active and one.state.active.digest in digests]
