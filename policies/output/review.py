@@ -6,7 +6,8 @@ it has no findings. If that does not succeed, the output is quarantined: a faile
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -32,6 +33,8 @@ TENANT_KEY: Final = "tenant-key"
 """The detector that reads `tenants.keys`."""
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
+_FIELD_NAME: Final = re.compile(r"(?!.*[0-9]{4})[A-Za-z0-9_@$-]{0,64}")
+"""A key that looks like a programmer's name for a field. Any other may be data: a person, a file, a number."""
 _TYPES: Final[Mapping[type, str]] = {
     dict: "object",
     list: "array",
@@ -169,7 +172,7 @@ class _OutputReviewer:
         walker = self._walk_keys(reparsed)
         if walker.removals or self._find_violations(reparsed, walker.foreign_tenant_findings):
             raise _Unreviewable(NOT_CLEAN)
-        outcome = self._build_review(self._sort_fields(original), redacted_json)
+        outcome = self._build_review(self._list_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))
 
     def _parse(self, content: bytes) -> Any:
@@ -246,14 +249,14 @@ class _OutputReviewer:
 
     # --- reporting
 
-    def _sort_fields(self, original: Any) -> tuple[tuple[JsonPath, _FieldAction], ...]:
-        """Return the fields in the order of the original document."""
+    def _list_fields(self, original: Any) -> list[tuple[JsonPath, str, _FieldAction]]:
+        """Return the fields in the order of the original document, each with its path as it is reported."""
         indexes: dict[int, dict[str, int]] = {}
 
-        def rank(entry: tuple[JsonPath, _FieldAction]) -> tuple[int, ...]:
+        def rank(path: JsonPath) -> tuple[int, ...]:
             node: Any = original
             ranks: list[int] = []
-            for step in entry[0]:
+            for step in path:
                 if isinstance(step, str):
                     key_positions = indexes.setdefault(id(node), {})
                     if not key_positions:
@@ -264,23 +267,24 @@ class _OutputReviewer:
                 node = node[step]
             return tuple(ranks)
 
-        return tuple(sorted(self.fields.items(), key=rank))
+        by_ranks = sorted((rank(path), path) for path in self.fields)
+        return [(path, self._format_path(path, ranks), self.fields[path]) for ranks, path in by_ranks]
 
-    def _build_review(self, fields: tuple[tuple[JsonPath, _FieldAction], ...], content: bytes) -> Review:
+    def _build_review(self, fields: Sequence[tuple[JsonPath, str, _FieldAction]], content: bytes) -> Review:
         held = [
-            RedactionDetail(field=self._format_path(path), reason="; ".join(field.hold_reasons), action=HELD)
-            for path, field in fields
+            RedactionDetail(field=shown, reason="; ".join(field.hold_reasons), action=HELD)
+            for _, shown, field in fields
             if field.hold_reasons
         ]
         if self.rule.quarantine is not None:
             held.insert(0, RedactionDetail(field=ROOT, reason=self.rule.quarantine, action=HELD))
         details = tuple(
             RedactionDetail(
-                field=self._format_path(path),
+                field=shown,
                 reason="; ".join({**field.reasons, **field.hold_reasons}),
                 action=REMOVED if field.removed else REPLACED,
             )
-            for path, field in fields
+            for path, shown, field in fields
             if not self._is_inside_removed(path)
         )
         decision: SafetyDecision = "QUARANTINE" if held else "REDACT" if details else "ALLOW"
@@ -302,13 +306,22 @@ class _OutputReviewer:
             (above := self.fields.get(path[:length])) is not None and above.removed for length in range(len(path))
         )
 
-    def _format_path(self, path: JsonPath) -> str:
-        """Format a path, with the keys that contain findings redacted."""
+    def _format_path(self, path: JsonPath, ranks: Sequence[int]) -> str:
+        """Format a path; ``ranks`` has the position of each step among its siblings, from 0.
+
+        It is logged in clear for good. So a key with findings is redacted, and one that may be data is numbered.
+        """
         steps = list(path)
-        for length in range(1, len(path) + 1):
-            if path[:length] in self.sensitive_keys:
-                steps[length - 1] = REDACTED
+        for index, step in enumerate(path):
+            if path[: index + 1] in self.sensitive_keys:
+                steps[index] = REDACTED
+            elif isinstance(step, str) and not _FIELD_NAME.fullmatch(step) and not self._is_named_by_rule(step):
+                steps[index] = f"#{ranks[index] + 1}"
         return format_json_path(steps)
+
+    def _is_named_by_rule(self, key: str) -> bool:
+        normal = normalize_key(key)
+        return normal in self.rule.names or any(normal in keys for keys, _ in self.rule.paths)
 
 
 class _KeyWalker:

@@ -39,7 +39,7 @@ cases:
   - name: a key with a dot is told from two keys
     document: { "a.b": { c: "536-22-8471" } }
     decision: REDACT
-    details: [['["a.b"].c', PII detected, replaced]]
+    details: [['["#1"].c', PII detected, replaced]]
     leaves: { "a.b": { c: "[REDACTED]" } }
   - name: an empty key
     document: { "": "536-22-8471" }
@@ -59,5 +59,5 @@ cases:
   - name: a key in another script
     document: { имя: "536-22-8471" }
     decision: REDACT
-    details: [[имя, PII detected, replaced]]
+    details: [['["#1"]', PII detected, replaced]]
     leaves: { имя: "[REDACTED]" }

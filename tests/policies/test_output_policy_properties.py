@@ -152,7 +152,8 @@ def field_exists(document: Any, field: str) -> bool:
             if index and isinstance(here, list) and int(index) < len(here):
                 following.append(here[int(index)])
             elif not index and isinstance(here, dict):
-                following += [item for own, item in here.items() if name in (own, "[REDACTED]")]
+                numbered = enumerate(here.items(), 1)
+                following += [item for number, (own, item) in numbered if name in (own, f"#{number}", "[REDACTED]")]
         heres = following
     return bool(heres)
 

@@ -239,3 +239,13 @@ def test_an_empty_output_policy_quarantines_everything() -> None:
     """Code can build such a model. It has no rule and no default."""
     result = reviewed({"a": 1}, OutputPolicy(OutputPolicyDocument()))
     assert (result.decision, result.reason) == ("QUARANTINE", "No rule allows this output")
+
+
+@pytest.mark.parametrize(
+    "key", ["Erika Mustermann", "erika.mustermann", "Müller", "P-20481", "4711", "/home/erika/notes", "x" * 65]
+)
+def test_a_path_hides_a_key_that_is_no_field_name(key: str) -> None:
+    """A path is not encrypted and outlives an erasure, so it must not quote data. The output keeps the key."""
+    result = reviewed({"patients_v2": {"count": 1, key: {"card": "4111 1111 1111 1111"}}})
+    assert [detail.field for detail in result.details] == ['patients_v2["#2"].card']
+    assert list(json.loads(result.document or b"")["patients_v2"]) == ["count", key]
