@@ -79,7 +79,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "until {expires_at_ms}{note:: @}",
     ev.VerdictAccepted: "{approver_id}{acting_for: for @}: {verdict} request {request_id}{job_id: (job @)}"
     "{ticket_system:, reported by @}{ticket:, in ticket @}{choice:, @}{edited:, with an edit of @}"
-    "{dropped_approvers: (no longer counted, since their key changed: @)}{still_needed: (still needed: @)}{reason:: @}",
+    "{dropped_approvers: (no longer counted, since their key or login is no longer valid: @)}"
+    "{still_needed: (still needed: @)}{reason:: @}",
     ev.ViewAccepted: "{approver_id} sees the unmasked output of job {job_id}",
     ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by:, closed by @}",
     ev.Resolution: f"{REQUEST} was {{outcome}}{{choice: (@)}}{{verdicts: by @}}{{constraints: within @}}",

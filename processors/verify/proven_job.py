@@ -33,6 +33,15 @@ from sluicegate.streams.views.jobs import JobView, apply
 _PERSON: Final = "person/"
 _BLOCKING_KINDS: Final = ("intent", "lost_attempt", "output")
 """The requests for which a job or its output waits."""
+_VERDICT_SUBJECTS: Final = {
+    "output": " on the held output",
+    "lost_attempt": " on another attempt",
+    "audit": " in the audit of the finished job",
+}
+"""What a verdict is about, by the kind of its request, unless that is whether the job may run."""
+OTHER_KEY_HOLDERS: Final = (
+    "that only a reviewer could sign in their name: a web UI signs for people, and the operator may have made their key"
+)
 NOT_PROVEN: Final = (
     "that the log has no other record about this job, such as a later finding",
     "that the key's holder has signed no other history; `verify --against` this file, on the whole log, shows that",
@@ -229,13 +238,20 @@ class JobChecker:
         elif is_barred(request, accepted.approver_id):
             self._fail(f"{name} is about their own job")
         else:
-            if not verdict.job_hash:
-                self._report.not_proven.append(f"that {name} is about this payload: it has no hash of the job")
-            bound = ", over the hash of the job" if verdict.job_hash else ""
-            bound += "" if verdict.constraints == "{}" else f", with the constraints {verdict.constraints}"
-            self._report.checked.append(
-                f"{name} ({verdict.verdict}) is signed by {self._records.describe_signer(record)}{bound}"
-            )
+            self._report_verdict(name, record, verdict, request)
+
+    def _report_verdict(self, name: str, record: Record, verdict: ev.Verdict, request: ev.ApprovalRequest) -> None:
+        """Say what a valid verdict is about, who has signed it, and what that leaves open."""
+        if not verdict.job_hash:
+            self._report.not_proven.append(f"that {name} is about this payload: it has no hash of the job")
+        self._report.not_proven.append(OTHER_KEY_HOLDERS)
+        is_own = request in self._records.list_own(ev.ApprovalRequest)
+        about = _VERDICT_SUBJECTS.get(request.kind, "") if is_own else f" on ANOTHER job, {request.job_id},"
+        bound = f", over the hash of {'the' if is_own else 'that'} job" if verdict.job_hash else ""
+        bound += "" if verdict.constraints == "{}" else f", with the constraints {verdict.constraints}"
+        self._report.checked.append(
+            f"{name} ({verdict.verdict}){about} is signed by {self._records.describe_signer(record)}{bound}"
+        )
 
     def _check_resolution(self, resolution: ev.Resolution) -> None:
         if resolution.outcome != "approved" or resolution.kind not in _BLOCKING_KINDS:

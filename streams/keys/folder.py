@@ -393,8 +393,7 @@ def load_public_keys(settings: Settings) -> dict[str, Ed25519Verifier]:
     if LOG_KEY_ID not in trusted:
         raise BadInput(
             f"`{get_keys_dir(settings) / LOG_KEYS}` is missing; run `sluicegate init`, "
-            "use a file of `sluicegate enrol`, "
-            "or give the log's public key with --key"
+            "or use a file of `sluicegate enrol`; `sluicegate verify` also takes the log's public key with --key"
         )
     return trusted
 

@@ -69,7 +69,8 @@ def parse_keys(text: str, source: str) -> list[NoteKey]:
     found = [(NoteKey(match[1], base64.b64decode(match[3])[1:]), match[0]) for match in _KEY.finditer(text)]
     if not found or any(str(key) != written for key, written in found):
         raise BadInput(
-            f"`{source}` holds no key of a log, or a damaged one; ask for what `sluicegate keys public` prints"
+            f"`{source}` holds no key of a log, or a damaged one; it must be the line that `sluicegate keys public` "
+            "prints, which a mail program may have broken in two"
         )
     return [key for key, _ in found]
 

@@ -90,6 +90,7 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
                 in run_outside(outside, "audit", "checkpoint", config="eva.yaml").stdout
             )
             assert "ask the operator" in run_outside(outside, "audit", "job", "first", config="eva.yaml").stderr
+            assert "goes with --proof" in run_outside(outside, "audit", "job", "first", "--log", "eva.yaml").stderr
             with pytest.raises(AssertionError, match="stop all processes"):
                 tenant.run("keys", "renew", "--yes")
         tenant.run("keys", "renew", "--yes")

@@ -31,7 +31,9 @@ def job(
     payload: Annotated[bool, Option("--payload", help="With --proof: add the payload, in clear.")] = False,
     agent: Annotated[str, Option(help="With --proof: whose job, if several agents used the id.")] = "",
     evidence: Annotated[Path | None, Option(hidden=True)] = None,  # the former name of --proof
-    log: LogOption = None,
+    log: Annotated[
+        Path | None, Option(metavar="FILE", help="With --proof: read a file of `verify --copy` instead of Kafka.")
+    ] = None,
     wait: WaitOption = 0.0,
     as_json: JsonOption = False,
 ) -> None:
@@ -48,6 +50,8 @@ def job(
         return
     if payload:
         raise BadInput("--payload goes with --proof; to see a payload, use `sluicegate approvals show`")
+    if log is not None:
+        raise BadInput("--log goes with --proof; without it, the job's events are read from ClickHouse")
     from sluicegate.clients.auditor import Auditor
 
     auditor = Auditor(load_settings())

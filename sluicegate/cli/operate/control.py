@@ -123,7 +123,8 @@ def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json:
     """Turn on the logic of this version, once every process runs it. There is no way back.
 
     From then on the findings of earlier detectors no longer count. It refuses while a gate, outputs, desk, workflows
-    or projector of another version runs. A worker, agent API or web UI of an earlier version stops.
+    or projector of another version runs. It cannot see an old worker, agent API or web UI.
+    Those stop, and their jobs wait.
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.clients.operator import list_other_builds

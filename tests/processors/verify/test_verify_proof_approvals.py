@@ -400,3 +400,14 @@ def test_an_equal_constraint_needs_no_type() -> None:
     assert is_within(policy, '{"rows_max":5}', '{"rows_max":5}')
     assert not is_within(policy, '{"rows_max":6}', '{"rows_max":5}')
     assert not is_within(policy, "{}", '{"rows_max":5}')
+
+
+def test_the_verdict_that_gave_a_permit_is_told_as_that_of_another_job() -> None:
+    """Its reviewer has never seen this job. The report also says that others may hold a reviewer's key."""
+    world = World(permits.files())
+    permits.permitted(world)
+    permits.submit(world, "j1")
+    report = check(world)
+    (line,) = [one for one in report.checked if one.startswith("the verdict")]
+    assert "on ANOTHER job, first," in line
+    assert any("a web UI signs for people" in one for one in report.not_proven)
