@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from email.message import Message as Headers
 from http import HTTPStatus
@@ -23,6 +23,7 @@ from bench.bench_cluster import BenchCluster, UncommittedBatch, running
 from bench.checkout import Program
 from bench.figures import BenchResults, build_figure
 from bench.jobs import USER_COMMAND, read_machine_cpu_sec
+from bench.projection import read_all
 from bench.workload import Message
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.processors.clickhouse.service import Request
@@ -56,17 +57,15 @@ def measure(
         service = stack.enter_context(running_tree(settings))
         agent.ask(f"flood {jobs // 4}")
         own, others = zip(*[_time_jobs(service, agent, jobs) for _ in range(rounds)], strict=True)
-        before = time.process_time()
-        time.sleep(idle_sec)
-        idle = (time.process_time() - before) / idle_sec
+        idle, others_idle = _measure_cpu_sec(lambda: time.sleep(idle_sec))
     results.figures += [
         build_figure("tree, processor time for a job", "ms", own, "all else", others, SHARE_AIM),
-        build_figure("tree of a quiet log", "cores", [idle], "no baseline"),
+        build_figure("tree of a quiet log", "cores", [idle / idle_sec], "all else", [others_idle / idle_sec]),
     ]
     log = [record for record in read_log(settings).records if record.topic != TREE]
     job_ids = [event.job_id for one in log if isinstance(event := cluster.codec.decode(one.value), Result)][:5]
     with closing(TreeService(settings)) as service:
-        short = [_time_proof(service, settings, job_id)[0] for job_id in job_ids]
+        short_made, short_checked = zip(*[_time_proof(service, settings, job_id) for job_id in job_ids], strict=True)
         for first in range(len(log), records, BATCH_RECORDS):
             UncommittedBatch(
                 settings, _copy_job(log, job_ids[0], range(first, min(first + BATCH_RECORDS, records)))
@@ -75,10 +74,11 @@ def measure(
         service.update()
         rate, size = (service.checkpoint[1] - size) / (time.perf_counter() - began), service.checkpoint[1]
         made, checked = zip(*[_time_proof(service, settings, job_id) for job_id in job_ids], strict=True)
+    plain, short = read_all(settings), f"from {len(log):,}"
     results.figures += [
-        build_figure("tree, catching up", "records/s", [rate], "no baseline"),
-        build_figure(f"a proof from {size:,} records (aim 2 s)", "s", made, f"from {len(log):,}", short),
-        build_figure("`verify --proof`, the whole command", "s", checked, "no baseline"),
+        build_figure("tree, catching up", "records/s", [rate], "a plain consumer", [plain["events"] / plain["sec"]]),
+        build_figure(f"a proof from {size:,} records (aim 2 s)", "s", made, short, short_made),
+        build_figure("`verify --proof`, the whole command", "s", checked, short, short_checked),
     ]
 
 
@@ -98,12 +98,22 @@ def _start_user(stack: ExitStack, settings: Settings, role: str) -> Program:
 
 def _time_jobs(service: TreeService, agent: Program, count: int) -> tuple[float, float]:
     """Return the processor time for one job in ms: that of the tree, and that of the rest of the machine."""
+
+    def run_jobs() -> None:
+        agent.ask(f"flood {count}")
+        service.update()
+
     service.update()
+    own, others = _measure_cpu_sec(run_jobs)
+    return own / count * 1_000, others / count * 1_000
+
+
+def _measure_cpu_sec(work: Callable[[], None]) -> tuple[float, float]:
+    """Return the processor time during ``work``: that of this process, and that of the rest of the machine."""
     own, machine = time.process_time(), read_machine_cpu_sec()
-    agent.ask(f"flood {count}")
-    service.update()
+    work()
     own, machine = time.process_time() - own, read_machine_cpu_sec() - machine
-    return own / count * 1_000, (machine - own) / count * 1_000
+    return own, machine - own
 
 
 def _copy_job(log: Sequence[Record], job_id: str, numbers: range) -> Iterator[Message]:

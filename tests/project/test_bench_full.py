@@ -43,8 +43,8 @@ def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
     for figure in quick["figures"]:
         assert figure["unit"]
         assert figure["against"]
-        assert figure["ratio"] is not None
-        assert 0 < figure["value"]["low"] <= figure["value"]["median"] <= figure["value"]["high"]
+        assert figure["ratio"] is not None, figure["name"]
+        assert 0 < figure["value"]["low"] <= figure["value"]["median"] <= figure["value"]["high"], figure["name"]
 
 
 def test_the_run_says_where_and_when(quick: dict[str, Any]) -> None:
