@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from bench.checkout import ROOT, Checkout
 from bench.figures import BenchResults, TextBlock, build_figure
-from bench.jobs import read_machine_cpu_sec, wait_for_topic_sizes
+from bench.jobs import build_reader_settings, read_machine_cpu_sec, wait_for_topic_sizes
 from sluicegate.admin.trace_files import RecordedCall, TraceReader
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
@@ -52,11 +52,10 @@ class Series(NamedTuple):
 class Hooks:
     """Posts calls as Claude Code does, to the `up` in ``folder``. ``access`` is what `policy draft` printed."""
 
-    def __init__(self, folder: Path, access: str, bootstrap: str) -> None:
+    def __init__(self, folder: Path, access: str, kafka: Settings) -> None:
         address, token = (re.findall(rf"{name}(\S+)", access)[0] for name in ("URL=http://", "TOKEN="))
-        self._folder, self._address = folder, address
+        self._folder, self._address, self._kafka = folder, address, kafka
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-        self._kafka = Settings(run_dir=folder, bootstrap=bootstrap, logins_file=folder / ".sluicegate/logins.json")
 
     def run_series(self, calls: Sequence[RecordedCall], pause_sec: float = MODEL_SEC) -> Series:
         """Post calls one after the other. Those that are held, denied or changed count for nothing but the bytes."""
@@ -136,7 +135,7 @@ def _run_round(checkout: Checkout, calls: list[RecordedCall], *, with_sizes: boo
         with checkout.running(folder, "sluicegate", "up", "--json") as up:
             if is_enforced:
                 checkout.run_command(folder, "policy", "enforce")
-            hooks = Hooks(folder, access, up.first_output["bootstrap"])
+            hooks = Hooks(folder, access, build_reader_settings(folder, up))
             hooks.run_series(build_reads(len(calls) // 4 + 1, 1_000))  # warms Java and Python
             series = {"series": hooks.run_series(calls)}
             few = series["series"].passed[: len(calls) // 20 + 1]

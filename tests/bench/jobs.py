@@ -150,11 +150,17 @@ def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
             ):
                 names |= {worker.pid: WORKER, agent.pid: "agent"}
                 agent.ask(f"flood {count // 4}")  # warms Java and Python
-                usage, records = _flood(agent, names, Settings(run_dir=folder / ".sluicegate"), count)
+                usage, records = _flood(agent, names, build_reader_settings(folder, up), count)
                 values["submit"], values["decision"], values["result"] = agent.ask(f"calls {max(count // 20, 3)}")
     values |= {"rate": count / usage.sec, "cost": sum(usage.used.values()) / count * 1_000}
     values |= {"idle": sum(idle.values()), "memory": sum(memory.values()), "records": sum(records.values())}
     return Round(values, usage, idle, memory, records)
+
+
+def build_reader_settings(folder: Path, up: Program) -> Settings:
+    """Return settings to read the Kafka of `up` as an external one, since its run folder may have an older format."""
+    logins_file = folder / ".sluicegate" / "logins.json"
+    return Settings(run_dir=folder, bootstrap=up.first_output["bootstrap"], logins_file=logins_file)
 
 
 def _flood(

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from project_sources import ROOT
 
-from bench.main import MEASUREMENTS
+from bench.main import FULL, MEASUREMENTS
 
 pytestmark = pytest.mark.campaign
 
@@ -67,6 +67,13 @@ def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
     for name in ("gate.0", "outputs.0", "desk.0", "keys.0", "api.0", "worker and handlers", "broker"):
         assert any(line.startswith(f"{name}: ") for line in lines), name
     assert lines[-1].startswith("the limit is ")
+
+
+def test_the_default_baseline_can_be_measured() -> None:
+    """The quick form compares this commit with itself, but the real baseline writes an older format."""
+    done = bench("--quick", "--against", FULL.against, "jobs", "start", "hooks")
+    assert done.returncode == 0, done.stderr[-3000:]
+    assert f"`{FULL.against}`" in done.stdout
 
 
 def test_an_unknown_name_is_refused_before_anything_starts() -> None:
