@@ -281,6 +281,7 @@ def start_step(service: RunningService) -> None:
         tenant=settings.tenant,
         interval_ms=settings.commit_interval_ms,
         standby=settings.standby_state,
+        partitions=settings.partitions,
         session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
     )
     step = processor.bind(control.codec, settings.tenant, settings.partitions)

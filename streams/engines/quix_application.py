@@ -41,7 +41,7 @@ from quixstreams.kafka import ConnectionConfig
 from quixstreams.kafka import Producer as QuixProducer
 from quixstreams.models import TopicAdmin, TopicConfig, TopicManager
 from quixstreams.processing import ProcessingContext
-from quixstreams.state.rocksdb import RocksDBStore
+from quixstreams.state.rocksdb import RocksDBOptions, RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.schemas.versions import MEMBER_ID_SUFFIX
@@ -81,6 +81,10 @@ DEFERRED_RECORDS_MAX: Final = 1_000
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
+STATE_BUFFER_BYTES: Final = 96 * 2**20
+"""How many bytes of changes the stores of all partitions collect in memory; as many again while those are written."""
+STATE_CACHE_BYTES: Final = 64 * 2**20
+"""How many bytes of the state files a process caches. The operating system caches the rest, and can take that back."""
 
 
 class EngineConfig(msgspec.Struct, frozen=True):
@@ -102,6 +106,8 @@ class EngineConfig(msgspec.Struct, frozen=True):
     transaction_timeout_ms: int = TRANSACTION_TIMEOUT_MS
     standby: bool = True
     """Whether it keeps a copy of the state of all partitions."""
+    partitions: int = 3
+    """How many partitions each input has. Their stores share `STATE_BUFFER_BYTES`."""
 
     @property
     def group(self) -> str:
@@ -257,6 +263,11 @@ class StepApplication(QuixApplication):
             producer_extra_config=extra_config,
             topic_manager=TopicManager(_TopicAdmin(config), config.group, auto_create_topics=False),
             state_dir=config.state_dir,
+            rocksdb_options=RocksDBOptions(  # the defaults fill gigabytes as the state grows
+                write_buffer_size=STATE_BUFFER_BYTES // config.partitions,
+                max_write_buffer_number=2,
+                block_cache_size=STATE_CACHE_BYTES,
+            ),
             loglevel=None,
             on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
             auto_create_topics=False,

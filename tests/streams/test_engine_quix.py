@@ -198,6 +198,26 @@ def test_a_restart_with_current_state_needs_no_recovery(
     assert recovered == []
 
 
+def test_the_memory_for_state_does_not_grow_with_it(kafka_tenant: KafkaTenant) -> None:
+    """With the defaults of Quix it grew to 1 GiB, and 64 MiB for each partition: more than the Helm chart allows."""
+
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
+        store.set(record.value.decode(), bytes(100_000))
+        return counting_step(store, record, control)
+
+    config = kafka_tenant.config(partitions=48)  # so each has 2 MiB
+    engine = QuixEngine(config, step, NoControl())
+    with _running(engine):
+        kafka_tenant.produce_all([(REQUESTS, b"k", b"%d" % number) for number in range(100)])
+        kafka_tenant.read(EVENTS, 100)
+        assert engine._app is not None
+        (store,) = (store for stores in engine._app._state_manager.stores.values() for store in stores.values())
+        partition: Any = store.partitions[choose_partition(b"k", 3)]
+        read = partition._db.property_int_value
+        until(lambda: read("rocksdb.total-sst-files-size") and read("rocksdb.size-all-mem-tables") <= 4 * 2**20)
+        assert read("rocksdb.block-cache-capacity") == 64 * 2**20
+
+
 def test_a_recovery_waits_for_the_last_owners_commit(kafka_tenant: KafkaTenant) -> None:
     """On several brokers a commit reaches the changelog later than the offsets. What it wrote belongs to the state."""
     late = kafka_tenant.producer(**{"transactional.id": f"{kafka_tenant.tenant}.late"})

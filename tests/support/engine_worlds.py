@@ -257,7 +257,10 @@ class KafkaWorld:
         shutil.rmtree(self.site.config(instance=instance).state_dir)
 
     def outputs(self, topic: str, count: int) -> list[Record]:
-        return self.site.read(topic, count)
+        try:
+            return self.site.read(topic, count)
+        except AssertionError as missing:
+            raise missing from next(iter(self._failures.values()), None)  # shows why an engine has ended
 
     def close(self) -> None:
         for engine in self._engines.values():
