@@ -210,6 +210,8 @@ def test_the_memory_for_state_does_not_grow_with_it(kafka_tenant: KafkaTenant) -
     with _running(engine):
         kafka_tenant.produce_all([(REQUESTS, b"k", b"%d" % number) for number in range(100)])
         kafka_tenant.read(EVENTS, 100)
+        kafka_tenant.produce_all([(REQUESTS, b"k", b"last")])  # RocksDB empties a full buffer only at the next write
+        kafka_tenant.read(EVENTS, 101)
         assert engine._app is not None
         (store,) = (store for stores in engine._app._state_manager.stores.values() for store in stores.values())
         partition: Any = store.partitions[choose_partition(b"k", 3)]
