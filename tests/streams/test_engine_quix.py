@@ -199,7 +199,7 @@ def test_a_restart_with_current_state_needs_no_recovery(
 
 
 def test_the_memory_for_state_does_not_grow_with_it(kafka_tenant: KafkaTenant) -> None:
-    """With the defaults of Quix it grew to 1 GiB, and 64 MiB for each partition: more than the Helm chart allows."""
+    """The defaults of Quix allow 1 GiB, and 64 MiB for each partition: more than the Helm chart does."""
 
     def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         store.set(record.value.decode(), bytes(100_000))
