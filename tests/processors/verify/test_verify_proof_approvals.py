@@ -12,10 +12,11 @@ import pytest
 import test_gate_permits as permits
 import yaml
 from msgspec.structs import replace
-from permit_world import make_permit_world
+from permit_world import draft_coding_files, make_permit_world
 from test_gate_break_glass import world_with_break_glass
 from test_gate_confirmations import CONFIRMS, edit_rules
 from test_verify_classes import edited
+from test_verify_proof import forge
 from tree_world import SignedLog, verify_as_stranger
 from world import PEOPLE, World, agent_key, policy_files
 
@@ -28,6 +29,7 @@ from sluicegate.processors.gate import judge, requests
 from sluicegate.processors.gate import permits as gate_permits
 from sluicegate.processors.gate import step as gate_step
 from sluicegate.processors.gate.facts import collect_facts
+from sluicegate.processors.gate.state import grant_job
 from sluicegate.processors.tree import proof
 from sluicegate.processors.tree.index import ACTIVATIONS
 from sluicegate.processors.verify.proven_decision import is_within
@@ -411,3 +413,49 @@ def test_the_verdict_that_gave_a_permit_is_told_as_that_of_another_job() -> None
     (line,) = [one for one in report.checked if one.startswith("the verdict")]
     assert "on ANOTHER job, first," in line
     assert any("a web UI signs for people" in one for one in report.not_proven)
+
+
+def test_an_attempt_is_granted_once() -> None:
+    """Two workers would pay the same approved wire."""
+    world = make_world({})
+    world.submit("j1", "job.wire.pay")
+
+    def grant_twice(ctx: Any, intent: ev.Intent, job: Any) -> None:
+        grant_job(ctx, intent, job)
+        job.attempt -= 1
+        grant_job(ctx, intent, job)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(judge, "grant_job", grant_twice)
+        decide(world, "ken")
+    assert check(world).faults == ["attempt 1 was granted twice"]
+
+
+def test_emergency_access_permits_no_grant_after_its_end() -> None:
+    """Rosa has opened it for a minute."""
+    world = world_with_break_glass(sec=60)
+    world.submit("j1", "job.deploy.prod")
+    assert check(world).faults == []
+    with closing(forge(world, ev.Granted, lambda one: replace(one, at_ms=one.at_ms + 61_000))) as forged:
+        assert "without the approval" in " ".join(forged.check("j1").faults)
+
+
+@pytest.mark.parametrize("changes", [{"answer": "declined"}, {"job_hash": "0" * 64}])
+def test_a_confirmation_must_say_yes_to_this_job(tmp_path: Path, changes: dict[str, str]) -> None:
+    """The gate's own record of the answer is not believed."""
+    world = make_permit_world(tmp_path, draft_coding_files())
+    world.shell("git push", user_can_confirm=True)
+    world.answer("confirmed")
+    assert check(world).faults == []
+    with closing(forge(world, ev.Confirmation, lambda one: replace(one, **changes))) as forged:
+        assert "without the approval" in " ".join(forged.check("j1").faults)
+
+
+def test_the_answer_to_an_audit_is_no_approval() -> None:
+    """Ken has signed that a job was correct, and the desk counts that for a job that waits."""
+    world = make_world({})
+    world.submit("j1", "job.wire.pay")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(verdicts, "check_verdict", lambda *_: (None, ""))
+        send(world, "ken", world.verdict("j1", "approve", "ken", choice="correct"))
+    assert "counts the choice `correct`" in " ".join(check(world).faults)
