@@ -212,16 +212,16 @@ ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py
 	tests/web/browser
 
 .PHONY: campaign-parallel campaign-alone campaign-containers
-campaign: $(DEV_STAMP) containers faketime browser node tools ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
+campaign: ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(MAKE) --keep-going campaign-parallel campaign-alone campaign-containers
 
-campaign-parallel:
+campaign-parallel: $(DEV_STAMP) faketime browser tools
 	$(TESTS) tests --campaign $(addprefix --ignore=,$(CONTAINER_TESTS) $(ALONE_TESTS)) $(TEST_FLAGS)
 
-campaign-alone:
+campaign-alone: $(DEV_STAMP) faketime browser
 	$(BIN)/python -m pytest --campaign $(ALONE_TESTS)
 
-campaign-containers:
+campaign-containers: $(DEV_STAMP) tools
 	$(WITH_CONTAINERS) $(BIN)/python -m pytest --campaign $(CONTAINER_TESTS)
 
 .PHONY: opentofu release released-schemas

@@ -284,6 +284,9 @@ class FakeAuditor:
         self.rows: list[list[Any]] = []
         self.columns: list[str] = ["held", "decided"]
 
+    def health(self) -> dict[str, Any]:
+        return {}
+
     def query(self, sql: str, *, raw: bool = False) -> Table:
         return Table(self.columns, [], self.rows)
 
