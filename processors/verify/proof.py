@@ -67,7 +67,9 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
         for proven, record in zip(proof.records, records, strict=True)
         if not check_inclusion(hash_record(record), proven.leaf, proven.path, head.size, head.root)
     ]
-    if statement is None or statement[0] != proof.build_statement() or statement[1].name != head.origin:
+    # A note may have further signatures, which nobody checks. In a proof they would pass as part of the proven file.
+    is_extended = len(proof.signature.rpartition("\n\n")[2].splitlines()) > 1
+    if statement is None or is_extended or (statement[0], statement[1].name) != (proof.build_statement(), head.origin):
         faults.append("the file was changed after it was signed")
     if statement is None or faults:
         return ProofReport(faults=faults)

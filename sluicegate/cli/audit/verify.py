@@ -291,9 +291,9 @@ def _print_report(
     if report.can_upgrade:
         out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
     if report.tree is not None:
-        _print_tree(out, report.tree, is_copy=is_copy)
+        _print_tree(out, report.tree, is_copy=is_copy, is_clean=report.clean)
     if report.pending:
-        out.say(f"{report.pending} recent inputs are not answered yet")
+        out.say(f"{format_count(report.pending, 'recent input')} not answered yet")
     if store_report is not None:
         counts = {
             "not in ClickHouse yet": store_report.unprojected,
@@ -314,7 +314,7 @@ def _print_report(
     out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
 
 
-def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool) -> None:
+def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool, is_clean: bool) -> None:
     signed_at = f", of {format_time(tree.signed_at_ms)}," if tree.signed_at_ms else ""
     out.say(
         f"the last checkpoint{signed_at} covers {tree.size} records" if tree.size else "NO CHECKPOINT covers this log"
@@ -333,7 +333,7 @@ def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool) -> None:
             f"it continues {format_count(tree.earlier_count, 'earlier checkpoint')}: "
             f"the first {tree.earlier_size} records of its tree are as they were"
         )
-    elif tree.size:
+    elif tree.size and is_clean:
         out.say("whoever has the log's key could have signed it all anew; --against an earlier checkpoint shows that")
 
 

@@ -158,6 +158,14 @@ def test_a_key_inside_the_file_is_not_trusted(log: SignedLog) -> None:
     assert "not signed with this key" in check_proof(proof, [KEY]).faults[0]
 
 
+@pytest.mark.parametrize("added", [f"— BigAudit {'A' * 91}=\n", "checked by BigAudit"])
+def test_nothing_can_be_added_to_the_signature(log: SignedLog, added: str) -> None:
+    """It is the one text in the file that no signature or hash covers."""
+    proof = log.prove("j1")
+    proof.signature += added
+    assert check_proof(proof, [KEY]).faults == ["the file was changed after it was signed"]
+
+
 def sign_anew(proof: Proof) -> Proof:
     proof.signature = sign_note(proof.build_statement(), KEY, LOG_KEY)
     return proof
