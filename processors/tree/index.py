@@ -20,12 +20,14 @@ from sluicegate.streams.keys.renewals import list_keys_ever
 
 _FROM_STEPS: Final = (topics.DECISIONS, topics.RESULTS, topics.APPROVAL_EVENTS, topics.AUDITS, topics.PERMITS)
 _FROM_OPERATORS: Final = (topics.COMMANDS, topics.SNAPSHOTS)
+INDEXED_TOPICS: Final = (*_FROM_STEPS, *_FROM_OPERATORS)
+"""A record of any other topic is in a proof only as the cause of one of these."""
 _LEFT_OUT: Final = frozenset(
     kind.__name__ for kind in (ev.Acknowledged, ev.AttemptOpened, ev.AttemptRenewed, ev.Noted, ev.Parked, ev.Repeated)
 )
 """They say nothing that another event does not."""
-_MINOR: Final = (ev.Refused, ev.Handled, ev.NotWithdrawn, ev.Answered)
-"""Others can cause any number of these, so a proof has only the first ones."""
+_MINOR: Final = (ev.Refused, ev.Handled, ev.NotWithdrawn, ev.Answered, ev.Alarmed)
+"""Others, or the passing of time, can cause any number of these, so a proof has only the first ones."""
 ACTIVATIONS: Final = "activations"
 
 
@@ -45,7 +47,7 @@ class Indexer:
 
     def list_entries(self, record: Record) -> list[IndexEntry]:
         """Return the names of a record; none for most."""
-        if record.topic not in _FROM_STEPS and record.topic not in _FROM_OPERATORS:
+        if record.topic not in INDEXED_TOPICS:
             return []
         try:
             name = self._codec.get_version(record.value).name
@@ -55,7 +57,9 @@ class Indexer:
         except Undecodable:
             return []
         if record.topic in _FROM_STEPS:
-            return [IndexEntry(name, isinstance(event, _MINOR)) for name in _name_step_event(record, event)]
+            # An audit that nobody answers escalates again at each deadline, for ever.
+            is_minor = isinstance(event, _MINOR) or (isinstance(event, ev.RequestEscalated) and event.kind == "audit")
+            return [IndexEntry(name, is_minor) for name in _name_step_event(record, event)]
         if self._is_operator_signed(record):
             return [IndexEntry(name) for name in _name_operator_event(event)]
         # People and enrolled hosts write here, too. Their keys are checked with the proof.

@@ -22,7 +22,7 @@ from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.engine import Position, Record, get_position
-from sluicegate.streams.contract.topics import OUTPUTS
+from sluicegate.streams.contract.topics import OUTPUTS, RESULTS
 from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR
 from sluicegate.streams.log.merkle import prove_inclusion
@@ -246,6 +246,8 @@ class _Selection:
             elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
                 # For the signer's key then, and for the queue above.
                 yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
+            elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
+                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)  # whether a retry was safe
         for verdict in self._list(ev.VerdictAccepted):
             requests = self._list(ev.ApprovalRequest)  # a second review has none of its own
             for request in [one for one in requests if one.request_id == verdict.request_id] or requests:

@@ -6,6 +6,7 @@ from the policy, and only what people have signed counts towards it.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
@@ -30,6 +31,8 @@ from sluicegate.streams.control.fold import can_break_glass
 from sluicegate.streams.control.scopes import is_covered
 
 AFTER_APPROVAL: Final = "after that approval"
+ROUNDING_USD: Final = 1e-6
+"""The gate counts money in millionths."""
 
 
 class JudgedIntent(NamedTuple):
@@ -85,6 +88,12 @@ class ApprovalChecker:
         """Return the constraints of the approvals and permits that a decision rests on, each as JSON."""
         return self._constraints.get(decision.seq, [])
 
+    def is_signed(self, given: ev.PermitGiven) -> bool:
+        """Return whether all whom a permit names as its givers have signed at least that."""
+        deputies = {one.approver_id: one.acting_for for one in self._list_counted(given.permit_id) if one.acting_for}
+        named = {deputies.get(person, person) for person in given.given_by}
+        return bool(named) and named <= {*self._list_givers(given)}
+
     def get_edit(self, submission_seq: int) -> Edit | None:
         """Return the last edit that the decisions so far have got."""
         return next(reversed(self._submissions.get(submission_seq, _Submission()).edits), None)
@@ -125,7 +134,11 @@ class ApprovalChecker:
         ways = [submission.met.get(rule.key, emergency) or "" for rule in decision.rules]
         if decision.request_id is not None:
             return ways if decision.request_id in self._approvals else []
-        earlier = AFTER_APPROVAL if decision.submitted_hash else "after an earlier approval of the same job"
+        earlier = (
+            AFTER_APPROVAL
+            if decision.submitted_hash
+            else f"{AFTER_APPROVAL}, which still held when it was judged again"
+        )
         return [way.replace(AFTER_APPROVAL, earlier) for way in ways]
 
     def _meet_rules(self, judged: JudgedIntent, unmet: list[ev.RuleRef], submission: _Submission) -> None:
@@ -301,7 +314,7 @@ class ApprovalChecker:
             return False
         if not any(rule.key in scope.rules.split() for scope in list_chosen_scopes(given)):
             return False
-        if not StoredPermit(given).has_budget_for(compute_share(judged.subject.facts)):
+        if not self._is_within_limits(judged, given):
             return False
         barred = (judged.intent.on_behalf_of, judged.control.get_agent_owner(judged.intent.agent_id))
         votes = [CountedVerdict(person, "approve") for person in self._list_givers(given) if person not in barred]
@@ -317,6 +330,13 @@ class ApprovalChecker:
             for one in settings.any_of
         ]
         return any(not Thresholds(desk, [rule], thresholds).count_missing(votes) for desk in self._desks)
+
+    def _is_within_limits(self, judged: JudgedIntent, given: ev.PermitGiven) -> bool:
+        """Return whether the job fits into a permit, alone and by the gate's own count of uses and money."""
+        uses = [one for one in self._records.list_own(ev.PermitUsed) if one.permit_id == given.permit_id]
+        budget_usd = math.inf if given.permit.budget_usd is None else given.permit.budget_usd + ROUNDING_USD
+        is_counted = all(1 <= one.uses <= given.permit.uses_max and one.spent_usd <= budget_usd for one in uses)
+        return is_counted and StoredPermit(given).has_budget_for(compute_share(judged.subject.facts))
 
     def _list_givers(self, given: ev.PermitGiven) -> Iterable[str]:
         """Yield the people who have signed at least this permit, with an approval or after the user's confirmation."""

@@ -11,32 +11,41 @@ from functools import reduce
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import astuple
 
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.tree.index import INDEXED_TOPICS
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.processors.verify.proven_approval import ApprovalChecker, Edit, JudgedIntent
 from sluicegate.processors.verify.proven_decision import is_within, recompute_decision
+from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
+from sluicegate.processors.verify.proven_requests import iter_request_faults
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
 from sluicegate.processors.verify.wording import collect_policy_texts
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS
 from sluicegate.streams.keys.identity import ISSUED_AT, STALE_AFTER_MS, Ed25519Verifier
 from sluicegate.streams.views.jobs import JobView, apply
 
-_PERSON: Final = "person/"
-_BLOCKING_KINDS: Final = ("intent", "lost_attempt", "output")
-"""The requests for which a job or its output waits."""
+_SIGNED_FIELDS: Final = (
+    *("request_id", "verdict_id", "verdict", "reason", "choice", "edited"),
+    *("error_class", "severity", "ticket"),
+)
+_CHECKED: Final = (ev.SnapshotPublished, ev.Command, ev.MemberEnrolled, ev.MemberRevoked, ev.VerdictAccepted)
+_CHECKED_IF_OWN: Final = (*GATE_EVENTS, *REVIEW_EVENTS, ev.RequestOpened, ev.Resolved, ev.Finding)
 _VERDICT_SUBJECTS: Final = {
     "output": " on the held output",
     "lost_attempt": " on another attempt",
     "audit": " in the audit of the finished job",
+    "break_glass": " in the review of the emergency access",
+    "second_review": " in the second review",
 }
 """What a verdict is about, by the kind of its request, unless that is whether the job may run."""
 OTHER_KEY_HOLDERS: Final = (
@@ -50,7 +59,7 @@ NOT_PROVEN: Final = (
     "the hour, facts from the agent's past, such as sums and its level, and risk tags that were read in the arguments",
     "conditions on a path, which depend on the agent's folder, and that the draw for a second review was fair",
     "the review of the output, and what the job really did",
-    "whatever else the story says and is not listed as checked, such as who looked: only the log's key vouches for it",
+    "the lines with a `*`, reasons that no person has signed, and whatever else is not listed as checked",
     "that no key was stolen at that time: a key that was replaced later still verifies what it had signed",
     "the times, which are those of the operator's Kafka, and so that a verdict came before its deadline and the job",
 )
@@ -72,6 +81,8 @@ class ProofReport(msgspec.Struct):
     key_id: str = ""
     """Which of the given keys has signed the file: the eight hex digits between the plus signs of its line."""
     entries: list[Entry] = []
+    unchecked: set[Position] = set()
+    """The entries that were not held against the others: only the log's key vouches for them."""
     payloads: list[ProvenPayload] = []
     state: str = ""
     """The job's state after these records."""
@@ -100,19 +111,22 @@ class JobChecker:
             self._check_verdict(accepted)
         for fault in self._approvals.faults:
             self._fail(fault)
-        for resolution in self._records.list_all(ev.Resolution):
+        for resolution in self._records.list_own(ev.Resolution):
             self._check_resolution(resolution)
-        for resolved in self._records.list_all(ev.Resolved):
+        for resolved in self._records.list_own(ev.Resolved):
             self._check_resolved(resolved)
         for granted in self._records.list_own(ev.Granted):
             self._check_grant(granted)
-        self._check_outcome()
+        for fault in (*iter_request_faults(self._records), *iter_order_faults(self._records)):
+            self._fail(fault)
+        self._report_end()
         self._report.state = reduce(apply, self._records.list_own(ev.SubmissionEvent), JobView()).state or "refused"
         self._report.faults = list(dict.fromkeys(self._report.faults))
         self._report.entries = list(self._records.entries.values())
+        self._report.unchecked = {at for at, (_, event) in self._records.entries.items() if not self._is_checked(event)}
         self._report.not_proven += NOT_PROVEN
         self._report.checked = [escape_line(text) for text in dict.fromkeys(self._report.checked)]
-        self._report.not_proven = list(dict.fromkeys(self._report.not_proven))
+        self._report.not_proven = [escape_line(text) for text in dict.fromkeys(self._report.not_proven)]
         return self._report
 
     def _fail(self, message: str) -> None:
@@ -124,6 +138,20 @@ class JobChecker:
         for event in self._records.list_own(ev.SubmissionEvent):
             if event.cause.topic != OUTPUTS and self._records.get_cause(event) is None:
                 self._fail(f"the input that caused `{type(event).__name__}` number {event.seq} is missing")
+        answers = (event for _, event in self._records.entries.values() if not isinstance(event, ev.Refused))
+        causes = {astuple(cause) for event in answers if (cause := getattr(event, "cause", None)) is not None}
+        for position, (record, sent) in self._records.entries.items():
+            if record.topic not in INDEXED_TOPICS and position not in causes:
+                self._fail(f"the proof has an input, `{type(sent).__name__}`, that no event answers")
+
+    def _is_checked(self, event: ev.Event) -> bool:
+        if isinstance(event, ev.PermitGiven):
+            return self._approvals.is_signed(event)
+        if isinstance(event, ev.Intent):
+            return any(
+                event is entry[1] for entry in filter(None, map(self._find_intent, self._records.list_own(ev.Decision)))
+            )
+        return isinstance(event, _CHECKED) or (isinstance(event, _CHECKED_IF_OWN) and self._records.is_own(event))
 
     def _find_intent(self, event: ev.SubmissionEvent) -> Entry | None:
         """Return the intent with which an event's submission began."""
@@ -166,12 +194,16 @@ class JobChecker:
         ]
         if control is None or not activations or not all(one.by.startswith("operator/") for one in activations):
             self._fail(f"{name} names a policy that no operator has published and activated")
+        elif control.policy.snapshot_name != decision.policy_snapshot:
+            self._fail(f"{name} gives its policy the name of another")
         elif (
             record is None
             or not isinstance(intent, ev.Intent)
             or intent.job_hash != (decision.submitted_hash or decision.job_hash)
         ):
             self._fail(f"{name} is not about the job that the agent has submitted")
+        elif not self._has_named_path(decision):
+            self._fail(f"{name} names a request, a user, a permit or emergency access that it cannot have")
         elif decision.submitted_hash and edit is None:
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
         else:
@@ -193,6 +225,15 @@ class JobChecker:
             self._check_sender(record, intent, control)
             if decision.submitted_hash and edit is not None:
                 self._check_edit(decision.job_hash, edit)
+
+    def _has_named_path(self, decision: ev.Decision) -> bool:
+        """Return whether a decision names at most one way to meet its rules, and the proof has what it names."""
+        waits = [bool(decision.request_id), decision.asks_user]
+        paths = sum((*waits, bool(decision.break_glass or decision.permit_ids)))
+        permit_ids = {one.permit_id for one in self._records.list_all(ev.PermitGiven)}
+        emergencies = {one.command_id for one in self._records.list_all(ev.Command) if one.kind == "break_glass"}
+        is_known = {*decision.permit_ids} <= permit_ids and decision.break_glass in (None, *emergencies)
+        return is_known and paths <= (decision.decision == "REQUIRE_APPROVAL")
 
     def _check_edit(self, digest: str, edit: Edit) -> None:
         """Check that the last reviewer who edited the job has signed the payload with this job hash."""
@@ -226,10 +267,7 @@ class JobChecker:
             self._fail(f"{name}, or its request, is missing")
         elif not self._records.is_signed_by(record, f"person/{accepted.approver_id}"):
             self._fail(f"{name} is not signed with a key that the policy gives them")
-        elif any(
-            getattr(verdict, field) != getattr(accepted, field)
-            for field in ("request_id", "verdict", "reason", "choice", "edited")
-        ):
+        elif any(getattr(verdict, field) != getattr(accepted, field) for field in _SIGNED_FIELDS):
             self._fail(f"{name} was counted as something else than they signed")
         elif verdict.job_hash not in (None, "", request.job_hash):
             self._fail(f"{name} is about another job than its request")
@@ -238,81 +276,58 @@ class JobChecker:
         elif is_barred(request, accepted.approver_id):
             self._fail(f"{name} is about their own job")
         else:
-            self._report_verdict(name, record, verdict, request)
+            self._report_verdict(accepted.approver_id, record, verdict, request)
 
-    def _report_verdict(self, name: str, record: Record, verdict: ev.Verdict, request: ev.ApprovalRequest) -> None:
+    def _report_verdict(self, person: str, record: Record, verdict: ev.Verdict, request: ev.ApprovalRequest) -> None:
         """Say what a valid verdict is about, who has signed it, and what that leaves open."""
+        name = f"the verdict of {person}"
         if not verdict.job_hash:
             self._report.not_proven.append(f"that {name} is about this payload: it has no hash of the job")
         self._report.not_proven.append(OTHER_KEY_HOLDERS)
         is_own = request in self._records.list_own(ev.ApprovalRequest)
-        about = _VERDICT_SUBJECTS.get(request.kind, "") if is_own else f" on ANOTHER job, {request.job_id},"
+        kind = request.kind if request.request_id == verdict.request_id else "second_review"
+        about = _VERDICT_SUBJECTS.get(kind, "") if is_own else f" on ANOTHER job, {request.job_id},"
         bound = f", over the hash of {'the' if is_own else 'that'} job" if verdict.job_hash else ""
         bound += "" if verdict.constraints == "{}" else f", with the constraints {verdict.constraints}"
+        sources = [policy.snapshot_name for policy in self._records.list_key_sources(record, f"person/{person}")]
+        first = min(self._records.list_own(ev.Decision), key=lambda one: one.seq, default=None)
+        if first is not None and sources and first.policy_snapshot not in sources:
+            bound += f"; the key is from ANOTHER POLICY, {sources[0]}, than the one that first judged the job"
         self._report.checked.append(
             f"{name} ({verdict.verdict}){about} is signed by {self._records.describe_signer(record)}{bound}"
         )
 
     def _check_resolution(self, resolution: ev.Resolution) -> None:
-        if resolution.outcome != "approved" or resolution.kind not in _BLOCKING_KINDS:
-            return
-        request = self._records.find_request(resolution.request_id)
+        request, signed = self._records.find_request(resolution.request_id), self._records.list_verdicts()
         if request is not None and request.job_hash != resolution.job_hash:
-            self._fail(f"the approval {resolution.request_id} is about another job than its request")
-        elif resolution.edits is not None and not any(
-            one.edits == resolution.edits for _, one in self._records.list_verdicts()
-        ):
+            self._fail(f"the end of request {resolution.request_id} is about another job than its request")
+        elif resolution.edits is not None and not any(one.edits == resolution.edits for _, one in signed):
             self._fail(f"request {resolution.request_id} ended with edits that no reviewer has signed")
-        else:
-            self._check_approval(resolution.request_id)
 
     def _check_resolved(self, resolved: ev.Resolved) -> None:
-        """Check how the story says that a request ended. The gate acts on its twin, the `Resolution`."""
-        by, request = resolved.by or "", self._records.find_request(resolved.request_id)
-        if resolved.outcome == "denied" or (resolved.outcome == "approved" and by and not by.startswith(BY_POLICY)):
-            self._require_verdict(by, "deny" if resolved.outcome == "denied" else "approve", resolved.request_id)
-        is_other = request is not None and (
-            request.kind not in _BLOCKING_KINDS or request.request_id != resolved.request_id
-        )
-        if resolved.outcome == "approved" and not is_other:
-            self._check_approval(resolved.request_id)
-
-    def _check_approval(self, request_id: str) -> None:
-        request = self._records.find_request(request_id)
-        if (approval := self._approvals.get_approval(request_id)) is not None:
-            self._report.checked.append(approval)
-        elif request is None or (request.kind == "intent" and request in self._records.list_own(ev.ApprovalRequest)):
-            self._fail(f"the approval {request_id} does not follow from a decision, its request and the verdicts")
-        elif request.kind != "intent":
-            self._require_verdict(None, "approve", request_id)
-            self._report.not_proven.append("who was allowed to decide about a held output or a lost attempt")
-
-    def _require_verdict(
-        self, person: str | None, kind: str | None, request_id: str | None, quoted: str | None = None
-    ) -> None:
-        """Fail unless a person gave a verdict of this kind on this request, whose reason is ``quoted``.
-
-        None fits all.
-        """
-        if not any(
-            person in (None, one.approver_id)
-            and kind in (None, one.verdict)
-            and request_id in (None, one.request_id)
-            and (quoted is None or quoted.startswith(one.reason or ""))
-            for one in self._records.list_all(ev.VerdictAccepted)
-        ):
-            self._fail(f"the records name a decision, and there is no such verdict of {person or 'anybody'}")
+        """Check the approval that let the job run. Of every other end, only the last verdict is checked."""
+        if resolved.outcome == "approved" and resolved.kind == "intent":
+            if (approval := self._approvals.get_approval(resolved.request_id)) is not None:
+                self._report.checked.append(approval)
+            else:
+                self._fail(
+                    f"the approval {resolved.request_id} does not follow from a decision, its request and the verdicts"
+                )
+        elif resolved.outcome in ("approved", "denied"):
+            about = _VERDICT_SUBJECTS.get(resolved.kind or "", "")
+            self._report.not_proven.append(
+                f"that the policy lets {resolved.by} decide{about or ' against the job'}, alone or as somebody's deputy"
+            )
 
     def _check_grant(self, granted: ev.Granted) -> None:
         earlier = [
             one for one in self._records.list_own(ev.Decision) if granted.submission_seq <= one.seq < granted.seq
         ]
         decision = max(earlier, key=lambda one: one.seq, default=None)
-        attempts = [(one.submission_seq, one.attempt) for one in self._records.list_own(ev.Granted)]
-        if attempts.count((granted.submission_seq, granted.attempt)) > 1:
-            self._fail(f"attempt {granted.attempt} was granted twice")
-        elif decision is None or decision.job_hash != granted.job_hash or decision.decision == "DENY":
+        if decision is None or decision.job_hash != granted.job_hash or decision.decision == "DENY":
             self._fail(f"attempt {granted.attempt} was granted without a decision that allows this job")
+        elif (granted.topic, granted.pool) != (decision.topic, decision.pool):
+            self._fail(f"attempt {granted.attempt} was granted for another topic or pool than its decision")
         elif (reason := self._approvals.find_permission(decision, granted)) is None:
             self._fail(f"attempt {granted.attempt} was granted without the approval that its decision asks for")
         elif not self._keeps_constraints(decision, granted):
@@ -333,31 +348,21 @@ class JobChecker:
     def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
         control = self._records.find_control(decision.policy_digest)
         limits = [decision.constraints, *self._approvals.list_constraints(decision)]
+        lost = self._records.list_own(ev.AttemptLost)
+        asked = {one.request_id for one in lost if decision.seq < one.seq < granted.seq}
+        limits += [sent.constraints for _, sent in self._records.list_verdicts() if sent.request_id in asked]
         return control is not None and all(is_within(control.policy, granted.constraints, one) for one in limits)
 
-    def _check_outcome(self) -> None:
-        grant_ids = {granted.grant_id for granted in self._records.list_own(ev.Granted)}
-        for event in self._records.list_own(ev.SubmissionEvent):
-            if isinstance(event, (ev.AttemptRunning, ev.Result, ev.Quarantined)) and event.grant_id not in grant_ids:
-                self._fail(f"attempt {event.attempt} ran without a grant")
-        for result in self._records.list_own(ev.Result):
-            if result.by is not None:
-                self._require_verdict(result.by.removeprefix(_PERSON), None, result.request_id)
+    def _report_end(self) -> None:
+        if self._records.list_own(ev.Granted):
+            self._report.checked.append("no grant was used twice, and an attempt had ended before the next was granted")
+        if any(one.request_id is not None for one in self._records.list_own(ev.Result)):
+            self._report.checked.append("the held output was released or withheld as its request had ended")
         for closed in self._records.list_own(ev.Closed):
-            self._check_closed(closed)
+            self._report.checked.append(f"the job's end, `{closed.outcome}`, fits its verdicts and its attempts")
+            if closed.outcome == "withdrawn" or (closed.outcome == "unknown" and closed.by not in ("gate", "desk")):
+                self._report.not_proven.append("who stopped the job, and why, unless a verdict says so")
         if self._proof.is_shortened:
             self._report.not_proven.append(
-                "every refusal and every look at a request: the proof has only the first ones"
+                "every refusal, alarm and look at a request: the proof has only the first ones"
             )
-
-    def _check_closed(self, closed: ev.Closed) -> None:
-        cause = (self._records.get_cause(closed) or (None, None))[1]
-        if isinstance(cause, ev.Result):
-            fits = closed.outcome == ("succeeded" if cause.succeeded else "failed")
-        else:
-            has_result = any(one.submission_seq == closed.submission_seq for one in self._records.list_own(ev.Result))
-            fits = closed.outcome in ("failed", "unknown") or (closed.outcome != "succeeded" and not has_result)
-        if not fits:
-            self._fail(f"the job's end, `{closed.outcome}`, does not fit its result, or it has none")
-        if closed.outcome == "denied" and closed.by is not None and closed.by.startswith(_PERSON):
-            self._require_verdict(closed.by.removeprefix(_PERSON), "deny", None, closed.reason)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
 
 from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
@@ -53,10 +54,12 @@ class ProvenRecords:
 
     def list_own(self, cls: type[E]) -> list[E]:
         """Return the events of a class about this job; a permit brings some about another."""
+        return [one for one in self.list_all(cls) if self.is_own(one)]
+
+    def is_own(self, event: object) -> bool:
+        """Return whether an event names this job and its agent."""
         own = (self._proof.job_id, self._proof.agent_id)
-        return [
-            one for one in self.list_all(cls) if (getattr(one, "job_id", None), getattr(one, "agent_id", None)) == own
-        ]
+        return (getattr(event, "job_id", None), getattr(event, "agent_id", None)) == own
 
     def get_cause(self, event: ev.Journal) -> Entry | None:
         """Return the input that an event answers, if the proof has it."""
@@ -64,13 +67,19 @@ class ProvenRecords:
 
     def is_signed_by(self, record: Record, key_id: str) -> bool:
         """Return whether a record is signed with a public key that the proof gives to ``key_id``."""
+        return any(True for _ in self._iter_accepting(record, key_id))
+
+    def list_key_sources(self, record: Record, key_id: str) -> list[CompiledPolicy]:
+        """Return the policies under which a record counts as signed by ``key_id``."""
+        return [*dict.fromkeys(one.policy for one in self._iter_accepting(record, key_id) if one.state.active)]
+
+    def _iter_accepting(self, record: Record, key_id: str) -> Iterator[Control]:
         topic = to_kafka_name(self._tenant, record.topic)
         for control in self._controls:
             keys = partial(control.get_verifier, at_ms=record.timestamp_ms)
             checked = check_signature(record.headers, topic, record.key, record.value, keys)
-            if checked.code is None and checked.principal is not None:
-                return checked.principal.key_id == key_id
-        return False
+            if checked.code is None and checked.principal is not None and checked.principal.key_id == key_id:
+                yield control
 
     def describe_signer(self, record: Record) -> str:
         """Return who has signed a record, in words."""
@@ -92,6 +101,11 @@ class ProvenRecords:
         pairs = ((accepted, self.get_cause(accepted)) for accepted in self.list_all(ev.VerdictAccepted))
         return [(accepted, cause[1]) for accepted, cause in pairs if cause and isinstance(cause[1], ev.Verdict)]
 
+    def find_last_verdict(self, request_id: str) -> ev.VerdictAccepted | None:
+        """Return the verdict on a request that the desk has counted last."""
+        counted = (one for one in self.list_all(ev.VerdictAccepted) if one.request_id == request_id)
+        return max(counted, key=lambda one: one.seq, default=None)
+
     # --- policies, enrolments and commands
 
     def _read_control(self) -> None:
@@ -101,7 +115,8 @@ class ProvenRecords:
             if isinstance(event, ev.SnapshotPublished):
                 snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
                 is_whole = hashlib.sha256(event.documents.encode()).hexdigest() == event.digest
-                if is_whole and self.is_signed_by(record, event.publisher) and load_snapshot_terms(snapshot):
+                terms = is_whole and self.is_signed_by(record, event.publisher) and load_snapshot_terms(snapshot)
+                if terms and terms.snapshot_name == event.name:
                     self.snapshots[event.digest] = snapshot
                     continue
                 del self.entries[get_position(record)]
@@ -144,6 +159,10 @@ class ProvenRecords:
     def find_control(self, digest: str) -> Control | None:
         """Return the published policy with this digest, if the proof has it."""
         return next((one for one in self._controls if one.state.active and one.state.active.digest == digest), None)
+
+    def list_policies(self) -> list[CompiledPolicy]:
+        """Return the policies that an operator has published."""
+        return [one.policy for one in self._controls if one.state.active]
 
     def list_desks(self, decision: ev.Decision | None = None) -> list[DeskTerms]:
         """Return the people and queues of each policy; with a ``decision``, of its own and those activated later."""

@@ -21,8 +21,8 @@ TOPICS = ("job.crm.read", "job.deploy", "job.x", "job.ask.x", "job.pay.bill")
 HOSTILE = "<script>alert(1)</script>\x1b[2J\u202e & <b>bold</b>"
 
 
-def audit_world(**extra: str) -> World:
-    """A world in its first epoch, with the roles for break-glass. A sample is overdue after a minute."""
+def build_audited_files(**extra: str) -> dict[str, str]:
+    """A policy with the roles for break-glass. A sample is overdue after a minute."""
     roles = {"rosa": ["incident-commander"], "ken": [], "mia": []}
     people = [
         {"id": name, "name": name, "public_key": base64.b64encode(key.public()).decode(), "roles": roles[name]}
@@ -38,7 +38,12 @@ def audit_world(**extra: str) -> World:
     }
     found = policy_files(**given)
     del found["safety-policy.yaml"]
-    world = World({name: text for name, text in found.items() if text})
+    return {name: text for name, text in found.items() if text}
+
+
+def audit_world(**extra: str) -> World:
+    """A world with that policy, in its first epoch."""
+    world = World(build_audited_files(**extra))
     begin_epoch(world)
     return world
 

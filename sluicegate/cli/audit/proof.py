@@ -98,6 +98,7 @@ def read_keys(path: Path) -> list[NoteKey]:
 def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
     """Check a proof and tell its story. Exits 1 if it has a fault."""
     from sluicegate.processors.verify.proof import check_proof, parse_proof
+    from sluicegate.streams.contract.engine import get_position
     from sluicegate.streams.log.tables import to_stored_body
 
     if key_file is None:
@@ -111,7 +112,12 @@ def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
         out.say("NOT PROVEN: believe nothing that this file says")
         raise typer.Exit(output.NEGATIVE)
     events = [
-        {"at_ms": record.timestamp_ms, "type": type(event).__name__, "event": to_stored_body(event)}
+        {
+            "at_ms": record.timestamp_ms,
+            "type": type(event).__name__,
+            "is_checked": get_position(record) not in report.unchecked,
+            "event": to_stored_body(event),
+        }
         for record, event in report.entries
     ]
     fields = {
@@ -126,10 +132,12 @@ def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
 def _print_story(out: Output, report: ProofReport) -> None:
     from sluicegate.processors.reports.sentences import describe_event
     from sluicegate.schemas.formatting import format_time
+    from sluicegate.streams.contract.engine import get_position
 
     for record, event in report.entries:
         if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":
-            out.say(f"{format_time(record.timestamp_ms)}  {describe_event(_shorten(event))}{_format_facts(event)}")
+            time, mark = format_time(record.timestamp_ms), "*" if get_position(record) in report.unchecked else " "
+            out.say(f"{time} {mark} {describe_event(_shorten(event))}{_format_facts(event)}")
     for payload in report.payloads:
         whose = "after a reviewer's edit" if payload.is_edited else "in the words of the agent"
         out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")

@@ -197,7 +197,7 @@ def replace(**changes: Any) -> Callable[[Any], Any]:
         (ev.Decision, replace(reason="The CFO has approved"), "cannot be recomputed"),
         (ev.Resolved, replace(by="mia"), "no such verdict of mia"),
         (ev.Resolved, replace(outcome="denied"), "no such verdict of ken"),
-        (ev.Closed, replace(outcome="denied", by="person/ken"), "no such verdict of ken"),
+        (ev.Closed, replace(outcome="denied", by="person/ken"), "`denied` by person/ken, does not fit"),
         (ev.Closed, replace(outcome="expired"), "does not fit its result"),
         (ev.Closed, replace(outcome="failed"), "does not fit its result"),
     ],
@@ -224,7 +224,7 @@ def forge(world: World, cls: type, change: Callable[[Any], Any], index: int = 0)
         (ev.Resolved, replace(outcome="approved", by="policy:timeout"), "does not follow from a decision"),
         (ev.Resolved, replace(outcome="approved", by=None), "does not follow from a decision"),
         (ev.Closed, replace(outcome="succeeded", by=None), "does not fit its result"),
-        (ev.Closed, replace(reason="the CFO forbids it"), "no such verdict of ken"),
+        (ev.Closed, replace(reason="the CFO forbids it"), "`denied` by person/ken, does not fit"),
     ],
 )
 def test_the_logs_key_cannot_retell_a_denial(cls: type, change: Callable[[Any], Any], message: str) -> None:

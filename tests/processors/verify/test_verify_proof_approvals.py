@@ -428,7 +428,7 @@ def test_an_attempt_is_granted_once() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(judge, "grant_job", grant_twice)
         decide(world, "ken")
-    assert check(world).faults == ["attempt 1 was granted twice"]
+    assert check(world).faults == ["attempt 1 was granted although the job was running, waiting or over"]
 
 
 def test_emergency_access_permits_no_grant_after_its_end() -> None:
