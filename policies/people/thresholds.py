@@ -24,6 +24,11 @@ class CountedVerdict(msgspec.Struct, frozen=True):
     verdict: VerdictKind
 
 
+def list_named_groups(thresholds: Iterable[Threshold]) -> list[str]:
+    """Return the queues and roles whose people a request asks for by name, sorted. An escalation adds none."""
+    return sorted({group for threshold in thresholds for group in threshold.groups.split(",") if group})
+
+
 class Thresholds:
     """The requirements of all rules of one request."""
 

@@ -14,7 +14,7 @@ import msgspec
 
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.terms import AUDITOR
-from sluicegate.policies.people.thresholds import Thresholds
+from sluicegate.policies.people.thresholds import Thresholds, list_named_groups
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty, load_duty
 from sluicegate.schemas.events import AliasMatched
 
@@ -57,6 +57,8 @@ def resolve_voter(
         )
         if is_eligible and thresholds.is_eligible(absent, queues, entry.queues[0]):
             return Voter(absent, absent)
+    if groups := list_named_groups(request.thresholds):
+        return "not_in_queue", f"the rules ask for people of `{', '.join(groups)}`; ask one of them, or ask to be added"
     return "not_in_queue", f"you do not serve queue `{entry.queue}`; ask one of its reviewers, or ask to be added"
 
 

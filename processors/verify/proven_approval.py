@@ -182,7 +182,8 @@ class ApprovalChecker:
         if fault := _find_request_fault(judged, unmet, reasons, request) or self._find_vote_fault(request, counted):
             self.faults.append(f"request {request_id} {fault}")
             return []
-        people = ", ".join(one.acting_for or one.approver_id for one in counted if one.verdict == "approve")
+        approvals = (one for one in counted if one.verdict == "approve")
+        people = ", ".join(" for ".join(filter(None, (one.approver_id, one.acting_for))) for one in approvals)
         self._approvals[request_id] = (
             f"the approval by {people} meets what the rules ask for"
             if people
@@ -252,22 +253,9 @@ class ApprovalChecker:
         if twice := [name for name in names if names.count(name) > 1]:
             return f"counts {twice[0]} twice"
         for one in counted:
-            if one.acting_for and not self._may_stand_in(one, queues):
+            if one.acting_for and not may_stand_in(self._records, self._desks, one, queues):
                 return f"counts {one.approver_id} for {one.acting_for}, who has not made them their deputy"
         return None
-
-    def _may_stand_in(self, accepted: ev.VerdictAccepted, queues: set[str]) -> bool:
-        person, absent = accepted.approver_id, accepted.acting_for
-        if any(absent in desk.list_represented(person, accepted.at_ms) for desk in self._desks):
-            return True
-        return any(
-            isinstance(duty, ev.Duty)
-            and (duty.action, duty.person, duty.to) == ("delegate", absent, person)
-            and (not duty.queues or not queues.isdisjoint(duty.queues))
-            and accepted.at_ms < (duty.until_ms or 0)
-            and self._records.is_signed_by(record, f"person/{absent}")
-            for record, duty in self._records.entries.values()
-        )
 
     def _is_eligible(self, desk: DeskTerms, request: ev.ApprovalRequest, accepted: ev.VerdictAccepted) -> bool:
         member = accepted.acting_for or accepted.approver_id
@@ -377,6 +365,34 @@ class ApprovalChecker:
                 self._emergency_ends_ms[decision.seq] = command.until_ms or 0
                 return f"WITHOUT APPROVAL, under the emergency access of {command.by}"
         return None
+
+
+def may_stand_in(
+    records: ProvenRecords, desks: Iterable[DeskTerms], accepted: ev.VerdictAccepted, queues: set[str] | None = None
+) -> bool:
+    """Return whether a policy or a delegation lets a verdict count for an absent person; None stands for any queue."""
+    is_deputy = any(
+        accepted.acting_for in desk.list_represented(accepted.approver_id, accepted.at_ms) for desk in desks
+    )
+    return is_deputy or any(
+        queues is None or not duty.queues or not queues.isdisjoint(duty.queues)
+        for _, duty in list_delegations(records, accepted)
+    )
+
+
+def list_delegations(records: ProvenRecords, accepted: ev.VerdictAccepted) -> list[tuple[Record, ev.Duty]]:
+    """Return the signed delegations to a verdict's reviewer that came before it, and had not ended."""
+    cause = accepted.cause
+    return [
+        (record, duty)
+        for record, duty in records.entries.values()
+        if isinstance(duty, ev.Duty)
+        and (duty.action, duty.person, duty.to) == ("delegate", accepted.acting_for, accepted.approver_id)
+        and (record.topic, record.partition) == (cause.topic, cause.partition)
+        and record.offset < cause.offset
+        and accepted.at_ms < (duty.until_ms or 0)
+        and records.is_signed_by(record, f"person/{duty.person}")
+    ]
 
 
 def _is_within_permit(given: ev.Permit, signed: ev.Permit | None) -> bool:

@@ -17,7 +17,13 @@ from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.tree.index import INDEXED_TOPICS
 from sluicegate.processors.tree.proof import Proof
-from sluicegate.processors.verify.proven_approval import ApprovalChecker, Edit, JudgedIntent
+from sluicegate.processors.verify.proven_approval import (
+    ApprovalChecker,
+    Edit,
+    JudgedIntent,
+    list_delegations,
+    may_stand_in,
+)
 from sluicegate.processors.verify.proven_decision import is_within, recompute_decision
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
@@ -39,7 +45,7 @@ _SIGNED_FIELDS: Final = (
     *("error_class", "severity", "ticket"),
 )
 _CHECKED: Final = (ev.SnapshotPublished, ev.Command, ev.MemberEnrolled, ev.MemberRevoked, ev.VerdictAccepted)
-_CHECKED_IF_OWN: Final = (*GATE_EVENTS, *REVIEW_EVENTS, ev.RequestOpened, ev.Resolved, ev.Finding)
+_CHECKED_IF_OWN: Final = (*GATE_EVENTS, *REVIEW_EVENTS, ev.Resolved, ev.Finding)
 _VERDICT_SUBJECTS: Final = {
     "output": " on the held output",
     "lost_attempt": " on another attempt",
@@ -147,6 +153,8 @@ class JobChecker:
     def _is_checked(self, event: ev.Event) -> bool:
         if isinstance(event, ev.PermitGiven):
             return self._approvals.is_signed(event)
+        if isinstance(event, ev.RequestOpened):  # only a request that let the job run is held against the policy
+            return self._approvals.get_approval(event.request_id) is not None
         if isinstance(event, ev.Intent):
             return any(
                 event is entry[1] for entry in filter(None, map(self._find_intent, self._records.list_own(ev.Decision)))
@@ -271,11 +279,20 @@ class JobChecker:
             self._fail(f"{name} was counted as something else than they signed")
         elif verdict.job_hash not in (None, "", request.job_hash):
             self._fail(f"{name} is about another job than its request")
-        elif record.timestamp_ms - int(dict(record.headers)[ISSUED_AT]) > STALE_AFTER_MS:
+        elif record.timestamp_ms - _get_signed_ms(record) > STALE_AFTER_MS:
             self._fail(f"{name} was signed more than a day before the log has it")
         elif is_barred(request, accepted.approver_id):
             self._fail(f"{name} is about their own job")
+        elif accepted.acting_for and not may_stand_in(self._records, self._records.list_desks(), accepted):
+            self._fail(f"{name} counts for {accepted.acting_for}, who had not made them their deputy")
         else:
+            # No fault: their clocks may differ, and the desk counts a verdict that was on its way.
+            delegated_ms = [_get_signed_ms(one) for one, _ in list_delegations(self._records, accepted)]
+            if min(delegated_ms, default=0) > _get_signed_ms(record):
+                self._report.not_proven.append(
+                    f"that {accepted.approver_id} was a deputy: by the signers' clocks, "
+                    f"{accepted.acting_for} delegated AFTER the verdict"
+                )
             self._report_verdict(accepted.approver_id, record, verdict, request)
 
     def _report_verdict(self, person: str, record: Record, verdict: ev.Verdict, request: ev.ApprovalRequest) -> None:
@@ -315,9 +332,7 @@ class JobChecker:
                 )
         elif resolved.outcome in ("approved", "denied"):
             about = _VERDICT_SUBJECTS.get(resolved.kind or "", "")
-            self._report.not_proven.append(
-                f"that the policy lets {resolved.by} decide{about or ' against the job'}, alone or as somebody's deputy"
-            )
+            self._report.not_proven.append(f"that the policy lets {resolved.by} decide{about or ' against the job'}")
 
     def _check_grant(self, granted: ev.Granted) -> None:
         earlier = [
@@ -366,3 +381,8 @@ class JobChecker:
             self._report.not_proven.append(
                 "every refusal, alarm and look at a request: the proof has only the first ones"
             )
+
+
+def _get_signed_ms(record: Record) -> int:
+    """Return when a record with a valid signature was signed, by its signer's clock."""
+    return int(dict(record.headers)[ISSUED_AT])

@@ -7,13 +7,15 @@ verdict to one job and one question. That each counted verdict is the one that w
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from sluicegate.processors.gate.requests import derive_request_id
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import BY_POLICY, derive_id
+
+_OPENED_FIELDS: Final = ("agent_id", "topic", "queue", "tier", "reason", "expires_at_ms")
 
 
 def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
@@ -47,6 +49,10 @@ def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
     for draw in records.list_all(ev.SecondReviewDrawn):
         if draw.second_request_id not in (None, derive_id("second", draw.request_id)):
             yield f"request {draw.second_request_id} is not the second review of {draw.request_id}"
+    for opened in records.list_all(ev.RequestOpened):
+        sent = records.find_request(opened.request_id)
+        if sent is not None and opened.kind != "second_review" and not _agree(opened, sent, *_OPENED_FIELDS):
+            yield f"request {opened.request_id} is told with another queue, reason or deadline than it was sent with"
     told: list[ev.RequestOpened | ev.VerdictAccepted | ev.Resolved] = [*records.list_all(ev.RequestOpened)]
     for event in (*told, *records.list_all(ev.VerdictAccepted), *records.list_all(ev.Resolved)):
         found = records.find_request(event.request_id)

@@ -119,7 +119,8 @@ class TreeChecker:
             self._apply(record)
         if self._earlier:
             message = (
-                f"an earlier checkpoint has {max(self._earlier)} records, and the tree now has only {self._state.size}"
+                f"an earlier checkpoint has {max(self._earlier)} records, and the tree now has only "
+                f"{self._state.size}; if this is a copy that was made before that checkpoint, ask for a new one"
             )
             self._report.add_fault("shortened", _WHOLE_TREE, message)
         self._count_unsigned(keep_unsigned)

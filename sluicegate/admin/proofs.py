@@ -18,7 +18,9 @@ from sluicegate.schemas.events import CheckpointSigned, Decision, Intent, Resolu
 from sluicegate.schemas.payload import edit_payload, job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, build_kafka_config
 from sluicegate.streams.log.copy import load_records, read_header, read_registry
 from sluicegate.streams.log.notes import list_log_keys, open_checkpoint
 from sluicegate.streams.log.reading import fetch_offset_ranges, read_from
@@ -56,6 +58,7 @@ def fetch_checkpoint(settings: Settings) -> str:
     """Return the log's latest signed checkpoint. An enrolled auditor reads it from Kafka. Raises Unavailable."""
     if not settings.is_auditor:
         return Auditor(settings).checkpoint()
+    await_broker(build_kafka_config(settings, AUDITOR_LOGIN))  # only this tells a revoked login from an outage
     codec = Codec(get_registry(settings.registry_url))
     keys = list_log_keys(settings.tenant, load_public_keys(settings))
     starts, ends = fetch_offset_ranges(settings, [TREE_PARTITION])

@@ -91,6 +91,9 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
             )
             assert "ask the operator" in run_outside(outside, "audit", "job", "first", config="eva.yaml").stderr
             assert "goes with --proof" in run_outside(outside, "audit", "job", "first", "--log", "eva.yaml").stderr
+            tenant.run("enrol", "auditor", "max", "--out", "outside/max.yaml")
+            tenant.run("revoke", "auditor", "max")
+            assert "it was revoked" in run_outside(outside, "audit", "checkpoint", config="max.yaml").stderr
             with pytest.raises(AssertionError, match="stop all processes"):
                 tenant.run("keys", "renew", "--yes")
         tenant.run("keys", "renew", "--yes")

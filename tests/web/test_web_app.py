@@ -14,6 +14,7 @@ from starlette.testclient import TestClient
 from web_world import WebUi, policy
 
 from sluicegate.clients.desk.request import VerdictAnswer
+from sluicegate.schemas.events import Threshold
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.records import Sealed
 from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
@@ -182,6 +183,14 @@ def test_the_owner_is_told_why_somebody_else_decides(web_ui: WebUi) -> None:
     text = web_ui.browser("rosa").get("/requests/r1").text
     assert "You own this agent, so somebody else must decide." in text
     assert 'id="approve"' not in text
+
+
+def test_a_member_of_the_queue_is_told_whom_the_rules_ask_for(web_ui: WebUi) -> None:
+    """The page said that they do not serve their own queue."""
+    web_ui.desk.ask(
+        "r1", thresholds=[Threshold(layer="safety", rule="hold", approve=1, deny=1, groups="cfo")], rules=[]
+    )
+    assert "The rules ask for people of cfo." in web_ui.browser("ken").get("/requests/r1").text
 
 
 # --- requests from other sites

@@ -12,6 +12,7 @@ import msgspec
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, list_claimable
+from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.streams.views.reviewers import Delegation
 from sluicegate.web.site.language import _
 from sluicegate.web.site.permissions import ActivePolicy, Person
@@ -81,6 +82,8 @@ class QueueView:
             return _("you have decided; it needs one more person")
         if request.outcome is None and request.queues:
             if not can_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
+                if groups := list_named_groups(request.thresholds):
+                    return _("the rules ask for people of {groups}", groups=", ".join(groups))
                 return _("you do not serve the queue {queue}", queue=request.queue)
             if not request.held_by(person) and not has_free_claim_slot(self._policy.desk, request):
                 return _("{name} has claimed it", name=self._policy.get_display_name(request.claims[0].person))

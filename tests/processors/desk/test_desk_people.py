@@ -106,6 +106,7 @@ def test_two_of_a_group_or_one_lead(desk: Desk) -> None:
     for number in range(4):
         desk.open_request(f"r{number}", queue="security-approvers", thresholds=ways)
     assert desk.send_verdict("r0", "approve", "ann") == "not_in_queue"
+    assert "people of `lead, security-approvers`" in desk.last("approval.events", Refused).message
     assert desk.send_verdict("r0", "approve", "cleo") is None
     assert desk.last("approval.events", VerdictAccepted).still_needed == ["safety/hold"]
     assert (desk.outcome("r0"), desk.send_verdict("r0", "approve", "cleo")) == (None, "already_voted")

@@ -165,7 +165,34 @@ def test_a_delegate_is_proven_by_the_signature_of_the_absent_person() -> None:
     decide(world, "ken", "ian")
     report = check(world)
     assert report.faults == []
-    assert "the approval by ken, mia meets what the rules ask for" in report.checked
+    assert "the approval by ken, ian for mia meets what the rules ask for" in report.checked
+
+
+def test_a_delegation_does_not_count_for_an_earlier_verdict() -> None:
+    """The operator adds a real one from later. If they also move the verdict behind it, the signed times tell."""
+    worlds = [make_world({}), make_world({})]
+    for world, is_moved in zip(worlds, (False, True), strict=True):
+        world.submit("j1", "job.wire.pay")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(verdicts, "resolve_voter", lambda *_: Voter("mia", "mia"))
+            sent = world.signed(
+                SIGNERS["ian"], "approval.verdicts", DEFAULT_DESK, world.verdict("j1", "approve", "ian")
+            )
+            if is_moved:
+                patch.undo()
+            world.run()
+        world.log.advance(2_000)
+        duty = ev.Duty(duty_id="d", desk=DEFAULT_DESK, action="delegate", person="mia", to="ian")
+        send(world, "mia", replace(duty, until_ms=world.log.clock_ms + 60_000))
+        if is_moved:
+            world.log.produce(sent.topic, sent.key, sent.value, sent.headers)
+            world.run()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(proof._Selection, "_iter_delegations", lambda own: own._store.find_first("delegation/mia/ian", 1))
+        added, moved = map(check, worlds)
+    assert "had not made them their deputy" in " ".join(added.faults)
+    assert moved.faults == []
+    assert any("mia delegated AFTER the verdict" in line for line in moved.not_proven)
 
 
 def test_an_approval_after_a_denial_does_not_count() -> None:

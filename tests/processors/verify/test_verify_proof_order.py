@@ -111,6 +111,8 @@ RELEASED: Final = {"choice": "release", "output_safety_decision": "ALLOW"}
         ("ran", [(ev.Closed, {"reason": "as the CFO wished"})], "the job's end"),
         ("ran", [(ev.Decision, {"break_glass": "command-1"})], "that it cannot have"),
         ("ran", [(ev.Decision, {"policy_snapshot": "v1:000000"})], "the name of another"),
+        ("ran", [(ev.RequestOpened, {"queue": "directors"})], "with another queue"),
+        ("denied", [(ev.VerdictAccepted, {"acting_for": "mia"})], "had not made them their deputy"),
         ("denied", [(ev.Closed, {"outcome": "expired", "by": "desk"})], "the job's end"),
         ("denied", [(ev.Closed, {"outcome": "withdrawn", "by": "agent/deployer"})], "the job's end"),
         ("denied", [(ev.Closed, {"by": "mia"})], "the job's end"),
