@@ -66,6 +66,8 @@ from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 
 if TYPE_CHECKING:
     from sluicegate.processors.base.context import Processor
+    from sluicegate.processors.tree.proof import Proof
+    from sluicegate.streams.log.notes import NoteKey
     from sluicegate.streams.process.health import Health
     from sluicegate.streams.settings import Settings
 
@@ -313,6 +315,13 @@ def start_notify(service: RunningService) -> None:
     notify.main(service.settings, service.instance, service.listen_for_stop, partial(_announce_faust, service))
 
 
+def find_proof_faults(proof: Proof, keys: Sequence[NoteKey]) -> list[str]:
+    """Return the faults of `check_proof`, which is imported with the first proof, since it loads the steps."""
+    from sluicegate.processors.verify.proof import check_proof
+
+    return check_proof(proof, keys).faults
+
+
 def start_projector(service: RunningService) -> None:
     """Sign the log's tree, copy the log to ClickHouse, and serve both to auditors."""
     from sluicegate.processors.clickhouse.on_demand import serve_on_demand
@@ -325,7 +334,7 @@ def start_projector(service: RunningService) -> None:
     check_log_format(settings, service.name)  # the steps get the format from their control state
     service.stack.enter_context(archiving_on_schedule(settings, service.name))
     service.stack.enter_context(run_telemetry(settings))
-    tree = service.stack.enter_context(running_tree(settings))
+    tree = service.stack.enter_context(running_tree(settings, find_proof_faults))
     if settings.starts_clickhouse_on_demand:
         serve_on_demand(settings, service.listen_for_stop(), service.announce, tree, lambda: tree.has_kafka)
     else:

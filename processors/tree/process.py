@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import cache
 from http import HTTPStatus
@@ -19,14 +19,16 @@ from prometheus_client import Gauge
 
 from sluicegate.processors.clickhouse.service import Reply, Request, build_failure_reply, build_json_reply
 from sluicegate.processors.tree.access import USER, KafkaAccess
-from sluicegate.processors.tree.proof import build_proof
+from sluicegate.processors.tree.proof import Proof, build_proof
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
+from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
+from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
@@ -38,13 +40,15 @@ UPDATE_EVERY_SEC: Final = 5.0
 BUSY_SEC_MAX: Final = 20.0
 """How long a request waits while the tree catches up."""
 STOP_SEC_MAX: Final = 3.0
+FaultFinder = Callable[[Proof, Sequence[NoteKey]], list[str]]
+"""Returns the faults that `verify --proof` finds in a proof with these keys."""
 
 
 class TreeService:
     """The tree of one tenant, for any thread. Raises BadInput without the log's key, and as `TreeStore`."""
 
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
+    def __init__(self, settings: Settings, find_faults: FaultFinder) -> None:
+        self._settings, self._find_faults = settings, find_faults
         self._signer, self._trusted = load_log_signer(settings), load_public_keys(settings)
         self._codec = Codec(get_registry(settings.registry_url))
         self.store = TreeStore(settings.run_dir / "state" / "tree" / settings.tenant)
@@ -98,11 +102,26 @@ class TreeService:
                 proof = build_proof(
                     writer, given.get("job", ""), given.get("agent", ""), with_content="content" in given
                 )
+            self._check_proof(proof, writer.keys)
         except NoSuchJob as error:
             return build_json_reply(HTTPStatus.NOT_FOUND, {"error": str(error)})
         except SluicegateError as error:
             return build_failure_reply(request, error)
         return Reply(HTTPStatus.OK, proof.encode(), {"Content-Type": "application/json"})
+
+    def _check_proof(self, proof: Proof, keys: Sequence[NoteKey]) -> None:
+        """Raise Unavailable for a proof that its reader would take for a forgery.
+
+        Partitions have no common end: an open transaction holds one back, so a checkpoint can have the effect of a
+        record without that record.
+        """
+        if faults := self._find_faults(proof, keys):
+            # Not in the answer: a fault may name a verdict, which a blind second reviewer must not learn.
+            log.warning("no proof of job `%s`: %s", escape_line(proof.job_id), "; ".join(faults))
+            raise Unavailable(
+                "the signed records of this job do not fit together; Kafka may still hold some back, so try again "
+                "in a minute; if this stays, see the projector's log and run `sluicegate verify`"
+            )
 
     def _disconnect(self) -> None:
         access, self._access, self._writer = self._access, None, None
@@ -117,10 +136,10 @@ class TreeService:
 
 
 @contextmanager
-def running_tree(settings: Settings) -> Iterator[TreeService]:
+def running_tree(settings: Settings, find_faults: FaultFinder) -> Iterator[TreeService]:
     """Keep the tree current, and its witness informed, during a ``with`` block. Raises as `TreeService`."""
     stop = threading.Event()
-    with closing(TreeService(settings)) as service:
+    with closing(TreeService(settings, find_faults)) as service:
         signed, witnessed = _get_gauges()
         signed.set_function(lambda: time.monotonic() - service.signed_at)
 

@@ -11,7 +11,7 @@ from sluicegate.processors.tree.access import CopyAccess
 from sluicegate.processors.tree.proof import OpenPayload, Proof, build_proof
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TREE_PARTITION, TreeWriter
-from sluicegate.processors.verify.proof import decode_records, parse_proof
+from sluicegate.processors.verify.proof import check_proof, decode_records, parse_proof
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, BadPayload, SealingError, Unavailable
 from sluicegate.schemas.events import CheckpointSigned, Decision, Intent, Resolution
@@ -36,7 +36,7 @@ LAST_RECORDS: Final = 100
 def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | None, *, with_content: bool) -> Proof:
     """Return the proof of a job, without payloads. With ``copy``, the run folder must have the log's key.
 
-    Raises NoSuchJob, BadInput or Unavailable.
+    Raises NoSuchJob, BadInput or Unavailable, also if `verify --proof` would find a fault in it.
     """
     if copy is None:
         return parse_proof(
@@ -51,7 +51,13 @@ def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | Non
     with closing(TreeStore(folder.path)) as store:
         writer = TreeWriter(CopyAccess(load_records(copy)), store, codec, tenant, *keys)
         writer.update(read_only=True)
-        return build_proof(writer, job_id, agent_id, with_content=with_content)
+        proof = build_proof(writer, job_id, agent_id, with_content=with_content)
+    if faults := check_proof(proof, writer.keys).faults:
+        raise BadInput(
+            f"the signed records of this job in `{copy}` do not fit together ({faults[0]}); its last checkpoint may "
+            "cover only a part of them, so use a newer copy; if this stays, run `sluicegate verify`"
+        )
+    return proof
 
 
 def fetch_checkpoint(settings: Settings) -> str:

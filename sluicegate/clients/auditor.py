@@ -149,7 +149,8 @@ class Auditor:
 
         Raises:
             BadInput: There is no such job, there are several, or it is not encrypted.
-            Unavailable: The audit service does not answer.
+            Unavailable: The audit service does not answer, or the job's records do not fit together, as when Kafka
+                still holds some back.
         """
         query = {"job": job_id, "agent": agent_id, "content": "yes" if with_content else ""}
         return self._send("/proof?" + urllib.parse.urlencode(query, errors="replace"), None, 0)

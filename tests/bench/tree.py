@@ -27,6 +27,7 @@ from bench.projection import read_all
 from bench.workload import Message
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.processors.clickhouse.service import Request
+from sluicegate.processors.run import find_proof_faults
 from sluicegate.processors.tree.process import TreeService, running_tree
 from sluicegate.processors.verify.proof import parse_proof
 from sluicegate.schemas.errors import InvariantBroken
@@ -54,7 +55,7 @@ def measure(
         for name in ("keys", "gate", "outputs"):
             stack.enter_context(running(settings, name))
         agent = [_start_user(stack, settings, role) for role in ("worker", "agent")][1]
-        service = stack.enter_context(running_tree(settings))
+        service = stack.enter_context(running_tree(settings, find_proof_faults))
         agent.ask(f"flood {jobs // 4}")
         own, others = zip(*[_time_jobs(service, agent, jobs) for _ in range(rounds)], strict=True)
         idle, others_idle = _measure_cpu_sec(lambda: time.sleep(idle_sec))
@@ -64,7 +65,7 @@ def measure(
     ]
     log = [record for record in read_log(settings).records if record.topic != TREE]
     job_ids = [event.job_id for one in log if isinstance(event := cluster.codec.decode(one.value), Result)][:5]
-    with closing(TreeService(settings)) as service:
+    with closing(TreeService(settings, find_proof_faults)) as service:
         short_made, short_checked = zip(*[_time_proof(service, settings, job_id) for job_id in job_ids], strict=True)
         for first in range(len(log), records, BATCH_RECORDS):
             UncommittedBatch(

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import Producer
 from fixtures_kafka import RunningBroker
 from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
 from waiting import until
@@ -19,7 +20,11 @@ from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.streams.contract.services import get_ready_path
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, TREE, to_kafka_name
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
+from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.notes import find_checkpoints
+from sluicegate.streams.log.reading import read_log
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -118,3 +123,36 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
     report = verify_outside(outside, "--log", "log.jsonl", "--key", "new.key", "--against", "witnessed")
     assert report["tree"]["earlier_count"] == len(sent) > 1
     assert "were renewed" in run_outside(outside, "verify", "--log", "log.jsonl", "--key", "old.key").stderr
+
+
+def test_no_proof_is_made_while_a_part_of_the_job_cannot_be_read(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path
+) -> None:
+    """An open transaction hides the desk's journal while the gate goes on. That honest proof was `NOT PROVEN`."""
+    with running_up(broker, kafka_dir, tmp_path, "behind") as tenant, Agent(tenant.settings(), "deployer") as agent:
+        pending = agent.submit("job.deploy.staging", {"version": "1"}, job_id="late")
+        pending.decision(WAIT_SEC)
+        producer = Producer(build_kafka_config(tenant.settings(), ADMIN) | {"transactional.id": "behind.killed"})
+        producer.init_transactions(WAIT_SEC)
+        producer.begin_transaction()
+        for partition in range(tenant.settings().partitions):
+            producer.produce(to_kafka_name("behind", APPROVAL_EVENTS), b"never committed", partition=partition)
+        assert producer.flush(WAIT_SEC) == 0
+        pending.withdraw()
+        assert pending.result(WAIT_SEC).done
+        with pytest.raises(AssertionError, match=r"do not fit together.*try again"):
+            tenant.run("audit", "job", "late", "--proof", "proof.json")
+        tree_before = read_log(tenant.settings(), only=[TREE]).records
+        producer.abort_transaction(WAIT_SEC)
+        log = read_log(tenant.settings())  # it waits until no transaction is open
+        records = [*(record for record in log.records if record.topic != TREE), *tree_before]
+        write_copy(tmp_path / "log.jsonl", log.tenant, log.partitions, log.starts, records)
+        with pytest.raises(AssertionError, match=r"do not fit together.*newer copy"):
+            tenant.run("audit", "job", "late", "--proof", "proof.json", "--log", "log.jsonl")
+        tenant.run("audit", "checkpoint")
+        tenant.run("verify", "--no-clickhouse", "--copy", "newer.jsonl")
+        tenant.run("audit", "job", "late", "--proof", "copied.json", "--log", "newer.jsonl")
+        tenant.run("audit", "job", "late", "--proof", "proof.json")
+        (tmp_path / "log.key").write_text(tenant.run("keys", "public"))
+    for name in ("proof.json", "copied.json"):
+        assert verify_outside(tmp_path, "--proof", name, "--key", "log.key")["state"] == "withdrawn"
