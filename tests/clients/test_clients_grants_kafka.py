@@ -8,10 +8,12 @@ from contextlib import closing
 
 import pytest
 from clients_world import WAIT_SEC, RawClient
+from confluent_kafka import OFFSET_END, TopicPartition
 from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.grants.consumer import GrantConsumer
 from sluicegate.clients.grants.partition_state import WAITING_MAX
+from sluicegate.infra.admin import connect_admin
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
@@ -41,6 +43,23 @@ def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(tenant: 
         grants.poll(0.1)
         grants._on_assign(consumer, places)
         read(grants, lambda: len(grants.waiting) == WAITING_MAX)
+
+
+def test_a_worker_starts_after_kafka_has_deleted_its_last_grants(tenant: TenantFactory) -> None:
+    """As after a quiet week. The log line about the lost offset, in the poll of the assignment, aborted the process."""
+    settings = tenant(agents=("a",), services=("gate",))
+    gate, admin = RawClient(settings, "gate"), connect_admin(settings)
+    with closing(grants_of(settings, "0")) as grants:
+        gate.grant("old")
+        read(grants, lambda: bool(grants.waiting))
+        (taken,) = grants.compute_offsets(grants.waiting)
+        grants._consumer.commit(offsets=[TopicPartition(taken.topic, taken.partition, 0)], asynchronous=False)
+    for answer in admin.delete_records([TopicPartition(taken.topic, taken.partition, OFFSET_END)]).values():
+        answer.result(WAIT_SEC)
+    gate.grant("old")  # the same key, and so the same partition
+    with closing(grants_of(settings, "0")) as grants:
+        grants.poll(WAIT_SEC)
+        assert [(one.record.offset >= taken.offset, one.misplaced) for one in grants.waiting] == [(True, False)]
 
 
 def read(grants: GrantConsumer, enough: Callable[[], bool]) -> None:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
 
 from sluicegate.clients.grants.partition_state import WAITING_MAX, PartitionState, WaitingGrant
 from sluicegate.schemas.codec import Codec
@@ -20,7 +20,6 @@ from sluicegate.streams.kafka.client import (
     BrokerErrors,
     count_partitions,
     create_consumer,
-    fetch_watermarks,
     translate_error,
 )
 from sluicegate.streams.kafka.connection import choose_session_timeout_ms
@@ -91,14 +90,15 @@ class GrantConsumer:
         return self._was_assigned
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        # No `list_topics` here: it clears confluent-kafka's state of this poll, and the next callback in the same
+        # poll, even one for a log line, aborts the process.
         committed = consumer.committed(partitions, timeout=OUTAGE_SEC_MAX) if partitions else []
-        self._partition_count = count_partitions(consumer, self._topic, self._user)
         for position in committed:
             if position.error is not None:
                 raise KafkaException(position.error)
             if position.offset < 0:  # nothing committed yet: start at the beginning
-                position.offset = fetch_watermarks(consumer, self._topic, position.partition, self._user)[0]
-                self._partition_states[position.partition] = PartitionState(position.offset)
+                position.offset = OFFSET_BEGINNING
+                self._partition_states[position.partition] = PartitionState(0)
             else:
                 self._partition_states[position.partition] = PartitionState(position.offset, position.metadata or "")
         assignment = [TopicPartition(position.topic, position.partition, position.offset) for position in committed]
@@ -107,6 +107,7 @@ class GrantConsumer:
         self._was_assigned, self._paused = True, False
 
     def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        self._partition_count = 0  # the cause may be that the topic has got more
         for revoked in partitions:
             self._partition_states.pop(revoked.partition, None)
 
@@ -127,6 +128,7 @@ class GrantConsumer:
             time.sleep(timeout_sec)
             return
         self._set_paused(capacity <= 0)
+        self._count_partitions()  # once a fetch is open, the answer would wait for its end
         try:
             messages = poll_batch(self._consumer, max(capacity, 1), timeout_sec)
         except KafkaException as error:
@@ -140,6 +142,10 @@ class GrantConsumer:
             elif kafka_error.code() not in _TRANSIENT_CODES and not kafka_error.retriable():
                 raise translate_error(kafka_error, self._user, f"read `{self._topic}`")
         self._errors.check()
+
+    def _count_partitions(self) -> int:
+        self._partition_count = self._partition_count or count_partitions(self._consumer, self._topic, self._user)
+        return self._partition_count
 
     def _set_paused(self, paused: bool) -> None:
         if paused != self._paused:
@@ -158,7 +164,8 @@ class GrantConsumer:
         except Undecodable as error:
             _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
             grant = None
-        state.add(WaitingGrant(record, grant, choose_partition(record.key, self._partition_count) != record.partition))
+        is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
+        state.add(WaitingGrant(record, grant, is_misplaced))
 
     def compute_offsets(self, taken: Iterable[WaitingGrant]) -> list[TopicPartition]:
         """Return the offsets to commit if these grants are taken."""
