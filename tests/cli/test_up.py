@@ -17,7 +17,9 @@ import pytest
 from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
+from waiting import until
 
+from sluicegate.cli.jobs.runs import format_run_id
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
@@ -271,6 +273,18 @@ def test_a_sampled_job_is_found_wrong_and_counted_in_the_report(cli: Cli, up: Te
     assert (actual["whole"]["jobs"], actual["whole"]["wrong"], actual["whole"]["rate"]) == (1, 1, 1.0)
     assert "wrong-customer" in page.read_text()
     assert cli("audit", "report", "--confidence").code in (0, 1)
+
+
+def test_a_run_with_an_id_of_ones_own_is_found_as_the_hints_say(cli: Cli) -> None:
+    """The suggested `job status nightly` said that there is no such job, and nothing named the prefix."""
+    payload, agent = '{"order": {"total_usd": 4500}, "customer": {"prior_refunds": 9}}', ("--as", "supporter")
+    started = cli("workflow", "start", "support.refund.wanted", payload, "--id", "nightly", "--wait", "0", *agent)
+    assert (started.code, format_run_id("nightly"), format_run_id("run-4f1c")) == (4, "run:nightly", "run-4f1c")
+    until(lambda: "run_id" in cli("job", "status", "run:nightly", "--json", *agent).json())
+    for verb in ("status", "cancel"):
+        mistaken = cli("job", verb, "nightly", *agent)
+        assert f"job {verb} run:nightly" in mistaken.out
+    assert cli("job", "cancel", "run:nightly", *agent).code == 0
 
 
 def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:

@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as an agent.")
 
-JobArgument = Annotated[str, Argument(help="The id of a job or a workflow run, or a handle.", show_default=False)]
+JobArgument = Annotated[
+    str, Argument(help="The id of a job, a handle, or `run:ID` for a workflow run.", show_default=False)
+]
 DECISION_WAIT_SEC: Final = 5.0
 RESULT_WAIT_SEC: Final = 1.0
 """The timeout for reading a known job's result. It is short, because existing records arrive quickly."""
@@ -213,6 +215,7 @@ def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
     )
     job, agent = escape_line(handle.job_id), escape_line(handle.agent_id)
     out.say(f"no such job, or not judged yet: {job} of agent {agent}")
+    out.say(f"for a workflow run: sluicegate job status run:{job.removeprefix('run:')}")
     out.suggest("check the job's id, the agent, and that `sluicegate up` is running")
     out.suggest(f"for a job older than the idempotency window: sluicegate audit job {job}")
     raise typer.Exit(output.UNDECIDED)
@@ -289,6 +292,8 @@ def cancel(
     out.print_json({"job_id": handle.job_id, "answer": answer if answer.done else None})
     if isinstance(answer, NotCancelled):
         out.say(f"not cancelled [{escape_line(answer.code)}]: {escape_line(answer.reason)}")
+        if answer.reason == "unknown job":
+            out.say(f"for a workflow run: sluicegate job cancel run:{escape_line(job.removeprefix('run:'))}")
         raise typer.Exit(output.NEGATIVE)
     if isinstance(answer, Handle):
         out.say(f"the gate has not answered within {wait:g} s; the request to cancel is recorded and will be read")

@@ -22,6 +22,11 @@ def parse_run_id(text: str) -> str | None:
     return text.removeprefix("run:") if text.startswith(("run:", "run-")) else None
 
 
+def format_run_id(run_id: str) -> str:
+    """Return the text that `parse_run_id` reads as this run. An id of the user's own could also be a job's."""
+    return run_id if parse_run_id(run_id) == run_id else f"run:{run_id}"
+
+
 def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]:
     """Everything recorded about a run; empty when ``text`` names none. Reads as the agent, or else as the auditor."""
     from sluicegate.clients.runs import follow_run
@@ -64,4 +69,4 @@ def control_run(
     out.say(describe_event(answer))
     if isinstance(answer, Refused):
         raise typer.Exit(output.NEGATIVE)
-    out.suggest(f"sluicegate job status {run_id}")
+    out.suggest(f"sluicegate job status {format_run_id(run_id)}")

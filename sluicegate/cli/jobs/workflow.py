@@ -11,7 +11,7 @@ from typer import Argument, Option
 
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
-from sluicegate.cli.jobs.runs import control_run
+from sluicegate.cli.jobs.runs import control_run, format_run_id
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import check_workflows, errors_as_json, load_workflow, read_text_file
@@ -67,7 +67,7 @@ def _report_result(out: Output, result: RunResult) -> None:
         raise typer.Exit(output.NEGATIVE)
     if result.outcome is None:
         out.say("still running")
-        out.suggest(f"sluicegate job status {result.run_id}")
+        out.suggest(f"sluicegate job status {format_run_id(result.run_id)}")
         raise typer.Exit(output.UNDECIDED)
     out.say(f"{result.outcome}{reason}")
     if result.value is not None:
