@@ -6,6 +6,7 @@ such as an intent or a verdict, is found as the cause of its answer.
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -15,6 +16,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract import topics
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
 from sluicegate.streams.keys.renewals import list_keys_ever
 
@@ -60,12 +62,25 @@ class Indexer:
             # An audit that nobody answers escalates again at each deadline, for ever.
             is_minor = isinstance(event, _MINOR) or (isinstance(event, ev.RequestEscalated) and event.kind == "audit")
             return [IndexEntry(name, is_minor) for name in _name_step_event(record, event)]
+        if isinstance(event, ev.KeysRenewed):
+            return self._name_renewal(record, event)
         if self._is_operator_signed(record):
             return [IndexEntry(name) for name in _name_operator_event(event)]
         # People and enrolled hosts write here, too. Their keys are checked with the proof.
         return (
             [IndexEntry(name, is_minor=True) for name in _name_command(event)] if isinstance(event, ev.Command) else []
         )
+
+    def _name_renewal(self, record: Record, event: ev.KeysRenewed) -> list[IndexEntry]:
+        """Name a renewal that the key before it has signed, by whether it leads to our own next key."""
+        if not 0 < event.number < len(self._keys):
+            return []
+        former, following = (self._keys[number][ROOT_OPERATOR] for number in (event.number - 1, event.number))
+        topic, keys = topics.to_kafka_name(self._tenant, record.topic), {ROOT_OPERATOR: former}
+        if check_signature(record.headers, topic, record.key, record.value, keys.get).code is not None:
+            return []
+        is_own = event.operator_key == base64.b64encode(following.public).decode()
+        return [IndexEntry(f"renewal/{event.number}/{'own' if is_own else 'other'}")]
 
     def _is_operator_signed(self, record: Record) -> bool:
         topic = topics.to_kafka_name(self._tenant, record.topic)

@@ -112,6 +112,11 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
         selection = _Selection(writer)
         agent_id = selection.add_job(job_id, agent_id)
         selection.add_context(job_id, agent_id)
+        if selection.has_overruled_event():
+            raise BadInput(
+                "this job, or what allowed it, was decided under keys that `keys renew --overrule` has overruled, "
+                "so it has no proof; `sluicegate audit job ID` shows its records"
+            )
         if not with_content and any(has_plain_content(event) for _, event in selection.found.values()):
             raise BadInput(
                 "this job is not encrypted, so its proof would show payload and output; "
@@ -224,6 +229,15 @@ class _Selection:
         signers = {dict(record.headers).get(KEY_ID, b"").decode(errors="replace") for record, _ in self.found.values()}
         member_ids = {key_id.partition(MEMBER_SEPARATOR)[2] for key_id in signers} - {""}
         self._add(position for member_id in member_ids for position in self._find(f"member/{member_id}"))
+
+    def has_overruled_event(self) -> bool:
+        """Return whether a step wrote one of the records between a thief's renewal of the keys and the owner's."""
+        offsets = {event.control_offset for event in self._list(ev.Journal)}
+        for number in range(1, len(self._writer.keys)):
+            other, own = (self._store.find_first(f"renewal/{number}/{whose}", 1) for whose in ("other", "own"))
+            if other and own and any(other[0][2] <= offset < own[0][2] for offset in offsets):
+                return True
+        return False
 
     def _iter_causes(self) -> Iterator[Position]:
         """A raw output never leaves, and what was refused may be anything."""

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, Protocol
 
 from sluicegate.processors.tree.index import IndexEntry, Indexer
-from sluicegate.processors.tree.state import Leaf, Partition, build_batch
+from sluicegate.processors.tree.state import Leaf, Partition, build_batch, is_signed_by
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -90,8 +90,12 @@ class TreeWriter:
         record = self.access.get_records([last]).get(last) if self.state.last_record else None
         if self.state.last_record != (b"" if record is None else hash_record(record)):
             log.error("the log is not the one whose tree was stored here; checkpoints from before may not verify")
-            self.store.clear(source)
-            self._offsets, self.state = dict.fromkeys(spans, 0), self.store.load_state()
+        elif record is not None and not any(is_signed_by(record, key) for key in self.keys):
+            log.warning("the stored tree may be that of an overruled key; it is made again from the log")
+        else:
+            return
+        self.store.clear(source)
+        self._offsets, self.state = dict.fromkeys(spans, 0), self.store.load_state()
 
     def update(self, *, read_only: bool = False) -> None:
         """Bring tree and index up to the log's present end, and sign it. If nothing is new, nothing is written.

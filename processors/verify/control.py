@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from functools import reduce
 from typing import Any, Final
 
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.verify.activation import check_difference
 from sluicegate.processors.verify.draws import EpochKeys
+from sluicegate.processors.verify.overruled import OverruledControl, build_overruled_keys
 from sluicegate.processors.verify.payloads import Erasures
 from sluicegate.processors.verify.recorded_secrets import MASTER_HOLDERS
 from sluicegate.processors.verify.report import VerifyReport, iter_events
@@ -59,6 +61,7 @@ class ControlHistory:
         self._upgrades: list[Record] = []
         self._controls: dict[tuple[str, int], Control] = {}
         self._states: dict[int, ControlState] = {}
+        self._overruled_states: dict[int, ControlState] = {}
         self._snapshots: dict[int, FoldResult | None] = {}
         self.erasures = erasures
         self.latest = ControlState()
@@ -74,6 +77,7 @@ class ControlHistory:
         self._commands = {record.offset: record for record in commands}
         self._command_offsets = list(self._commands)
         self._upgrades = []
+        overruled: dict[int, list[Record]] = {}  # by the number of renewals before
         for record in commands:
             before, state = state, fold(state, record)
             self._states[record.offset], self.latest = state, state
@@ -85,6 +89,9 @@ class ControlHistory:
                 and state.last_result == FoldResult(event.command_id, accepted=False, code="unknown_key")
             ):
                 report.overruled_ms.append(record.timestamp_ms)
+                overruled.setdefault(len(state.renewals_ms), [])
+            if len(state.renewals_ms) in overruled:
+                overruled[len(state.renewals_ms)].append(record)
             if not isinstance(event, Command):
                 continue
             if state.last_result is not None and state.last_result.accepted:
@@ -96,6 +103,17 @@ class ControlHistory:
                     case "reveal":
                         self._epoch_keys.learn_key(event)
             check_difference(record, event, before, state, report)
+        for own_renewals, records in overruled.items():
+            earlier = [*snapshots, *(record for record in commands if record.offset < records[0].offset)]
+            self._fold_overruled(own_renewals, earlier, records)
+
+    def _fold_overruled(self, own_renewals: int, earlier: list[Record], commands: list[Record]) -> None:
+        """Fold the commands from a thief's renewal to before the owner's, with the thief's keys."""
+        keys = build_overruled_keys(self._operators, own_renewals, iter_events(self._codec, commands, KeysRenewed))
+        fold = ControlFold(self._codec, self._tenant, keys, load_snapshot_terms)
+        state = reduce(fold, earlier, ControlState())
+        for record in commands:
+            self._overruled_states[record.offset] = state = fold(state, record)
 
     def learn_erasures(self, key_events: Iterable[Record]) -> None:
         """Take the erasures that follow from `content_retention_days`: no command stands behind them."""
@@ -113,14 +131,15 @@ class ControlHistory:
                 return None
             state = self._states[offset]
             masters = self._masters[: len(state.renewals_ms) + 1]
-            self._controls[processor, offset] = Control(
-                state,
+            overruled = self._overruled_states.get(offset)
+            self._controls[processor, offset] = (Control if overruled is None else OverruledControl)(
+                overruled or state,
                 self._tenant,
                 masters[-1] if masters and processor in MASTER_HOLDERS else None,
                 self._reporters,
                 keys=self._keys,
                 epoch_keys=self._epoch_keys.get_key,
-                names_key=derive_names_key(masters[-1]) if masters else None,
+                names_key=derive_names_key(masters[-1]) if masters and overruled is None else None,
                 former_masters=masters[:-1],
             )
         return self._controls[processor, offset]

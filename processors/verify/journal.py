@@ -18,6 +18,7 @@ from sluicegate.processors.base.context import ProcessorStep, decode_key
 from sluicegate.processors.verify.checkpoint import Checkpoint, KeyCheckpoint, Offsets, ProcessorCheckpoint
 from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
 from sluicegate.processors.verify.draws import EpochKeys
+from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.payloads import EventGroup, KeyState, Replayer, RerunResult
 from sluicegate.processors.verify.report import RECOMPUTED, Source, VerifyReport, count_verified, describe_difference
 from sluicegate.processors.verify.times import AppendTimeChecker
@@ -219,6 +220,10 @@ class _JournalReplay:
                 "control_offset", position, f"control offset {first.control_offset} is not in the log"
             )
             return
+        if isinstance(control, OverruledControl):
+            subject = getattr(first, "job_id", None) or decode_key(first_record.key)
+            names = ", ".join(dict.fromkeys(type(event).__name__ for _, event in group))
+            self._report.add_fault("overruled", position, f"`{subject}` got {names} under keys that were overruled")
         try:
             rerun = log.replayer.run(step, store, source, control, group, self._tainted_facts)
         except (ScratchFailed, KeysUnavailable):

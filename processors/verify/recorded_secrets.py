@@ -11,6 +11,7 @@ import msgspec
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
+from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
 from sluicegate.schemas.errors import KeyWithheld
 from sluicegate.schemas.events import AliasMatched, Journal, LoginAccepted, LoginChecked, Refused
@@ -45,7 +46,8 @@ class ReplayControl(Control):
         self, control: Control, processor: str, events: Sequence[Journal], get_draw: Callable[[], RecordedDraw | None]
     ) -> None:
         vars(self).update(vars(control))
-        self._lacks_master = processor in MASTER_HOLDERS and not self._masters
+        self._is_overruled = isinstance(control, OverruledControl)
+        self._lacks_master = processor in MASTER_HOLDERS and (self._is_overruled or not self._masters)
         self._events = events
         self.get_draw = get_draw
         self.detector_version = events[0].detector_version
@@ -61,13 +63,16 @@ class ReplayControl(Control):
 
     def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """As `Control.get_verifier`. Who may sign is checked in any case."""
-        verifier = super().get_verifier(key_id, at_ms)
-        if verifier is None and self._lacks_master and self._has_derived_key(key_id):
+        if self._lacks_master and self._has_derived_key(key_id):
             self.assumed.add("agent_signature")
-            return _FixedVerifier(
-                not any(isinstance(one, Refused) and one.code == "bad_signature" for one in self._events)
-            )
+            return self._build_recorded_verifier()
+        verifier = super().get_verifier(key_id, at_ms)
+        if verifier is not None and self._is_overruled:  # the thief's services had keys of their own
+            return self._build_recorded_verifier()
         return _FixedVerifier(is_valid=True) if verifier is not None and self.accepts_signature else verifier
+
+    def _build_recorded_verifier(self) -> Verifier:
+        return _FixedVerifier(not any(isinstance(one, Refused) and one.code == "bad_signature" for one in self._events))
 
     def _has_derived_key(self, key_id: str) -> bool:
         kind, name = parse_principal(key_id)
@@ -79,7 +84,7 @@ class ReplayControl(Control):
         return None
 
     def _get_master(self, renewals: int) -> bytes:
-        if self._lacks_master:
+        if self._lacks_master and renewals >= len(self._masters):
             self.assumed.add("master_key")
             raise KeyWithheld("this auditor does not have the agents' master key")
         return super()._get_master(renewals)

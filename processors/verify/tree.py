@@ -56,21 +56,24 @@ def compare_unsigned(
             report.add_fault("altered", position, "this record was changed or removed since the last run")
 
 
-def check_received_copy(report: VerifyReport, now_ms: int) -> None:
-    """Add the faults of a copy that came from somebody else, who needs no key to shorten its tree or its beginning.
-
-    ``now_ms`` is the reader's own time, in milliseconds since the epoch.
-    """
+def check_received_copy(report: VerifyReport) -> None:
+    """Add the fault of a copy that came from somebody else, who needs no key to shorten its tree."""
     tree = report.tree or TreeReport()
     if tree.unsigned_until_ms - tree.unsigned_since_ms > UNSIGNED_MS_MAX:
         causes = "the tree was cut off, or the projector was down; ask for a new copy"
         report.add_fault(
             "unsigned", _WHOLE_TREE, f"no checkpoint covers {tree.unsigned} records of over a minute: {causes}"
         )
-    if tree.may_expire_at_ms > now_ms:
-        report.add_fault(
-            "removed", _WHOLE_TREE, "the copy says that Kafka has deleted records by age, but they are too young"
-        )
+
+
+def check_expiry(report: VerifyReport, now_ms: int) -> None:
+    """Add a fault if records are missing at the beginning of a partition before their time.
+
+    ``now_ms`` is the reader's own time, in milliseconds since the epoch.
+    """
+    if report.tree is not None and report.tree.may_expire_at_ms > now_ms:
+        message = "records are missing as if Kafka had deleted them by age, but they are too young"
+        report.add_fault("removed", _WHOLE_TREE, f"{message}; check the topics' retention, and `archive_dir`")
 
 
 def _get_signed_time(record: Record) -> int:

@@ -14,13 +14,14 @@ from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.verify.checkpoint import Checkpoint, decode_checkpoint, encode_checkpoint
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
-from sluicegate.processors.verify.tree import compare_unsigned, find_listed_keys
+from sluicegate.processors.verify.tree import check_expiry, compare_unsigned, find_listed_keys
 from sluicegate.processors.verify.verifier import PROCESSORS, READ_WHOLE, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.codec import Codec, Registry
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import TREE
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Verifier, parse_public_key
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
@@ -82,7 +83,8 @@ def build_verifier(
         return {key_id: key for key_id, key in public.items() if key_id.partition("/")[0] in kinds}
 
     def has(name: str) -> bool:
-        return not trust.log_keys and keys.has_secret(settings, name)
+        # An operator who tries an auditor's file beside the run folder must see what the auditor will.
+        return not trust.log_keys and not settings.is_auditor and keys.has_secret(settings, name)
 
     keyring: Keyring | None = None
     if trust.key_store is not None:
@@ -120,9 +122,10 @@ def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[
 
 
 def run_timed(run: Callable[[], VerifyReport]) -> VerifyReport:
-    """Call ``run``, and record in its report how long it took."""
+    """Call ``run``, and add to its report what needs a clock: how long it took, and records that expired too soon."""
     began = time.perf_counter()
     report = run()
+    check_expiry(report, now_ms())
     report.elapsed_sec = time.perf_counter() - began
     return report
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import OFFSET_END, Producer, TopicPartition
 from fixtures_kafka import RunningBroker
 from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
 from waiting import until
@@ -19,6 +19,7 @@ from witness import running_witness
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.clients.reviewer import Reviewer
+from sluicegate.infra.admin import connect_admin
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, TREE, to_kafka_name
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
@@ -94,6 +95,8 @@ def test_an_outsider_checks_a_log_across_a_kill_and_a_renewal(
                 report["tree"]["checkpoint"].split()[0]
                 in run_outside(outside, "audit", "checkpoint", config="eva.yaml").stdout
             )
+            (tmp_path / ".sluicegate").symlink_to(tenant.settings().run_dir)
+            assert verify_outside(tmp_path, config="outside/eva.yaml")["without_key"]["Decision"] == 2
             assert "ask the operator" in run_outside(outside, "audit", "job", "first", config="eva.yaml").stderr
             assert "goes with --proof" in run_outside(outside, "audit", "job", "first", "--log", "eva.yaml").stderr
             tenant.run("enrol", "auditor", "max", "--out", "outside/max.yaml")
@@ -156,3 +159,21 @@ def test_no_proof_is_made_while_a_part_of_the_job_cannot_be_read(
         (tmp_path / "log.key").write_text(tenant.run("keys", "public"))
     for name in ("proof.json", "copied.json"):
         assert verify_outside(tmp_path, "--proof", name, "--key", "log.key")["state"] == "withdrawn"
+
+
+def test_the_operator_is_told_of_records_that_went_before_their_time(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only `--key` called that a fault. The operator's own `verify` said "clean"."""
+    monkeypatch.setenv("SLUICEGATE_ARCHIVE_EVERY_SEC", "0")
+    with running_up(broker, kafka_dir, tmp_path, "early") as tenant:
+        approve(tenant, submit(tenant, "first"))
+        topics, admin = ["job.grants.deploy"], connect_admin(tenant.settings())
+        until(lambda: read_log(tenant.settings(), only=topics).records, str, WAIT_SEC)
+        tenant.run("audit", "checkpoint")
+        (grant,) = read_log(tenant.settings(), only=topics).records
+        place = TopicPartition(to_kafka_name("early", grant.topic), grant.partition, OFFSET_END)
+        for answer in admin.delete_records([place]).values():
+            answer.result(WAIT_SEC)
+        with pytest.raises(AssertionError, match="too young"):
+            tenant.run("verify", "--no-clickhouse")

@@ -8,9 +8,9 @@ import pytest
 from login_world import FIRST_OPERATOR
 from renewal_world import NEXT_OPERATOR, RenewalWorld
 from tree_world import SignedLog, verify_as_stranger
-from world import MASTER, agent_key
+from world import MASTER, agent_key, policy_files
 
-from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import Refused
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
@@ -65,3 +65,50 @@ def test_a_thief_who_renews_first_stops_the_tenant_but_does_not_get_it() -> None
     world.submit("j1", "job.crm.read")
     assert world.grants("j1")
     assert len(world.state().renewals_ms) == len(world.verify().overruled_ms) == 1
+
+
+def run_job(world: RenewalWorld, job_id: str) -> None:
+    world.submit(job_id, "job.deploy.web")
+    world.decide(job_id, "approve")
+    world.start(world.grants(job_id)[0])
+    world.finish(world.grants(job_id)[0])
+
+
+def make_overruled_world() -> RenewalWorld:
+    """A job before a theft, and some under the thief's keys and policy. Then the owner has renewed the keys."""
+    world = RenewalWorld()
+    run_job(world, "before")
+    world.replace_key_files(THIEF, b"t" * 32)
+    assert world.write_renewal(FIRST_OPERATOR, THIEF) is None
+    run_job(world, "stolen")
+    world.activate(
+        policy_files(**{"thief.yaml": "rules: [{id: never, match: {topics: ['*']}, decision: deny}]"}),
+        sealing="AES-256-GCM",
+    )
+    world.submit("denied", "job.crm.read")
+    assert not world.grants("denied")
+    world.renew()
+    return world
+
+
+def test_only_what_was_decided_under_overruled_keys_is_a_fault() -> None:
+    """Every later job of the same agent was one, too, so nobody could tell the thief's jobs from the others."""
+    world = make_overruled_world()
+    faults = world.verify().faults
+    assert {fault.kind for fault in faults} == {"overruled", "snapshot"}
+    assert {fault.message.split("`")[1] for fault in faults if fault.kind == "overruled"} == {"stolen", "denied"}
+    run_job(world, "after")
+    assert world.verify().faults == faults
+    with closing(SignedLog(world)) as log:
+        assert verify_as_stranger(log.records).faults == faults
+
+
+def test_a_job_under_overruled_keys_has_no_proof() -> None:
+    """The owner's new key vouched for it. A renewal that came too late to count takes no proof away."""
+    world = make_overruled_world()
+    assert world.write_renewal(FIRST_OPERATOR, THIEF) == "bad_signature"
+    run_job(world, "after")
+    with closing(SignedLog(world)) as log:
+        assert log.check("before").faults == log.check("after").faults == []
+        with pytest.raises(BadInput, match="overruled"):
+            log.prove("stolen")

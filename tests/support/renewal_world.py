@@ -41,11 +41,11 @@ class RenewalWorld(World):
         assert result is not None
         return result.code
 
-    def replace_key_files(self) -> None:
-        """Give all processes the next master key and the next key of the operator."""
-        former = {build_former_id(ROOT_OPERATOR, 1): self.trusted[ROOT_OPERATOR]}
-        self.trusted = {**self.trusted, **former, ROOT_OPERATOR: Ed25519Verifier(NEXT_OPERATOR.public())}
-        self.former_masters, self.master, self.operator = (self.master,), b"n" * 32, NEXT_OPERATOR
+    def replace_key_files(self, operator: Ed25519Signer = NEXT_OPERATOR, master: bytes = b"n" * 32) -> None:
+        """Give all processes the master key and the key of the operator that follow the first ones."""
+        former = {build_former_id(ROOT_OPERATOR, 1): Ed25519Verifier(FIRST_OPERATOR.public())}
+        self.trusted = {**self.trusted, **former, ROOT_OPERATOR: Ed25519Verifier(operator.public())}
+        self.former_masters, self.master, self.operator = self.former_masters or (self.master,), master, operator
         self.fold, self._states = ControlFold(CODEC, TENANT, dict(self.trusted), load_snapshot_terms), {}
 
     def renew(self) -> None:

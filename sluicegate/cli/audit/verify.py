@@ -218,7 +218,6 @@ def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> V
     """Verify a copy of a log in a file. Raises BadInput if it is no log copy."""
     from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, run_timed
     from sluicegate.processors.verify.tree import check_received_copy
-    from sluicegate.streams.contract.wall_clock import now_ms
     from sluicegate.streams.log.copy import load_records, read_header, read_registry
     from sluicegate.streams.log.reading import Log
 
@@ -226,7 +225,7 @@ def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> V
         log = Log(*read_header(path), {}, load_records(path))
         report = build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path)).run(log.records)
         if trust is not None and trust.log_keys:
-            check_received_copy(report, now_ms())
+            check_received_copy(report)
         return report
 
     return run_timed(run)
@@ -286,7 +285,7 @@ def _print_report(
     for at_ms in report.overruled_ms:
         out.say(
             f"a renewal of the keys at {format_time(at_ms)} was overruled: what was written with its keys is a fault, "
-            "and so is a later decision whose sums or counts include those jobs"
+            "but its jobs, permits and approvals were not undone"
         )
     if report.can_upgrade:
         out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")

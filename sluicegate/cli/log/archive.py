@@ -29,8 +29,8 @@ def archive(
 
     The projector does this each day for the topics that Kafka deletes by age, without the content of raw outputs; this
     command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The log's
-    checkpoints cover the archive, too, so `verify` finds a change in it. Exit code 1: records were lost before this
-    run, or differ from Kafka's.
+    checkpoints cover the archive, too, so `verify` finds a change in that part, and --check in the rest. Exit code 1:
+    records were lost before this run, or differ from Kafka's. 2: a file of the archive is damaged.
     """
     if since:
         raise BadInput("the archive has no hash of its own any more; use `sluicegate verify --against CHECKPOINT`")

@@ -17,7 +17,8 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import CheckpointSigned, Event
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import TREE
-from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Signer, Ed25519Verifier
+from sluicegate.streams.keys.renewals import build_former_id
 from sluicegate.streams.log.notes import find_checkpoints
 
 
@@ -158,3 +159,21 @@ def test_a_witness_gets_each_checkpoint_and_refuses_a_shorter_log(log: SignedLog
     with pytest.raises(Unavailable, match="does not answer") as error:
         Witness(url.replace("//", "//user:secret@")).send(*sent[1], log.writer.store.get_node)
     assert "secret" not in str(error.value)
+
+
+def test_the_stored_tree_of_an_overruled_key_is_not_continued(log: SignedLog) -> None:
+    """The thief has used this run folder. Each later batch was a fault, and no checkpoint covered anything new."""
+    first = list_public_keys(log.world)
+    for seed in (b"t", b"o"):  # the thief's renewal, and the owner's in its place
+        signer, stolen_until = Ed25519Signer(LOG_KEY_ID, seed * 32), log.records[-1].offset
+        trusted = first | {
+            build_former_id(LOG_KEY_ID, 1): first[LOG_KEY_ID],
+            LOG_KEY_ID: Ed25519Verifier(signer.public()),
+        }
+        add_job(log, f"job-{seed.decode()}")
+        writer = TreeWriter(MemoryAccess(log.records), log.writer.store, CODEC, TENANT, trusted, signer)
+        writer.update()
+    report = verify_as_stranger(log.records, [writer.state.checkpoint], writer.keys[-1])
+    assert {(fault.kind, fault.offset <= stolen_until) for fault in report.faults} == {("foreign", True)}
+    assert report.tree is not None
+    assert report.tree.unsigned == 0

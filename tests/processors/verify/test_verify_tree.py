@@ -12,7 +12,7 @@ from cli_runner import Cli, CliResult
 from tree_world import KEY, SignedLog, verify_as_stranger
 from world import CODEC, World
 
-from sluicegate.processors.verify.tree import check_received_copy
+from sluicegate.processors.verify.tree import check_expiry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import TREE
@@ -197,5 +197,5 @@ def test_records_cannot_be_said_to_have_expired_before_their_time(log: SignedLog
     grants = [record for record in log.records if record.topic == "job.grants.default"]
     starts = {get_position(record)[:2]: record.offset + 1 for record in grants}
     report = verify_as_stranger([record for record in log.records if record not in grants], starts=starts)
-    check_received_copy(report, log.world.log.clock_ms + days * 86_400_000)
+    check_expiry(report, log.world.log.clock_ms + days * 86_400_000)
     assert [fault.kind for fault in report.faults] == kinds
