@@ -47,6 +47,9 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     # A gate that was stopped for weeks must continue where it was, because its offsets are part of the evidence.
     "offsets.retention.minutes": NEVER_MS,
     "transactional.id.expiration.ms": NEVER_MS,
+    # After weeks in which a laptop was off or asleep, the projector must archive before Kafka deletes.
+    "log.initial.task.delay.ms": 600_000,
+    "log.retention.check.interval.ms": 3_600_000,
     # Quotas are averages over two seconds; with the default an agent could first write ten times as much.
     "quota.window.num": 3,
     "unclean.leader.election.enable": "false",

@@ -62,7 +62,7 @@ def serve(
                 return
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
-        projector = Projector(connection, settings.tenant, store, codec, lease)
+        projector = Projector(connection, settings.tenant, store, codec, lease, settings.archive_path)
         with AuditService(AuditQueries(store, projector), service_settings or settings, tree) as service:
             service.start()
             on_start(projector)

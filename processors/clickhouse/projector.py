@@ -13,6 +13,7 @@ import logging
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -22,13 +23,14 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import InvariantBroken, Unavailable
+from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import get_topic_spec, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.messages import poll_batch
 from sluicegate.streams.log.clickhouse import AuditStore, PartitionId
+from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.log.tables import LOG_ENDS, LOG_IDENTITY
 
 WRITE_EVERY_SEC: Final = 1.0
@@ -68,16 +70,24 @@ class Projector:
     """Projects one tenant's log. `run` belongs to one thread; `status` and `drain` may be called from any."""
 
     def __init__(
-        self, connection: Mapping[str, str], tenant: str, store: AuditStore, codec: Codec, lease: Lease | None = None
+        self,
+        connection: Mapping[str, str],
+        tenant: str,
+        store: AuditStore,
+        codec: Codec,
+        lease: Lease | None = None,
+        archive: Path | None = None,
     ) -> None:
         """``connection`` is the librdkafka configuration of the login `projector`; ``store`` must be prepared.
 
-        A ``lease`` must have been acquired. Raises LoginRefused or Unavailable if it cannot connect to the broker.
+        A ``lease`` must have been acquired. What Kafka has deleted is read from the folder ``archive``.
+        Raises LoginRefused or Unavailable if it cannot connect to the broker.
         """
         await_broker(connection)
         self._tenant = tenant
         self._store = store
         self._lease = lease
+        self._archive = archive
         self._codec = codec
         self._connection = dict(connection)
         self._admin = AdminClient(self._connection, logger=LOGGER)
@@ -200,7 +210,7 @@ class Projector:
         batch, consumer, count_max = self._batch, self._consumer, RECORDS_PER_POLL_MAX
         messages = consumer.consume(count_max, POLL_SEC) if batch.events else poll_batch(consumer, count_max, IDLE_SEC)
         quiet = not self._add_messages(messages)
-        full = len(batch.events) >= BATCH_ROWS_MAX or batch.size_bytes >= BATCH_BYTES_MAX
+        full = self._is_batch_full()
         if batch.events and not self._due_at["latest"]:
             self._due_at["latest"] = time.monotonic() + WRITE_EVERY_SEC
         now = time.monotonic()
@@ -210,6 +220,9 @@ class Projector:
         elif not batch.events:
             self._mark_written()
         self._record_ends()
+
+    def _is_batch_full(self) -> bool:
+        return len(self._batch.events) >= BATCH_ROWS_MAX or self._batch.size_bytes >= BATCH_BYTES_MAX
 
     def _add_messages(self, messages: Sequence[Message]) -> bool:
         """Add messages to the batch; return whether there were any."""
@@ -360,14 +373,8 @@ class Projector:
                     f"Kafka ends at {end_offsets[topic_partition]}: "
                     "this is another log, or it lost records; keep both and investigate"
                 )
-            if resume_at < earliest[topic_partition] and topic_partition in self._resume_offsets:
-                _LOG.warning(
-                    "%s/%s: offsets %s to %s were deleted before they were copied",
-                    *topic_partition,
-                    resume_at,
-                    earliest[topic_partition] - 1,
-                )
-                self._counts["expired"] += earliest[topic_partition] - resume_at
+            if resume_at < earliest[topic_partition]:
+                self._copy_deleted(topic_partition, resume_at, earliest[topic_partition])
             start_offsets[topic_partition] = max(resume_at, earliest[topic_partition])
         self._consumer.incremental_assign(
             [
@@ -378,6 +385,25 @@ class Projector:
         with self._changed:
             self._read_offsets.update(start_offsets)
             self._end_offsets.update(end_offsets)
+
+    def _copy_deleted(self, topic_partition: PartitionId, start: int, end: int) -> None:
+        """Take the records from ``start`` to before ``end`` from the archive, and count those that it lacks."""
+        first = end
+        if self._archive is not None:
+            try:
+                archive = SegmentArchive(self._archive)
+                first = max(start, archive.find_contiguous_start(topic_partition, end))
+                for record in archive.records(topic_partition, first, end):
+                    self._batch.add(record, self._codec)
+                    if self._is_batch_full():
+                        self._write_batch()
+            except BadInput as error:  # a damaged archive must not keep new records out
+                _LOG.error("%s; then build ClickHouse again", error)  # its text says what to do
+        if start < first and topic_partition in self._resume_offsets:
+            _LOG.warning(
+                "%s/%s: offsets %s to %s were deleted before they were copied", *topic_partition, start, first - 1
+            )
+            self._counts["expired"] += first - start
 
     def _check_identity(self) -> None:
         """Raise InvariantBroken if the store holds another log, and Unavailable if no broker answers."""

@@ -28,7 +28,9 @@ log = logging.getLogger(__name__)
 
 STAMP_FILE: Final = ".scheduled"
 """It is touched after each complete run, so that a restart keeps the schedule."""
-CHECK_EVERY_SEC: Final = 60.0
+CHECK_EVERY_SEC: Final = 2.0
+"""Short, because Kafka may delete at any moment after a machine has slept for weeks."""
+RETRY_SEC: Final = 60.0
 STOP_SEC_MAX: Final = 2.0
 """A longer run is cut off with the process; the next one resumes after its last complete segment."""
 
@@ -77,7 +79,7 @@ def archiving_on_schedule(settings: Settings, user: str) -> Iterator[None]:
     def keep_schedule() -> None:
         while not stop.is_set():
             schedule.run_if_due()
-            stop.wait(CHECK_EVERY_SEC)
+            stop.wait(RETRY_SEC if schedule.is_due() else CHECK_EVERY_SEC)
 
     thread = threading.Thread(target=keep_schedule, name="archive", daemon=True)
     thread.start()

@@ -17,7 +17,7 @@ from pathlib import Path
 import psutil
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, ConfigResource
 
 from sluicegate.clients.operator import list_group_members
 from sluicegate.infra.admin import connect_admin
@@ -47,6 +47,14 @@ def own_broker(settings: Settings) -> Iterator[EmbeddedBroker]:
     broker = ensure_embedded(settings, ["deployer"])
     yield broker
     broker.stop()
+
+
+def test_the_archive_has_time_before_kafka_deletes(own_broker: EmbeddedBroker, settings: Settings) -> None:
+    """After 40 days off, a start that took over 30 s lost the last day's outputs. Kafka hides unknown settings."""
+    admin = connect_admin(settings)
+    asked = ConfigResource(ConfigResource.Type.BROKER, str(min(admin.list_topics(timeout=WAIT_SEC).brokers)))
+    config = admin.describe_configs([asked])[asked].result(WAIT_SEC)
+    assert int(config["log.initial.task.delay.ms"].value) >= 600_000
 
 
 def _write(settings: Settings, value: bytes) -> None:
