@@ -218,6 +218,7 @@ def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, p
         return
     if isinstance(event, GrantRefused) and event.code not in (*DECLINED_CODES, EXCEEDED, REVOKED):
         refuse(ctx, event, event.code, event.message)
+        _end_if_revoked(ctx, event, pool)
         return
     attempt = ctx.get(entry_name(event.job_id), Attempt)
     if attempt is not None and attempt.phase == "ended" and attempt.forget_at_ms <= ctx.at_ms:
@@ -236,6 +237,20 @@ def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, p
         refuse(ctx, event, "wrong_signer", f"signed for pool `{pool}`, but the grant is for pool `{attempt.pool}`")
     else:
         _apply_worker_event(ctx, event, attempt, appended_ms)
+
+
+def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None:
+    """End a revoked attempt whose grant a worker finds invalid, such as one that overruled keys have signed.
+
+    Without a revocation it stays open: the worker may have met a forged copy, and still get the real grant.
+    """
+    attempt = ctx.get(entry_name(event.job_id), Attempt)
+    if attempt is None or attempt.phase != "open" or pool not in ("", attempt.pool):
+        return
+    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
+    revocation = ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
+    if revocation is not None and (event.grant_id, event.attempt) == (attempt.grant_id, attempt.attempt):
+        _end_without_output(ctx, event, attempt, "revoked", f"`{revocation.by}` revoked `{revocation.scope}`")
 
 
 def _is_grant_overdue(ctx: OutputsContext, event: WorkerEvent) -> bool:

@@ -22,6 +22,7 @@ from sluicegate.policies.rules.windows import parse_window
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import INTENTS_TOPIC, Control
 from sluicegate.processors.verify.draws import DRAW_TOPICS
+from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers
 from sluicegate.processors.verify.recorded_secrets import RecordedDraw, ReplayControl
 from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED, WITHOUT_KEY, Assumption, iter_events
@@ -117,11 +118,12 @@ class TrackingKeyring:
         self._withheld = _WithheldKeys(erasures) if keys is None else None
         self.erased: dict[str, int | None] = {}
         """The erased keys, each with the time of its erasure, if known."""
-        self.was_withheld = False
+        self.was_withheld = self._is_overruled = False
 
     def begin_step(self, control: Control) -> None:
         """Forget what earlier steps asked for."""
         self.erased, self.was_withheld = {}, False
+        self._is_overruled = isinstance(control, OverruledControl)
         if self._withheld is not None:
             self._keys = NoKeyring() if control.settings.sealing == NONE else self._withheld
 
@@ -150,6 +152,11 @@ class TrackingKeyring:
         except KeyErased as error:
             self.erased[key_id] = error.at_ms
             raise
+        except SealingError as error:
+            if not self._is_overruled:
+                raise
+            self.was_withheld = True
+            raise KeyWithheld("only the thief's key store has this key") from error
 
 
 class Erasures:

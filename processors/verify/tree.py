@@ -114,7 +114,10 @@ class TreeChecker:
             head = open_checkpoint(note, self._keys)
             if head is None:
                 message = f"an earlier checkpoint, of `{note.split()[0][:200]}`, is not signed by any key of this log"
-                causes = "it is another log's, it was changed, this log has replaced it, or ends before a renewal"
+                causes = (
+                    "it is another log's, it was changed, or this log has replaced it, ends before a renewal, "
+                    "or has overruled its key"
+                )
                 self._report.add_fault("other_log", _WHOLE_TREE, f"{message}: {causes}")
             elif head.size:
                 self._earlier.setdefault(head.size, set()).add(head.root)

@@ -226,8 +226,11 @@ def _parse_ed25519(path: Path, key_id: str, text: str) -> Ed25519Signer:
     return Ed25519Signer(key_id, _decode_key(path, text.removeprefix(ED25519_PREFIX)))
 
 
-def load_agent_signer(settings: Settings, agent_id: str) -> HmacKey | Ed25519Signer:
-    """The signer of an agent from its own key file; raises BadInput when it has none."""
+def load_agent_signer(settings: Settings, agent_id: str, *, first_salts: bool = False) -> HmacKey | Ed25519Signer:
+    """The signer of an agent from its own key file; raises BadInput when it has none.
+
+    With ``first_salts`` a job keeps its hash across a renewal, if this folder has the former master keys.
+    """
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     if (member_signer := _load_member_signer(settings, "agent", agent_id)) is not None:
         return member_signer
@@ -235,7 +238,9 @@ def load_agent_signer(settings: Settings, agent_id: str) -> HmacKey | Ed25519Sig
     text = read_secret(settings, path.name, remedy).decode("ascii", "replace").strip()
     if text.startswith(ED25519_PREFIX):
         return _parse_ed25519(path, f"agent/{agent_id}", text)
-    return HmacKey(f"agent/{agent_id}", _decode_key(path, text))
+    former = load_former_masters(settings, MASTER) if first_salts else []
+    salts = derive_agent_secret(former[0], agent_id) if former else b""
+    return HmacKey(f"agent/{agent_id}", _decode_key(path, text), salts)
 
 
 def _load_signer(settings: Settings, kind: str, name: str) -> Ed25519Signer:

@@ -76,11 +76,11 @@ class Verifier(Protocol):
 
 
 class HmacKey:
-    """A shared key: signs and verifies by HMAC-SHA256."""
+    """A shared key: signs and verifies by HMAC-SHA256. The salts of jobs come from ``salts``, or from the key."""
 
-    def __init__(self, key_id: str, secret: bytes) -> None:
+    def __init__(self, key_id: str, secret: bytes, salts: bytes = b"") -> None:
         self.key_id = key_id
-        self._secret = secret
+        self._secret, self._salt_secret = secret, salts or secret
 
     def sign(self, message: bytes) -> bytes:
         return hmac.digest(self._secret, message, "sha256")
@@ -93,7 +93,7 @@ class HmacKey:
 
         So a job that another process sends again has the same hash, and nobody can guess a payload from its hash.
         """
-        return hmac.digest(self._secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
+        return hmac.digest(self._salt_secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
 
 
 class Ed25519Signer:

@@ -117,7 +117,7 @@ def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWo
     monkeypatch.setattr(backend, "require_trusted_gates", lambda _: {GATE.key_id: Ed25519Verifier(GATE.public())})
     monkeypatch.setattr(backend, "load_pool_signer", lambda *_: SIGNERS[REQUIRED_SIGNERS["job.starts"]])
     monkeypatch.setattr(backend, "Publisher", lambda *_: api_world.publisher)
-    monkeypatch.setattr(agent_jobs, "load_agent_signer", lambda _, agent: agent_key(agent))
+    monkeypatch.setattr(agent_jobs, "load_agent_signer", lambda _, agent, **__: agent_key(agent))
     monkeypatch.setattr(agent_jobs, "create_keyring", lambda *_, **__: api_world.keys)
     monkeypatch.setattr(agent_jobs, "wall_clock", SimpleNamespace(now_ms=lambda: api_world.log.clock_ms))
     monkeypatch.setattr(agent_jobs, "STEP_SEC_MAX", 0.0)  # the steps have answered when a write returns

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import pytest
 from confluent_kafka import OFFSET_END, Producer, TopicPartition
 from fixtures_kafka import RunningBroker
@@ -161,19 +163,43 @@ def test_no_proof_is_made_while_a_part_of_the_job_cannot_be_read(
         assert verify_outside(tmp_path, "--proof", name, "--key", "log.key")["state"] == "withdrawn"
 
 
-def test_the_operator_is_told_of_records_that_went_before_their_time(
+def test_what_kafka_has_deleted_comes_from_the_archive_or_is_a_fault(
     broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only `--key` called that a fault. The operator's own `verify` said "clean"."""
+    """ClickHouse lacked it, which failed `verify`. Only with `--key` was it a fault if it went before its time."""
     monkeypatch.setenv("SLUICEGATE_ARCHIVE_EVERY_SEC", "0")
     with running_up(broker, kafka_dir, tmp_path, "early") as tenant:
         approve(tenant, submit(tenant, "first"))
         topics, admin = ["job.grants.deploy"], connect_admin(tenant.settings())
         until(lambda: read_log(tenant.settings(), only=topics).records, str, WAIT_SEC)
         tenant.run("audit", "checkpoint")
-        (grant,) = read_log(tenant.settings(), only=topics).records
-        place = TopicPartition(to_kafka_name("early", grant.topic), grant.partition, OFFSET_END)
-        for answer in admin.delete_records([place]).values():
-            answer.result(WAIT_SEC)
+        tenant.run("archive")
+    (grant,) = read_log(tenant.settings(), only=topics).records
+    place = TopicPartition(to_kafka_name("early", grant.topic), grant.partition, OFFSET_END)
+    for answer in admin.delete_records([place]).values():
+        answer.result(WAIT_SEC)
+    shutil.rmtree(tenant.settings().run_dir / "clickhouse", ignore_errors=True)
+    with running_up(broker, kafka_dir, tmp_path, "early") as tenant:
+        tenant.run("verify", "--clickhouse")
+        shutil.rmtree(tenant.settings().archive_path)
         with pytest.raises(AssertionError, match="too young"):
             tenant.run("verify", "--no-clickhouse")
+
+
+def test_a_call_at_the_agent_api_can_be_repeated_after_a_renewal(
+    broker: RunningBroker, kafka_dir: Path, tmp_path: Path
+) -> None:
+    """The answer was an incident and "use a new id", which would run the job twice."""
+    call, successes = {"job_id": "j1", "topic": "job.deploy.staging", "payload": {"version": "1"}, "wait_sec": 1}, []
+    for is_renewed in (False, True):
+        with running_up(broker, kafka_dir, tmp_path, "repeat") as tenant:
+            token = json.loads(tenant.run("agents", "token", "deployer", "--json"))["token"]
+            headers = {"Authorization": f"Bearer {token}"}
+            with httpx2.Client(
+                base_url=tenant.ready["api"], headers=headers, timeout=WAIT_SEC, trust_env=False
+            ) as http:
+                until(lambda: http.get("/v1/tools").is_success, str, WAIT_SEC)
+                successes.append(http.post("/v1/jobs", json=call).is_success)
+        if not is_renewed:
+            tenant.run("keys", "renew", "--yes")
+    assert successes == [True, True]

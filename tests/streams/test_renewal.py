@@ -8,10 +8,11 @@ import pytest
 from login_world import FIRST_OPERATOR
 from renewal_world import NEXT_OPERATOR, RenewalWorld
 from tree_world import SignedLog, verify_as_stranger
-from world import MASTER, agent_key, policy_files
+from world import MASTER, agent_key, ids, policy_files
 
-from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.events import Refused
+from sluicegate.schemas.errors import BadInput, NoSuchKey, SluicegateError
+from sluicegate.schemas.events import Closed, GrantRefused, Refused
+from sluicegate.schemas.key_ids import job_digits
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.keys.renewals import build_former_id
@@ -112,3 +113,38 @@ def test_a_job_under_overruled_keys_has_no_proof() -> None:
         assert log.check("before").faults == log.check("after").faults == []
         with pytest.raises(BadInput, match="overruled"):
             log.prove("stolen")
+
+
+@pytest.mark.parametrize("is_made_anew", [False, True])
+def test_a_key_that_only_the_thief_has_spoils_no_later_job(is_made_anew: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They worked in a copy of the run folder. The owner's store lacks that month, or has made its own since."""
+    world = make_overruled_world()
+    faults, get_leaf = world.verify().faults, world.keys.leaf
+
+    def get_own_leaf(key_id: str) -> bytes:
+        if job_digits("stolen") not in key_id:
+            return get_leaf(key_id)
+        if is_made_anew:
+            return bytes(32)
+        raise NoSuchKey(key_id)
+
+    monkeypatch.setattr(world.keys, "leaf", get_own_leaf)
+    run_job(world, "after")
+    assert world.verify().faults == faults
+
+
+def test_a_revoked_job_ends_although_no_worker_trusts_its_grant() -> None:
+    """As the grant of a thief's gate. Without the revocation a forged copy must not end the real one."""
+    world = RenewalWorld()
+    world.submit("j1", "job.crm.read")
+    (grant,) = world.grants("j1")
+    refusal = GrantRefused(
+        **ids(grant), worker_id="w1", granted_seq=grant.granted_seq, code="grant_unsigned", message=""
+    )
+    for outcomes in ([], ["withdrawn"]):
+        world.write_unsigned("job.starts", grant.agent_id, refusal)
+        world.run()
+        assert [closed.outcome for closed in world.events("job.decisions", Closed)] == outcomes
+        world.command("revoke")
+    with closing(SignedLog(world)) as log:
+        assert (world.verify().faults, log.check("j1").faults) == ([], [])

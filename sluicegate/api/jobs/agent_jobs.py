@@ -91,7 +91,7 @@ class AgentJobs:
 
     def __init__(self, backend: Backend, agent_id: str) -> None:
         self._backend, self.agent_id, self.tenant = backend, agent_id, backend.settings.tenant
-        self._signer = load_agent_signer(backend.settings, agent_id)
+        self._signer = load_agent_signer(backend.settings, agent_id, first_salts=True)  # callers repeat to poll
         self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC)
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._fault_at_ms = 0

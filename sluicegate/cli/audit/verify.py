@@ -285,7 +285,7 @@ def _print_report(
     for at_ms in report.overruled_ms:
         out.say(
             f"a renewal of the keys at {format_time(at_ms)} was overruled: what was written with its keys is a fault, "
-            "but its jobs, permits and approvals were not undone"
+            "but its jobs, approvals, permits and levels were not undone"
         )
     if report.can_upgrade:
         out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
