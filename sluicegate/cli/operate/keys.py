@@ -42,7 +42,7 @@ _KEY_FILE: Final = re.compile(r"keys/[^./][^/]*")
 def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: JsonOption = False) -> None:
     """Save the key store, the keys and the logins, while everything runs.
 
-    The log is not in it: back up Kafka, too. Anyone with this file can act as anybody, so guard it.
+    The log is not in it: back up Kafka and the archive, too. Anyone with this file can act as anybody: guard it.
     """
     import zipfile
 
@@ -77,6 +77,7 @@ def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: J
         raise BadInput(f"`{file}` exists; give a new name, so that no backup is lost")
     out.print_json({"file": str(file), "files": sorted(files)})
     out.say(f"{file} holds the key store and the secrets of tenant {settings.tenant}; keep it safe, on another machine")
+    out.say(f"the log is not in it: back up Kafka's data and {settings.archive_path}, too")
 
 
 def restore(
@@ -114,6 +115,8 @@ def restore(
         ) from None
     out.print_json({"files": sorted(map(str, contents))})
     out.say(f"restored {'the key store' if key_store_only else 'key store and secrets'} into {settings.run_dir}")
+    if not key_store_only and settings.archive_every_sec and not settings.archive_path.exists():
+        out.note(f"`{settings.archive_path}` is missing; bring the archive back before the projector starts")
     out.suggest("start the key service; then: sluicegate keys check")
 
 

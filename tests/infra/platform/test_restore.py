@@ -101,7 +101,9 @@ def before_the_loss(settings: Settings) -> None:
         assert run(["erase", "--job", "erased", "--reason", "asked to", "--yes"]) == 0
 
 
-def test_jobs_continue_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jobs_continue_after_all_hosts_were_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     """A job whose key is missing waits and is not denied. The gate stays up, and erased jobs stay erased."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SLUICEGATE_CONTROL_AGE_MS_MAX", "2000")
@@ -110,6 +112,7 @@ def test_jobs_continue_after_all_hosts_were_lost(tmp_path: Path, monkeypatch: py
         before_the_loss(settings)
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "new"))
     assert run(["restore", "old.zip"]) == 0
+    assert "bring the archive back" in capsys.readouterr().err
     shutil.move("lost/kafka", "new/kafka")
     shutil.rmtree("lost")
     store = Path("new/keystore.db")
