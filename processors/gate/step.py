@@ -174,13 +174,16 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
 
 
 def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
-    """Stop a job that has no grant yet. After that it is too late."""
+    """Stop a job that has no grant yet. After that it is too late for this attempt, but no other follows by itself."""
     if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "withdrawal"):
         return
     job = load_job(ctx, event.job_id)
     if job is None or job.phase in ("granted", "closed"):
         detail = "unknown job" if job is None else f"too late: {job.phase}"
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
+        if job is not None and job.phase == "granted":
+            job.is_cancelled = True
+            save_job(ctx, decode_intent(ctx, job), job)
         return
     intent = decode_intent(ctx, job)
     reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # an agent's text is never used as a reason
@@ -371,7 +374,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         suffix = f": {event.detail}" if event.detail else ""
         close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{suffix}", "gate")
     elif event.outcome == "lapsed" or (ctx.control.policy.get_action(intent.topic).retry_safe and not is_last_attempt):
-        grant_next_attempt(ctx, intent, job)
+        _retry_unless_cancelled(ctx, intent, job)
     else:
         reason = "the worker was lost while the job ran, so its effect is unknown"
         rule = RuleRef(layer="gate", id="lost-attempt", content_hash="", decision="REQUIRE_APPROVAL", reason=reason)
@@ -380,6 +383,13 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent, job)
+
+
+def _retry_unless_cancelled(ctx: GateContext, intent: Intent, job: Job) -> None:
+    if job.is_cancelled:
+        close_job(ctx, intent, job, "withdrawn", "cancelled, so it gets no other attempt", f"agent/{intent.agent_id}")
+    else:
+        grant_next_attempt(ctx, intent, job)
 
 
 def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event: AttemptEnded) -> None:
@@ -393,7 +403,7 @@ def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event:
         unreported.record_missing_report(ctx, event.job_id, job)
         close_job(ctx, intent, job, "unknown", UNREPORTED_REASON, "gate")
     elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
-        grant_next_attempt(ctx, intent, job)
+        _retry_unless_cancelled(ctx, intent, job)
     else:
         close_job(
             ctx, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate"

@@ -42,6 +42,7 @@ from sluicegate.schemas.events import (
     Granted,
     GrantRefused,
     Lapsed,
+    NotWithdrawn,
     Output,
     Parked,
     Progressed,
@@ -62,6 +63,8 @@ START_GRACE_MS: Final = 60_000
 A worker uses its cached state for up to 8 s. If Kafka is down then, it may wait for a new producer (up to 30 s in older
 versions) and up to 10 s for the transaction.
 """
+GRANT_RETENTION_MS: Final = 7 * 86_400_000
+"""How long Kafka keeps a grant. It is not read from the table of topics, since a replay must not change with that."""
 LEASES_TIMER: Final = "leases"
 """The timer that running jobs of an agent share."""
 TIMER_DELAY_MS_MAX: Final = 5_000
@@ -105,9 +108,9 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
 
 
 def accepts(topic: str, event: Event) -> bool:
-    """Accept only grants from the gate's journal, and only this processor's resolutions, without questions."""
+    """Accept grants and late withdrawals from the gate's journal, and this processor's resolutions; no questions."""
     if topic == "job.decisions":
-        return isinstance(event, Granted)
+        return isinstance(event, (Granted, NotWithdrawn))
     if topic == "approval.resolutions":
         return not isinstance(event, Question) and getattr(event, "origin", "outputs") == "outputs"
     return True
@@ -166,6 +169,22 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
     ctx.journal(AttemptOpened, **get_attempt_ids(event, attempt), job_hash=event.job_hash)
     ctx.put(entry_name(event.job_id), attempt)
     _unpark(ctx, event.job_id, attempt)
+
+
+def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
+    """Let the grant of a cancelled job lapse if Kafka may have deleted it: no worker would ever report that.
+
+    It lapses one lease time later, so that a start which is in the log is read first.
+    """
+    attempt = ctx.get(entry_name(event.job_id), Attempt)
+    is_unstarted = attempt is not None and attempt.phase == "open" and not attempt.lease_until_ms
+    if attempt is None or not is_unstarted or ctx.at_ms < attempt.start_by_ms + GRANT_RETENTION_MS:
+        ctx.note("withdrawal", "nothing to end", event.job_id, event.agent_id)
+        return
+    attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
+    _track_lease(ctx, event.job_id, attempt)
+    ctx.put(entry_name(event.job_id), attempt)
+    ctx.note("withdrawal", "its grant will lapse", event.job_id, event.agent_id)
 
 
 def _unpark(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
@@ -459,8 +478,8 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
     """End the attempt if its lease has expired. Return the lease's end; 0 if the job does not run or has just ended."""
     attempt = ctx.get(entry_name(job_id), Attempt)
     # A worker's grant lapses only when a worker says so, because its start may not have been read yet. An agent's can
-    # lapse by this timer, because its start is confirmed here before anything runs.
-    if attempt is None or attempt.phase not in (("open", "started") if attempt.report_within_ms else ("started",)):
+    # lapse by this timer, because its start is confirmed here before anything runs. See also `on_not_withdrawn`.
+    if attempt is None or attempt.phase not in (("open", "started") if attempt.lease_until_ms else ("started",)):
         return 0
     if ctx.at_ms >= attempt.lease_until_ms and late_ms > TIMER_DELAY_MS_MAX:
         # Progress and the output itself may be in the log, not read yet. They are read before the timer fires again.
@@ -472,6 +491,8 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
     if attempt.report_within_ms:
         detail = f"the agent {'did not take its permission' if never_started else 'reported no output'} in time"
         attempt.overdue = not never_started
+    elif never_started:
+        detail = "no worker read the grant while Kafka kept it"
     end_attempt(ctx, job_id, attempt)
     ctx.journal(
         AttemptEnded,
@@ -515,6 +536,7 @@ def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
 
 HANDLERS: Final[Handlers[OutputsState]] = {
     ("job.decisions", Granted): on_granted,
+    ("job.decisions", NotWithdrawn): on_not_withdrawn,
     **{("job.outputs" if kind is Output else "job.starts", kind): on_worker for kind in WORKER_EVENTS},
     ("approval.resolutions", Resolution): on_resolution,
     ("timer.fired.outputs", TimerFired): on_timer,

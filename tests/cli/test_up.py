@@ -18,17 +18,19 @@ from cli_runner import Cli
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
 from waiting import until
+from world import CODEC
 
 from sluicegate.cli.jobs.runs import format_run_id
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Handling
+from sluicegate.schemas.events import Handling, NotWithdrawn
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_person_signer
+from sluicegate.streams.log.reading import read_log
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -285,6 +287,21 @@ def test_a_run_with_an_id_of_ones_own_is_found_as_the_hints_say(cli: Cli) -> Non
         mistaken = cli("job", verb, "nightly", *agent)
         assert f"job {verb} run:nightly" in mistaken.out
     assert cli("job", "cancel", "run:nightly", *agent).code == 0
+
+
+def test_the_gate_learns_of_a_late_withdrawal_at_the_agent_api(cli: Cli, up: Tenant) -> None:
+    """The API only said "too late", so the job got a new grant whenever one lapsed. No worker runs here."""
+    headers = {"Authorization": f"Bearer {cli('agents', 'token', 'researcher', '--json').json()['token']}"}
+    call = {"job_id": "unwanted", "topic": "job.orders.read", "payload": {}, "wait_sec": 0}
+    with httpx2.Client(base_url=up.ready["api"], headers=headers, timeout=60, trust_env=False) as http:
+        until(lambda: http.post("/v1/jobs", json=call).json().get("state") == "queued")
+        assert http.delete("/v1/jobs/unwanted").json()["code"] == "too_late"
+
+    def list_late_withdrawals() -> list[str]:
+        events = (CODEC.decode(record.value) for record in read_log(up.settings(), only=["job.decisions"]).records)
+        return [event.job_id for event in events if isinstance(event, NotWithdrawn)]
+
+    until(lambda: "unwanted" in list_late_withdrawals())
 
 
 def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:

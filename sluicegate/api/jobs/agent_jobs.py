@@ -344,6 +344,8 @@ class AgentJobs:
             else:
                 job = await self._wait_for_step(job_id, lambda job: job.state != "queued", "the gate")
         if not job.has_ended:
+            if not job.by_agent:  # if this attempt lapses or is lost, no other must follow
+                await self._send_to_gate(job_id, event, record_id, lambda _: True)
             raise Declined("too_late", "the job has started or is about to; wait for its result")
         return job
 

@@ -1,0 +1,53 @@
+"""A withdrawal that comes after the grant: that attempt may run, and no other follows."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+from tree_world import SignedLog
+from world import World
+
+from sluicegate.schemas.events import Closed
+from sluicegate.streams.contract.topics import get_topic_spec
+
+
+@pytest.fixture
+def world() -> World:
+    world = World()
+    world.submit("j1", "job.crm.read")
+    return world
+
+
+def assert_ends(world: World, *outcomes: str) -> None:
+    """The job has had one grant and these ends, and both its log and its proof verify."""
+    assert (len(world.grants("j1")), *(one.outcome for one in world.events("job.decisions", Closed))) == (1, *outcomes)
+    with closing(SignedLog(world)) as log:
+        assert (world.verify().faults, log.check("j1").faults) == ([], [])
+
+
+def test_a_cancelled_job_gets_no_new_grant_when_its_grant_lapses(world: World) -> None:
+    """It ran days after its cancellation, when a worker came back."""
+    world.withdraw("j1")
+    world.lapse(world.grants("j1")[0])
+    assert_ends(world, "withdrawn")
+
+
+def test_a_cancelled_job_is_not_retried_when_its_worker_is_lost(world: World) -> None:
+    """Although a retry is safe. It may have taken effect."""
+    world.start(world.grants("j1")[0])
+    world.withdraw("j1")
+    world.advance(world.state().settings.attempt_lease_sec)
+    assert_ends(world, "unknown")
+
+
+@pytest.mark.parametrize(("hours", "outcomes"), [(-1, ()), (1, ("withdrawn",))])
+def test_cancelling_ends_a_job_whose_grant_kafka_has_deleted(
+    world: World, hours: int, outcomes: tuple[str, ...]
+) -> None:
+    """It stayed queued for ever. Until then only a worker can say that it has not started."""
+    world.advance(get_topic_spec("job.grants.default").retention_ms / 1000 + hours * 3_600)
+    world.withdraw("j1")
+    assert_ends(world)
+    world.advance(world.state().settings.attempt_lease_sec)
+    assert_ends(world, *outcomes)
