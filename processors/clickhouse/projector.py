@@ -398,7 +398,7 @@ class Projector:
                     if self._is_batch_full():
                         self._write_batch()
             except BadInput as error:  # a damaged archive must not keep new records out
-                _LOG.error("%s; then build ClickHouse again", error)  # its text says what to do
+                _LOG.error("%s; then build ClickHouse again", error)
         if start < first and topic_partition in self._resume_offsets:
             _LOG.warning(
                 "%s/%s: offsets %s to %s were deleted before they were copied", *topic_partition, start, first - 1

@@ -54,6 +54,7 @@ from sluicegate.schemas.events import (
     TimerRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.control.scopes import Revocation
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_principal
 from sluicegate.streams.views.jobs import get_runner_at_grant
 
@@ -266,10 +267,14 @@ def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None
     attempt = ctx.get(entry_name(event.job_id), Attempt)
     if attempt is None or attempt.phase != "open" or pool not in ("", attempt.pool):
         return
-    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
-    revocation = ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
+    revocation = _find_revocation(ctx, event, attempt)
     if revocation is not None and (event.grant_id, event.attempt) == (attempt.grant_id, attempt.attempt):
         _end_without_output(ctx, event, attempt, "revoked", f"`{revocation.by}` revoked `{revocation.scope}`")
+
+
+def _find_revocation(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt) -> Revocation | None:
+    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
+    return ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
 
 
 def _is_grant_overdue(ctx: OutputsContext, event: WorkerEvent) -> bool:
@@ -401,8 +406,7 @@ def _check_grant_at_start(
 
     The append time of the start counts, because outputs may read it much later.
     """
-    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
-    revocation = ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
+    revocation = _find_revocation(ctx, event, attempt)
     if revocation is not None and appended_ms > revocation.appended_at_ms + START_GRACE_MS:
         yield REVOKED, f"started after `{revocation.by}` revoked `{revocation.scope}`"
     if appended_ms > attempt.start_by_ms + START_GRACE_MS:
