@@ -123,6 +123,17 @@ class RunStateMachine(StepScheduler):
             self.advance()
         return True
 
+    def lost(self, name: str, attempt: int, reason: str) -> bool:
+        """Handle an action of which nobody knows whether it took effect. It has failed, and is not tried again.
+
+        Nor is it undone: undoing what never happened can do harm, and there is no result to do it with.
+        """
+        if (state := self._get_awaited_state(name, attempt)) is not None:
+            state.is_effect_unknown = True
+            if state.approval_waived:
+                state.phase, state.approval_waived = "running", False
+        return self.failed(name, attempt, "failed", reason)
+
     def input_failed(self, name: str, attempt: int, reason: str) -> bool:
         """Handle an action whose input cannot be computed, so that there is no intent.
 
@@ -209,7 +220,7 @@ class RunStateMachine(StepScheduler):
             self._record(name, "completed")
             self._complete_step(step)
         else:
-            reason = f"took longer than {step.timeout_sec:g} s"
+            reason = f"took longer than {step.timeout_sec:.10g} s"
             self._record(name, "timed_out", reason)
             if step.type in ACTION_TYPES:
                 self.effects.append(Withdraw(name, attempt))
@@ -298,7 +309,7 @@ class RunStateMachine(StepScheduler):
         if self.run.outcome is not None or self.run.pending_outcome is not None:
             return False
         self.run.timeout_number += 1
-        reason = f"the run took longer than {self.definition.timeout_sec:g} s"
+        reason = f"the run took longer than {self.definition.timeout_sec:.10g} s"
         self._record(WHOLE_RUN, "timed_out", reason)
         on_timeout = self.definition.on_timeout
         if on_timeout == "escalate":

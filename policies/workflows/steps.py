@@ -14,7 +14,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from sluicegate.policies.documents.definition import WHOLE_RUN, Branch, Definition, ExpressionError, Step, StepTimeout
@@ -75,8 +75,18 @@ class StepScheduler(RunQueries):
             return
         if any(self._start_compensation(name) for name in reversed(run.finished)):
             return
+        if warnings := self._describe_unknown_effects(run.steps):  # as if their `compensate` had failed
+            run.pending_outcome, run.reason = "failed", "; ".join(filter(None, (run.reason, *warnings)))
         run.outcome = run.pending_outcome
         self.effects.append(EndRun(run.pending_outcome or "failed", run.reason))
+
+    def _describe_unknown_effects(self, names: Iterable[str]) -> list[str]:
+        """Return a sentence for each of these steps that would be undone if it were known to have taken effect."""
+        return [
+            f"`{name}` may have taken effect and is not undone: check it by hand"
+            for name in names
+            if self.run.steps[name].is_effect_unknown and self._find_compensation(name) is not None
+        ]
 
     def _start_compensation(self, name: str) -> bool:
         """Start the step that undoes a finished action. Returns False when there is none, or when it has run."""
@@ -126,7 +136,9 @@ class StepScheduler(RunQueries):
         if self._is_finished(None) and not self._is_waiting(to_undo=False):
             run.outcome = "completed"
             self._withdraw_run_request()
-            self.effects.append(EndRun("completed", ""))
+            unneeded = (name for name, state in run.steps.items() if state.outcome != "done")
+            run.reason = "; ".join(self._describe_unknown_effects(unneeded))
+            self.effects.append(EndRun("completed", run.reason))
 
     def _start_step(self, step: Step, state: StepState) -> None:
         if step.type in ACTION_TYPES:

@@ -388,17 +388,19 @@ class Projector:
 
     def _copy_deleted(self, topic_partition: PartitionId, start: int, end: int) -> None:
         """Take the records from ``start`` to before ``end`` from the archive, and count those that it lacks."""
-        first = end
+        first = copied_end = end
         if self._archive is not None:
             try:
                 archive = SegmentArchive(self._archive)
-                first = max(start, archive.find_contiguous_start(topic_partition, end))
+                first = copied_end = max(start, archive.find_contiguous_start(topic_partition, end))
                 for record in archive.records(topic_partition, first, end):
                     self._batch.add(record, self._codec)
+                    copied_end = record.offset + 1
                     if self._is_batch_full():
                         self._write_batch()
             except BadInput as error:  # a damaged archive must not keep new records out
                 _LOG.error("%s; then build ClickHouse again", error)
+                self._counts["expired"] += end - copied_end
         if start < first and topic_partition in self._resume_offsets:
             _LOG.warning(
                 "%s/%s: offsets %s to %s were deleted before they were copied", *topic_partition, start, first - 1

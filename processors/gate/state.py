@@ -184,8 +184,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     questions: list[str] = []
     """Open questions to the agent."""
     withdrawn_because: str | None = None
-    is_cancelled: bool = False
-    """Whether a withdrawal came after its grant."""
+    """Set by a withdrawal that must wait for the end of a request or of an attempt; empty if it gave no reason."""
     break_glass_until_ms: int = 0
     """The end of the emergency access that lets it run without approval; 0 for none."""
     review_id: str | None = None

@@ -78,7 +78,7 @@ from sluicegate.schemas.events import (
     TimerFired,
     Withdrawal,
 )
-from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, UNKNOWN_JOB, WORKFLOW
 
 UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
@@ -173,16 +173,22 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
     )
 
 
+_TOO_LATE_REASONS: Final[dict[str, str]] = {
+    "granted": "too late for this attempt, which has its grant and may run; the job gets no other attempt",
+    "closed": "too late: the job has ended",
+}
+
+
 def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
-    """Stop a job that has no grant yet. After that it is too late for this attempt, but no other follows by itself."""
+    """Stop a job that has no grant yet. After that it is too late for this attempt, but no other follows."""
     if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "withdrawal"):
         return
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase in ("granted", "closed"):
-        detail = "unknown job" if job is None else f"too late: {job.phase}"
+    if job is None or job.phase in _TOO_LATE_REASONS:
+        detail = UNKNOWN_JOB if job is None else _TOO_LATE_REASONS[job.phase]
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         if job is not None and job.phase == "granted":
-            job.is_cancelled = True
+            job.withdrawn_because = "cancelled, so it gets no other attempt"
             save_job(ctx, decode_intent(ctx, job), job)
         return
     intent = decode_intent(ctx, job)
@@ -370,11 +376,13 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         return
     job.lost = job.lost or event.outcome == "lost"
     is_last_attempt = job.attempt >= ctx.control.settings.attempts_max
-    if event.outcome == "lapsed" and is_last_attempt:
+    if job.withdrawn_because is not None:
+        close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
+    elif event.outcome == "lapsed" and is_last_attempt:
         suffix = f": {event.detail}" if event.detail else ""
         close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{suffix}", "gate")
     elif event.outcome == "lapsed" or (ctx.control.policy.get_action(intent.topic).retry_safe and not is_last_attempt):
-        _retry_unless_cancelled(ctx, intent, job)
+        grant_next_attempt(ctx, intent, job)
     else:
         reason = "the worker was lost while the job ran, so its effect is unknown"
         rule = RuleRef(layer="gate", id="lost-attempt", content_hash="", decision="REQUIRE_APPROVAL", reason=reason)
@@ -383,13 +391,6 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent, job)
-
-
-def _retry_unless_cancelled(ctx: GateContext, intent: Intent, job: Job) -> None:
-    if job.is_cancelled:
-        close_job(ctx, intent, job, "withdrawn", "cancelled, so it gets no other attempt", f"agent/{intent.agent_id}")
-    else:
-        grant_next_attempt(ctx, intent, job)
 
 
 def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event: AttemptEnded) -> None:
@@ -402,8 +403,10 @@ def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event:
         job.overdue = True
         unreported.record_missing_report(ctx, event.job_id, job)
         close_job(ctx, intent, job, "unknown", UNREPORTED_REASON, "gate")
+    elif job.withdrawn_because is not None:
+        close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
     elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
-        _retry_unless_cancelled(ctx, intent, job)
+        grant_next_attempt(ctx, intent, job)
     else:
         close_job(
             ctx, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate"

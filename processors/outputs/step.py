@@ -173,19 +173,17 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
 
 
 def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
-    """Let the grant of a cancelled job lapse if Kafka may have deleted it: no worker would ever report that.
-
-    It lapses one lease time later, so that a start which is in the log is read first.
-    """
+    """Set a timer for when Kafka may delete the grant of a cancelled job: no worker would ever report its lapse."""
     attempt = ctx.get(entry_name(event.job_id), Attempt)
-    is_unstarted = attempt is not None and attempt.phase == "open" and not attempt.lease_until_ms
-    if attempt is None or not is_unstarted or ctx.at_ms < attempt.start_by_ms + GRANT_RETENTION_MS:
+    if attempt is None or not _awaits_worker(attempt):
         ctx.note("withdrawal", "nothing to end", event.job_id, event.agent_id)
         return
-    attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
-    _track_lease(ctx, event.job_id, attempt)
-    ctx.put(entry_name(event.job_id), attempt)
-    ctx.note("withdrawal", "its grant will lapse", event.job_id, event.agent_id)
+    ctx.set_timer(f"retention/{event.job_id}/{attempt.grant_id}", attempt.start_by_ms + GRANT_RETENTION_MS)
+    ctx.note("withdrawal", "its grant lapses unless a worker starts it", event.job_id, event.agent_id)
+
+
+def _awaits_worker(attempt: Attempt) -> bool:
+    return attempt.phase == "open" and not attempt.lease_until_ms
 
 
 def _unpark(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
@@ -431,7 +429,7 @@ def _end_without_output(
 
 
 def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
-    """Handle the end of a lease, or a parked event that has waited too long."""
+    """Handle the end of a lease or of a grant's retention, or a parked event that has waited too long."""
     kind, _, rest = event.timer_id.partition("/")
     late_ms = ctx.record.timestamp_ms - event.fire_at_ms
     if kind == LEASES_TIMER and event.fire_at_ms == ctx.state.leases_end_ms:
@@ -443,10 +441,25 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
         if until_ms:
             ctx.set_timer(event.timer_id, until_ms)
         _note_leases(ctx, job_id, until_ms)
+    elif kind == "retention":
+        job_id, _, grant_id = rest.rpartition("/")
+        _handle_deleted_grant(ctx, job_id, grant_id)
     elif kind == "parked":
         _handle_parked_timeout(ctx, rest)
     else:
         ctx.note("timer", "not armed", None, ctx.key)
+
+
+def _handle_deleted_grant(ctx: OutputsContext, job_id: str, grant_id: str) -> None:
+    """Let the grant lapse one lease time from now, so that a start which is in the log is read first."""
+    attempt = ctx.get(entry_name(job_id), Attempt)
+    if attempt is None or attempt.grant_id != grant_id or not _awaits_worker(attempt):
+        ctx.note("timer", "not armed", job_id, ctx.key)
+        return
+    attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
+    _track_lease(ctx, job_id, attempt)
+    ctx.put(entry_name(job_id), attempt)
+    ctx.note("timer", "its grant will lapse", job_id, ctx.key)
 
 
 def _track_lease(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:

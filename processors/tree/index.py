@@ -16,6 +16,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract import topics
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.control.fold import check_renewal_signer
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
 from sluicegate.streams.keys.renewals import list_keys_ever
@@ -75,11 +76,9 @@ class Indexer:
         """Name a renewal that the key before it has signed, by whether it leads to our own next key."""
         if not 0 < event.number < len(self._keys):
             return []
-        former, following = (self._keys[number][ROOT_OPERATOR] for number in (event.number - 1, event.number))
-        topic, keys = topics.to_kafka_name(self._tenant, record.topic), {ROOT_OPERATOR: former}
-        if check_signature(record.headers, topic, record.key, record.value, keys.get).code is not None:
+        if check_renewal_signer(self._tenant, record, event, self._keys[event.number - 1].get) is not None:
             return []
-        is_own = event.operator_key == base64.b64encode(following.public).decode()
+        is_own = event.operator_key == base64.b64encode(self._keys[event.number][ROOT_OPERATOR].public).decode()
         return [IndexEntry(f"renewal/{event.number}/{'own' if is_own else 'other'}")]
 
     def _is_operator_signed(self, record: Record) -> bool:

@@ -350,6 +350,8 @@ class JobChecker:
                 f"attempt {granted.attempt} was granted with wider constraints than its decision or a reviewer set"
             )
         else:
+            if any(granted.submission_seq < one.seq < granted.seq for one in self._records.list_own(ev.AttemptLost)):
+                reason = f"after a request to repeat a lost attempt was approved, and otherwise {reason}"
             self._report.checked.append(f"attempt {granted.attempt} was granted {reason}")
             if decision.permit_ids:
                 self._report.not_proven.append(

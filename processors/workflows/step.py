@@ -302,6 +302,8 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
     can_retry = event.outcome in ("failed", "lapsed")
     reason = event.reason or f"the job ended as `{event.outcome}`"
+    if event.outcome == "unknown":
+        return machine.lost(name, attempt, reason)
     return machine.failed(name, attempt, step_outcomes.get(event.outcome, "failed"), reason, can_retry=can_retry)
 
 

@@ -121,7 +121,7 @@ def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[
     return public
 
 
-def run_timed(run: Callable[[], VerifyReport]) -> VerifyReport:
+def verify_with_clock(run: Callable[[], VerifyReport]) -> VerifyReport:
     """Call ``run``, and add to its report what needs a clock: how long it took, and records that expired too soon."""
     began = time.perf_counter()
     report = run()
@@ -139,7 +139,7 @@ def verify_whole(
         with out.show_status("reading the log"):
             log = read_into(StoredRecords, settings)
         with out.show_status("recomputing"):
-            return run_timed(lambda: build_verifier(settings, log, trust).run(log.records)), log
+            return verify_with_clock(lambda: build_verifier(settings, log, trust).run(log.records)), log
 
     return _confirm_faults(verify_once)
 
@@ -165,7 +165,7 @@ def verify_since(
         with out.show_status("recomputing"):
             earlier = () if since is not None else [*trust.earlier, *signed]
             verifier = build_verifier(settings, log, msgspec.structs.replace(trust, earlier=earlier))
-            report = run_timed(lambda: verifier.run(log.records, log.ends, since))
+            report = verify_with_clock(lambda: verifier.run(log.records, log.ends, since))
         if report.clean:
             checkpoints.append(verifier.checkpoint())
         return report, log

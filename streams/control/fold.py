@@ -149,13 +149,6 @@ class ControlFold:
             return self._apply_login(state, record)
         return self._apply_record(_advance_time(state, record), record)
 
-    def _verify_signer(self, record: Record, by: str, keys: VerifierLookup) -> str | None:
-        topic = to_kafka_name(self._tenant, record.topic)
-        result = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, keys)
-        if result.code is not None:
-            return result.code
-        return None if result.principal is not None and result.principal.key_id == by else "wrong_signer"
-
     def _build_command_keys(self, state: ControlState, record: Record) -> VerifierLookup:
         # Commands and renewals are in one order, so their times do not matter.
         operators = select_keys(self._operators, len(state.renewals_ms))
@@ -166,7 +159,9 @@ class ControlFold:
         if not isinstance(event, SnapshotPublished):
             return msgspec.structs.replace(state, last_snapshot=FoldResult("", False, "malformed"))
         # A former key counts, too: the topics have no common order, and only a command gives a snapshot an effect.
-        codes = [self._verify_signer(record, event.publisher, keys.get) for keys in list_keys_ever(self._operators)]
+        codes = [
+            _check_signer(self._tenant, record, event.publisher, keys.get) for keys in list_keys_ever(self._operators)
+        ]
         code = None if None in codes else codes[0]
         if code is None and event.publisher.startswith(OVERSIGHT_PREFIX):
             code = "wrong_signer"
@@ -201,7 +196,7 @@ class ControlFold:
         """Check that a record looks like an event and an operator signed it. Only such a record may halt a process."""
         by = dict(record.headers).get(KEY_ID, b"").decode(errors="replace")
         is_plausible = record.value.startswith(bytes([MAGIC])) and by.startswith("operator/")
-        return is_plausible and self._verify_signer(record, by, self._build_command_keys(state, record)) is None
+        return is_plausible and _check_signer(self._tenant, record, by, self._build_command_keys(state, record)) is None
 
     def _apply_command(self, state: ControlState, record: Record, event: Command) -> ControlState:
         terms = self._get_active_terms(state)
@@ -234,7 +229,7 @@ class ControlFold:
     def _apply_membership(
         self, state: ControlState, record: Record, event: MemberEnrolled | MemberRevoked
     ) -> ControlState:
-        code = self._verify_signer(record, event.by, self._build_command_keys(state, record))
+        code = _check_signer(self._tenant, record, event.by, self._build_command_keys(state, record))
         members = code or apply_member_event(state, event, record.timestamp_ms)
         if isinstance(members, str):
             return _refuse(state, event.command_id, members)
@@ -243,11 +238,9 @@ class ControlFold:
     def _apply_renewal(self, state: ControlState, record: Record, event: KeysRenewed) -> ControlState:
         """The local file says which keys are next, so a thief of the former ones cannot put in their own."""
         number = len(state.renewals_ms) + 1
-        code = self._verify_signer(record, event.by, select_keys(self._operators, number - 1).get)
-        if code is not None or event.by != ROOT_OPERATOR or event.number != number:
-            return _refuse(
-                state, event.command_id, code or ("repeated" if event.by == ROOT_OPERATOR else "wrong_signer")
-            )
+        code = check_renewal_signer(self._tenant, record, event, select_keys(self._operators, number - 1).get)
+        if code is not None or event.number != number:
+            return _refuse(state, event.command_id, code or "repeated")
         if build_former_id(ROOT_OPERATOR, number) not in self._operators:
             return _refuse(msgspec.structs.replace(state, has_newer_keys=True), event.command_id, "unknown_key")
         if base64.b64encode(select_keys(self._operators, number)[ROOT_OPERATOR].public).decode() != event.operator_key:
@@ -281,7 +274,7 @@ class ControlFold:
             "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
             "token_used": event.token_sha256 in tokens,
         }
-        code = self._verify_signer(record, event.by, self._build_command_keys(state, record))
+        code = _check_signer(self._tenant, record, event.by, self._build_command_keys(state, record))
         code = code or next(filter(faults.get, faults), None)
         if code is not None:
             return _refuse(state, event.command_id, code)
@@ -303,8 +296,8 @@ class ControlFold:
 
         web_keys = build_key_lookup({}, find_pausing_members(state), record.timestamp_ms, "web")
         for_person = event.kind in PAUSE_COMMANDS and event.by.startswith("person/")
-        via_web = for_person and self._verify_signer(record, event.by, web_keys) is None
-        code = None if via_web else self._verify_signer(record, event.by, find_verifier)
+        via_web = for_person and _check_signer(self._tenant, record, event.by, web_keys) is None
+        code = None if via_web else _check_signer(self._tenant, record, event.by, find_verifier)
         if code is not None:
             return code
         if is_duplicate_command(state, event):
@@ -438,6 +431,19 @@ def _build_dedup_key(event: Command | TokenChanged) -> str:
         return f"operator {event.command_id}"
     via_web = isinstance(event, Command) and event.kind in PAUSE_COMMANDS
     return f"{WEB_PRINCIPAL if via_web else event.by} {event.command_id}"
+
+
+def check_renewal_signer(tenant: str, record: Record, event: KeysRenewed, keys: VerifierLookup) -> str | None:
+    """Return the code of a refusal unless the root operator has signed a renewal in time, with one of ``keys``."""
+    return _check_signer(tenant, record, event.by, keys) or (None if event.by == ROOT_OPERATOR else "wrong_signer")
+
+
+def _check_signer(tenant: str, record: Record, by: str, keys: VerifierLookup) -> str | None:
+    topic = to_kafka_name(tenant, record.topic)
+    result = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, keys)
+    if result.code is not None:
+        return result.code
+    return None if result.principal is not None and result.principal.key_id == by else "wrong_signer"
 
 
 def _refuse(state: ControlState, command_id: str, code: str) -> ControlState:

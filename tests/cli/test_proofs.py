@@ -12,8 +12,8 @@ from typing import Any
 
 import httpx2
 import pytest
-from confluent_kafka import OFFSET_END, Producer, TopicPartition
-from fixtures_kafka import RunningBroker
+from confluent_kafka import Producer
+from fixtures_kafka import RunningBroker, delete_records
 from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
 from waiting import until
 from witness import running_witness
@@ -21,7 +21,6 @@ from witness import running_witness
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.infra.admin import connect_admin
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, TREE, to_kafka_name
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
@@ -170,14 +169,12 @@ def test_what_kafka_has_deleted_comes_from_the_archive_or_is_a_fault(
     monkeypatch.setenv("SLUICEGATE_ARCHIVE_EVERY_SEC", "0")
     with running_up(broker, kafka_dir, tmp_path, "early") as tenant:
         approve(tenant, submit(tenant, "first"))
-        topics, admin = ["job.grants.deploy"], connect_admin(tenant.settings())
+        topics = ["job.grants.deploy"]
         until(lambda: read_log(tenant.settings(), only=topics).records, str, WAIT_SEC)
         tenant.run("audit", "checkpoint")
         tenant.run("archive")
     (grant,) = read_log(tenant.settings(), only=topics).records
-    place = TopicPartition(to_kafka_name("early", grant.topic), grant.partition, OFFSET_END)
-    for answer in admin.delete_records([place]).values():
-        answer.result(WAIT_SEC)
+    delete_records(tenant.settings(), grant.topic, partition=grant.partition)
     shutil.rmtree(tenant.settings().run_dir / "clickhouse", ignore_errors=True)
     with running_up(broker, kafka_dir, tmp_path, "early") as tenant:
         tenant.run("verify", "--clickhouse")

@@ -9,10 +9,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from fixtures_clickhouse import CODEC, sample
-from fixtures_kafka import TenantFactory
+from fixtures_kafka import TenantFactory, delete_records
 from test_projector_kafka import Writer
 from waiting import until
 
@@ -112,14 +111,6 @@ def test_an_interrupted_first_run_leaves_an_empty_archive(tmp_path: Path) -> Non
     assert list(SegmentArchive(tmp_path).records(TOPIC_PARTITION, 0, 4)) == records(range(3))
 
 
-def cut(settings: Settings, topic: str, offset: int) -> None:
-    """Delete the records before an offset, as retention does."""
-    place = TopicPartition(to_kafka_name(settings.tenant, topic), 0, offset)
-    client = admin.connect_admin(settings)  # keep a reference, or the futures never complete
-    for future in client.delete_records([place]).values():
-        future.result(WAIT_SEC)
-
-
 def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) -> None:
     """After retention has deleted records, a reader of the whole log still gets each of them once.
 
@@ -141,12 +132,12 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
         archive_log(settings, SegmentArchive(folder)).records,
         archive_log(settings, SegmentArchive(folder)).records,
     ) == (5, 0)
-    cut(settings, "job.outputs", 3)
+    delete_records(settings, "job.outputs", 3)
     write(2)
     log = read_log(settings)
     assert (log.records[:5], len(log.records), log.starts[TOPIC_PARTITION]) == (before, 7, 0)
     assert read_log(settings.model_copy(update={"archive_dir": None})).starts[TOPIC_PARTITION] == 3
-    cut(settings, "job.outputs", 6)
+    delete_records(settings, "job.outputs", 6)
     again = archive_log(settings, SegmentArchive(folder), check=True)
     assert (again.records, again.lost, again.differing) == (1, ["job.outputs/0 from 5 to before 6"], [])
     made_up = SegmentArchive(tmp_path / "other")
@@ -166,7 +157,7 @@ def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFacto
     with archiving_on_schedule(settings, "projector"):
         until(lambda: get_metrics("projector").get_sample_value("sluicegate_archive_due") == 0)
     assert archive_log(settings, SegmentArchive(settings.archive_path), True, only_expiring=True).differing == []
-    cut(settings, "job.outputs", 1)
+    delete_records(settings, "job.outputs", 1)
     after = sorted(read_log(settings).records, key=repr)
     assert [raw in record.value for record in (*before, *after)].count(True) == 1
     assert after == sorted([remove_output(record, CODEC) for record in before], key=repr)

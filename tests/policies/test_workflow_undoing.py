@@ -124,3 +124,27 @@ def test_what_was_done_after_its_time_is_undone_when_the_run_fails(word: str) ->
         run, ("resolved", ("charge", 1, "denied")), ("failed", ("ship", 1, "failed", "no"))
     )
     assert actual == ["undo"]
+
+
+def test_a_completed_run_names_the_loser_of_a_race_whose_effect_is_unknown() -> None:
+    run = journal(RACE)
+    for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a")):
+        run.apply((word, (step, 1)))
+    run.apply(("lost", ("b", 1, "the worker was lost")))
+    assert (run.run.outcome, run.run.undone) == ("completed", [])
+    assert run.run.reason.startswith("`b` may have taken effect and is not undone")
+
+
+def test_an_action_with_an_unknown_effect_does_not_start_again_without_its_approval() -> None:
+    """Its intent was withdrawn, since the approval lost a race. But it had been granted, and may have run."""
+    steps = """
+    race: { type: parallel, steps: [ask, time], wait_for: any }
+    ask: { type: approval, reason: early }
+    time: { type: wait, wait_sec: 5 }
+    a: { type: action, topic: t, depends_on: [race] }
+    """
+    run = journal(steps)
+    run.apply(("fired", ("time", 1, "wait")))
+    assert run.run.steps["a"].approval_waived
+    run.apply(("lost", ("a", 1, "the worker was lost")))
+    assert (run.run.outcome, run.run.steps["a"].attempt) == ("failed", 1)

@@ -11,7 +11,7 @@ from tree_world import SignedLog, verify_as_stranger
 from world import MASTER, agent_key, ids, policy_files
 
 from sluicegate.schemas.errors import BadInput, NoSuchKey, SluicegateError
-from sluicegate.schemas.events import Closed, GrantRefused, Refused
+from sluicegate.schemas.events import Closed, GrantRefused, KeysRenewed, Refused
 from sluicegate.schemas.key_ids import job_digits
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
@@ -113,6 +113,17 @@ def test_a_job_under_overruled_keys_has_no_proof() -> None:
         assert log.check("before").faults == log.check("after").faults == []
         with pytest.raises(BadInput, match="overruled"):
             log.prove("stolen")
+
+
+def test_a_renewal_that_no_process_follows_takes_no_proof_away() -> None:
+    """The index of proofs took it for a thief's, although its `by` is not its signer."""
+    world = RenewalWorld()
+    ignored = KeysRenewed(command_id="c1", number=1, operator_key="", by="operator/other")
+    world.signed(FIRST_OPERATOR, "control.commands", "everything", ignored)
+    run_job(world, "honest")
+    world.renew()
+    with closing(SignedLog(world)) as log:
+        assert log.check("honest").faults == []
 
 
 @pytest.mark.parametrize("is_made_anew", [False, True])

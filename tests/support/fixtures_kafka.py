@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, Protocol
 
 import pytest
+from confluent_kafka import OFFSET_END, TopicPartition
 
 from sluicegate.infra import acls, admin
 from sluicegate.infra.admin import REQUEST_TIMEOUT_SEC, build_login_filter, connect_admin, ensure_users
@@ -201,3 +202,11 @@ def _remove(settings: Settings) -> None:
 def extra_login(settings: Settings, user: str) -> None:
     """A login without any right, for tests of what nobody may do."""
     ensure_users(settings, [user])
+
+
+def delete_records(settings: Settings, topic: str, offset: int = OFFSET_END, partition: int = 0) -> None:
+    """Delete the records before an offset, as retention does."""
+    place = TopicPartition(to_kafka_name(settings.tenant, topic), partition, offset)
+    client = admin.connect_admin(settings)  # keep a reference, or the futures never complete
+    for future in client.delete_records([place]).values():
+        future.result(60)

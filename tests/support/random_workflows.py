@@ -323,8 +323,8 @@ class World:
 _FAILS: Final[tuple[tuple[str, StepOutcome, str], ...]] = (("failed", "failed", "no"),)
 _ENDS: Final[dict[str, tuple[tuple[Any, ...], ...]]] = {
     "asked": (("granted",), ("failed", "denied", "no"), ("failed", "expired", "late"), ("postponed", "full"), *_FAILS),
-    "granted": (("completed",), *_FAILS),
+    "granted": (("completed",), ("lost", "gone"), *_FAILS),
     "withdrawn": (("failed", "withdrawn", "back"),),
-    "withdrawing": (("failed", "withdrawn", "back"), ("completed",)),
+    "withdrawing": (("failed", "withdrawn", "back"), ("completed",), ("lost", "gone")),
 }
 """The possible next stimuli of an intent, by phase. One that was granted may be done before its withdrawal arrives."""

@@ -346,7 +346,7 @@ class AgentJobs:
         if not job.has_ended:
             if not job.by_agent:  # if this attempt lapses or is lost, no other must follow
                 await self._send_to_gate(job_id, event, record_id, lambda _: True)
-            raise Declined("too_late", "the job has started or is about to; wait for its result")
+            raise Declined("too_late", "this attempt has its grant and may run, but no other follows; wait for its end")
         return job
 
     async def answer(self, job_id: str, answer: Any) -> Job:

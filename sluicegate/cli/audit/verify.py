@@ -216,7 +216,7 @@ def verify_live(settings: Settings) -> VerifyReport:
 
 def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> VerifyReport:
     """Verify a copy of a log in a file. Raises BadInput if it is no log copy."""
-    from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, run_timed
+    from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, verify_with_clock
     from sluicegate.processors.verify.tree import check_received_copy
     from sluicegate.streams.log.copy import load_records, read_header, read_registry
     from sluicegate.streams.log.reading import Log
@@ -228,7 +228,7 @@ def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> V
             check_received_copy(report)
         return report
 
-    return run_timed(run)
+    return verify_with_clock(run)
 
 
 def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords], report: VerifyReport) -> RowReport:

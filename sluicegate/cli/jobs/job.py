@@ -285,6 +285,7 @@ def cancel(
         return
     from sluicegate.clients.agent import Agent
     from sluicegate.clients.jobs.outcomes import Handle, NotCancelled
+    from sluicegate.schemas.ids import UNKNOWN_JOB
 
     handle = _resolve_handle(settings, job, who)
     with Agent(settings, handle.agent_id) as client, out.show_status("waiting for the gate"):
@@ -292,7 +293,7 @@ def cancel(
     out.print_json({"job_id": handle.job_id, "answer": answer if answer.done else None})
     if isinstance(answer, NotCancelled):
         out.say(f"not cancelled [{escape_line(answer.code)}]: {escape_line(answer.reason)}")
-        if answer.reason == "unknown job":
+        if answer.reason == UNKNOWN_JOB:
             out.say(f"for a workflow run: sluicegate job cancel run:{escape_line(job.removeprefix('run:'))}")
         raise typer.Exit(output.NEGATIVE)
     if isinstance(answer, Handle):

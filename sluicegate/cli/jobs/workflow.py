@@ -40,6 +40,7 @@ def start(
     """Start the workflow that a trigger belongs to, and wait for its end.
 
     Exit code 0: it completed. 1: it was denied, failed or expired. 4: it has not ended within --wait.
+    With --retry it does not wait. Exit code 0: the run continues. 1: that was refused.
     """
     out, settings = Output(as_json), load_settings()
     if bool(trigger) == bool(retry) or bool(retry) != bool(step):

@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 from confluent_kafka import Producer
 from fixtures_clickhouse import CODEC, rows, sample
-from fixtures_kafka import TenantFactory
+from fixtures_kafka import TenantFactory, delete_records
 from project_sources import ROOT
 from waiting import until
 
@@ -23,7 +23,9 @@ from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.log.archiving import archive_log
 from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.settings import Settings
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -34,9 +36,11 @@ PROCESS: Final = ROOT / "tests" / "support" / "projector_process.py"
 
 
 @contextmanager
-def running(settings: Settings, audit_store: AuditStore) -> Iterator[Projector]:
+def running(settings: Settings, audit_store: AuditStore, archive: Path | None = None) -> Iterator[Projector]:
     """A projector at work under the login `projector`, in a thread."""
-    projector = Projector(build_kafka_config(settings, "projector"), settings.tenant, audit_store, CODEC)
+    projector = Projector(
+        build_kafka_config(settings, "projector"), settings.tenant, audit_store, CODEC, archive=archive
+    )
     stop = threading.Event()
     thread = threading.Thread(target=projector.run, args=(stop,), daemon=True)
     thread.start()
@@ -243,3 +247,21 @@ def test_counts_match_the_log_after_kills_between_typed_rows_and_events(
             assert auditor.query(sql, raw=True).rows == [[written[topic]] * 2]
             sql = f"SELECT count(), uniqExact(log_partition, log_offset) FROM {table}"
             assert auditor.query(sql, raw=True).rows == [[written[topic]] * 2]
+
+
+def test_a_damaged_archive_keeps_no_new_record_out_and_its_loss_is_counted(
+    tenant: TenantFactory, audit_store: AuditStore, tmp_path: Path
+) -> None:
+    """Three records in a segment each. Kafka has deleted two, and the second segment is damaged."""
+    settings, folder = tenant(), tmp_path / "archive"
+    writer = Writer(settings)
+    for _ in range(3):
+        writer.write("job.outputs", CODEC.encode(sample("Output")))
+        writer.flush()
+        archive_log(settings, SegmentArchive(folder))
+    delete_records(settings, "job.outputs", 2)
+    sorted(folder.glob("job.outputs/0/*.gz"))[1].write_bytes(b"damaged")
+    with running(settings, audit_store, folder) as projector:
+        assert projector.drain(DRAIN_SEC)
+        assert projector.status().expired == 1
+    assert rows(audit_store, "SELECT offset FROM events WHERE topic = 'job.outputs' ORDER BY offset") == [[0], [2]]

@@ -11,6 +11,8 @@ from world import World
 from sluicegate.schemas.events import Closed
 from sluicegate.streams.contract.topics import get_topic_spec
 
+RETENTION_SEC = get_topic_spec("job.grants.default").retention_ms / 1000
+
 
 @pytest.fixture
 def world() -> World:
@@ -41,13 +43,39 @@ def test_a_cancelled_job_is_not_retried_when_its_worker_is_lost(world: World) ->
     assert_ends(world, "unknown")
 
 
-@pytest.mark.parametrize(("hours", "outcomes"), [(-1, ()), (1, ("withdrawn",))])
-def test_cancelling_ends_a_job_whose_grant_kafka_has_deleted(
-    world: World, hours: int, outcomes: tuple[str, ...]
-) -> None:
-    """It stayed queued for ever. Until then only a worker can say that it has not started."""
-    world.advance(get_topic_spec("job.grants.default").retention_ms / 1000 + hours * 3_600)
+def test_nobody_is_asked_to_repeat_a_cancelled_job() -> None:
+    """The request did not say that it was cancelled, and an approval ran it again."""
+    world = World()
+    world.submit("j1", "job.deploy.web")
+    world.decide("j1", "approve")
+    world.start(world.grants("j1")[0])
     world.withdraw("j1")
-    assert_ends(world)
     world.advance(world.state().settings.attempt_lease_sec)
-    assert_ends(world, *outcomes)
+    assert_ends(world, "unknown")
+
+
+@pytest.mark.parametrize("is_cancelled_early", [False, True])
+def test_a_cancelled_job_ends_when_kafka_has_deleted_its_grant(world: World, is_cancelled_early: bool) -> None:
+    """It stayed queued for ever. Until then only a worker can say that it has not started."""
+    if is_cancelled_early:
+        world.withdraw("j1")
+    world.advance(RETENTION_SEC - 3_600)
+    assert_ends(world)
+    world.advance(2 * 3_600)
+    if not is_cancelled_early:
+        world.withdraw("j1")
+    for _ in range(2):
+        world.advance(world.state().settings.attempt_lease_sec)
+    assert_ends(world, "withdrawn")
+
+
+def test_the_cancellation_of_an_earlier_job_does_not_end_one_with_the_same_id() -> None:
+    world = World(idempotency_window_sec=48 * 3_600)
+    world.submit("j1", "job.crm.read")
+    world.withdraw("j1")
+    world.lapse(world.grants("j1")[0])
+    world.advance(RETENTION_SEC - 3_600)
+    world.submit("j1", "job.crm.read")
+    for _ in range(3):
+        world.advance(3_600)
+    assert [grant.attempt for grant in world.grants("j1")] == [1, 1]

@@ -173,6 +173,10 @@ def test_a_lost_job_runs_again_only_if_the_policy_or_a_person_says_so(monkeypatc
     forged.advance_ms(200_000)
     assert [len(world.grants("j1")) for world in (safe, asked, forged)] == [2, 2, 2]
     assert (list_faults(safe), list_faults(asked)) == ("", "")
+    for world in (safe, asked):
+        with closing(SignedLog(world)) as signed:
+            told = [line[:9] for line in signed.check("j1").checked if "request to repeat a lost attempt" in line]
+        assert told == (["attempt 2"] if world is asked else [])
     assert "attempt 2 was granted although" in list_faults(forged)
     assert "wider constraints" in list_faults(asked, [(ev.Granted, {"constraints": "{}"})])
 
