@@ -205,7 +205,7 @@ class World:
     def apply(self, word: str, *given: Any) -> None:
         """Apply a stimulus and check the invariants."""
         self.troubled = self.troubled or self._troubles(word, *given)
-        if word in ("completed", "failed", "postponed"):
+        if word in ("completed", "failed", "lost", "postponed"):
             self.intents.pop((given[0], given[1]), None)
         elif word == "granted" and (given[0], given[1]) in self.intents:
             self.intents[given[0], given[1]] = "granted"
@@ -232,7 +232,7 @@ class World:
     def _troubles(self, word: str, *given: Any) -> bool:
         if word == "failed":
             return self.intents[given[0], given[1]] not in ("withdrawn", "withdrawing")
-        return word == "cancel" or (word == "resolved" and given[2] != "done") or "timeout" in given
+        return word in ("cancel", "lost") or (word == "resolved" and given[2] != "done") or "timeout" in given
 
     def _account(self, effect: Effect, ended: str | None) -> None:
         if isinstance(effect, SubmitAction):

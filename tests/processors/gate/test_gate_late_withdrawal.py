@@ -76,6 +76,7 @@ def test_the_cancellation_of_an_earlier_job_does_not_end_one_with_the_same_id() 
     world.lapse(world.grants("j1")[0])
     world.advance(RETENTION_SEC - 3_600)
     world.submit("j1", "job.crm.read")
-    for _ in range(3):
-        world.advance(3_600)
+    world.advance(2 * 3_600)
+    for _ in range(2):
+        world.advance(world.state().settings.attempt_lease_sec)
     assert [grant.attempt for grant in world.grants("j1")] == [1, 1]
