@@ -127,6 +127,7 @@ def test_what_was_done_after_its_time_is_undone_when_the_run_fails(word: str) ->
 
 
 def test_a_completed_run_names_the_loser_of_a_race_whose_effect_is_unknown() -> None:
+    """The winner is not undone for that."""
     run = journal(RACE)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a")):
         run.apply((word, (step, 1)))

@@ -70,6 +70,7 @@ def test_a_cancelled_job_ends_when_kafka_has_deleted_its_grant(world: World, is_
 
 
 def test_the_cancellation_of_an_earlier_job_does_not_end_one_with_the_same_id() -> None:
+    """Its timer is still set when the id is free again."""
     world = World(idempotency_window_sec=48 * 3_600)
     world.submit("j1", "job.crm.read")
     world.withdraw("j1")
