@@ -48,7 +48,7 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     may_finish_late: bool = False
     """For an action after its timeout that can be undone: it may still take effect."""
     is_effect_unknown: bool = False
-    """For an action: its job has ended, and nobody knows whether it took effect."""
+    """For an action: a worker was lost while it ran, and no repeat has succeeded."""
     review_step: str | None = None
     """For a condition that is ``held``: the approval step that it waits for."""
 

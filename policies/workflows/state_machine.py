@@ -68,7 +68,7 @@ class RunStateMachine(StepScheduler):
         state = self._close_attempt(name, attempt)
         if state is None or (state.phase == "asked" and not state.may_finish_late):
             return False
-        step = self.definition.steps[name]
+        step, state.is_effect_unknown = self.definition.steps[name], False
         if step.type == "action":
             self.run.finished.append(name)
         if state.may_finish_late:
@@ -123,16 +123,18 @@ class RunStateMachine(StepScheduler):
             self.advance()
         return True
 
-    def lost(self, name: str, attempt: int, reason: str) -> bool:
-        """Handle an action of which nobody knows whether it took effect. It has failed, and is not tried again.
+    def lost(self, name: str, attempt: int) -> bool:
+        """Handle the loss of an action's worker. Unless a repeat succeeds, nobody knows whether it took effect.
 
-        Nor is it undone: undoing what never happened can do harm, and there is no result to do it with.
+        Then it is not undone: undoing what never happened can do harm, and there is no result to do it with.
         """
-        if (state := self._get_awaited_state(name, attempt)) is not None:
-            state.is_effect_unknown = True
-            if state.approval_waived:
-                state.phase, state.approval_waived = "running", False
-        return self.failed(name, attempt, "failed", reason)
+        state = self._get_awaited_state(name, attempt)
+        if state is None:
+            return False
+        state.is_effect_unknown = True
+        if state.approval_waived:  # it must not start again
+            state.phase, state.approval_waived = "running", False
+        return True
 
     def input_failed(self, name: str, attempt: int, reason: str) -> bool:
         """Handle an action whose input cannot be computed, so that there is no intent.

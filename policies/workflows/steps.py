@@ -75,10 +75,14 @@ class StepScheduler(RunQueries):
             return
         if any(self._start_compensation(name) for name in reversed(run.finished)):
             return
-        if warnings := self._describe_unknown_effects(run.steps):  # as if their `compensate` had failed
-            run.pending_outcome, run.reason = "failed", "; ".join(filter(None, (run.reason, *warnings)))
+        for warning in self._describe_unknown_effects(run.steps):
+            self._fail_cleanup(warning)
         run.outcome = run.pending_outcome
         self.effects.append(EndRun(run.pending_outcome or "failed", run.reason))
+
+    def _fail_cleanup(self, reason: str) -> None:
+        """Let an ending run fail, because something is not undone. Why it ends stays in its reason."""
+        self.run.pending_outcome, self.run.reason = "failed", "; ".join(filter(None, (self.run.reason, reason)))
 
     def _describe_unknown_effects(self, names: Iterable[str]) -> list[str]:
         """Return a sentence for each of these steps that would be undone if it were known to have taken effect."""
@@ -102,7 +106,7 @@ class StepScheduler(RunQueries):
         if step.type == "compensate":
             self._record(step.name, "completed" if outcome == "done" else "failed")
             if outcome != "done":
-                self.run.pending_outcome, self.run.reason = "failed", _format_failed_compensation(step)
+                self._fail_cleanup(_format_failed_compensation(step, state))
         state.phase, state.outcome = "over", outcome
         self._compensate_next()
 
@@ -355,7 +359,7 @@ class StepScheduler(RunQueries):
         parallel = self._find_parallel(step)
         conditions = self._find_waiting_conditions(step.name)
         if step.type == "compensate":
-            self._end_run("failed", _format_failed_compensation(step))
+            self._end_run("failed", _format_failed_compensation(step, state))
         elif conditions:
             self._fail_step(self.definition.steps[conditions[0]], outcome, reason)  # it had given control to this step
         elif parallel is not None:
@@ -421,11 +425,10 @@ class StepScheduler(RunQueries):
             self._withdraw_requesting_action(state.requesting_action)
         if state.phase != "running" and state.approval is not None:
             self._reset_approval(state.approval)
-        may_take_effect = submitted and state.phase == "running" and self._find_compensation(name) is not None
+        warning = "if it has its grant, it may still run" if submitted and state.phase == "running" else None
+        may_take_effect = warning is not None and self._find_compensation(name) is not None
         state.phase, state.outcome = ("withdrawing", None) if may_take_effect else ("over", "withdrawn")
-        self._record(
-            name, "withdrawn", "it may still be running, and is undone if it finishes" if may_take_effect else None
-        )
+        self._record(name, "withdrawn", f"{warning}, and is undone if it finishes" if may_take_effect else warning)
         self._release_conditions(name)
 
     def _release_conditions(self, approval: str) -> list[Step]:
@@ -456,5 +459,7 @@ def _format_skipped_approval(approval: str) -> str:
     return f"it was not approved: `{approval}` was skipped"
 
 
-def _format_failed_compensation(step: Step) -> str:
+def _format_failed_compensation(step: Step, state: StepState) -> str:
+    if state.is_effect_unknown or state.may_still_run:
+        return f"the effect of `{step.name}` is unknown: check by hand whether `{step.undoes}` is undone"
     return f"`{step.name}` failed: `{step.undoes}` is not undone"

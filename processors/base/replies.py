@@ -21,6 +21,13 @@ def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
             ctx.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
 
 
+def forward_lost_attempt(ctx: StepContext[ProcessorState], run_id: str | None) -> None:
+    """Copy the `AttemptEnded` that the step has just written to the job's run, if any. That event names no run."""
+    if run_id is not None and ctx.key.startswith(WORKFLOW):
+        _, _, event, event_id = ctx.outputs[-1]
+        ctx.send("workflow.replies", run_id, event, f"{event_id}/run")
+
+
 def get_run_owners(ctx: StepContext[ProcessorState], began_by: str | None) -> list[str]:
     """Return the owner of the agent that started a job's workflow run (at most one), who may not approve the job."""
     owner = ctx.control.get_agent_owner(began_by) if began_by and ctx.key.startswith(WORKFLOW) else None

@@ -174,7 +174,7 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
 
 
 _TOO_LATE_REASONS: Final[dict[str, str]] = {
-    "granted": "too late for this attempt, which has its grant and may run; the job gets no other attempt",
+    "granted": "too late for this attempt, which has its grant: it runs or lapses, and no other follows",
     "closed": "too late: the job has ended",
 }
 

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.processors.base.context import Handlers, Processor
-from sluicegate.processors.base.replies import forward_to_run
+from sluicegate.processors.base.replies import forward_lost_attempt, forward_to_run
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
@@ -523,6 +523,8 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
         worker_id=attempt.worker_id,
         detail=detail,
     )
+    if not never_started:
+        forward_lost_attempt(ctx, attempt.run_id)
     return 0
 
 

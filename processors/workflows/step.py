@@ -39,6 +39,7 @@ from sluicegate.processors.workflows.state import (
     result_name,
 )
 from sluicegate.schemas.events import (
+    AttemptEnded,
     Closed,
     Decision,
     Event,
@@ -249,7 +250,7 @@ def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: st
 # --- replies, resolutions and timers
 
 
-def on_reply(ctx: RunContext, event: Decision | Granted | Closed | Refused | Result) -> None:
+def on_reply(ctx: RunContext, event: Decision | Granted | AttemptEnded | Closed | Refused | Result) -> None:
     """Pass an event from gate or outputs about one of the run's jobs to the run."""
     loaded = load_run(ctx)
     step_attempt = None if loaded is None else loaded.find_step(event.job_id)
@@ -286,7 +287,11 @@ def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
         is_accepted = machine.completed(name, attempt)
     else:
         is_accepted = machine.failed(
-            name, attempt, "failed", event.reason or "the worker reported a failure", can_retry=True
+            name,
+            attempt,
+            "failed",
+            event.reason or "the worker reported a failure",
+            can_retry=_is_repeat_safe(loaded, name),
         )
     if not is_accepted and previous is None:
         ctx.delete(entry_name)
@@ -300,16 +305,24 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
     if event.outcome == "succeeded":
         return False
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
-    can_retry = event.outcome in ("failed", "lapsed")
+    can_retry = event.outcome in ("failed", "lapsed") and _is_repeat_safe(loaded, name)
     reason = event.reason or f"the job ended as `{event.outcome}`"
-    if event.outcome == "unknown":
-        return machine.lost(name, attempt, reason)
+    if event.outcome == "unknown" and event.reason:
+        reason = f"the job ended as `unknown`: {event.reason}"
     return machine.failed(name, attempt, step_outcomes.get(event.outcome, "failed"), reason, can_retry=can_retry)
+
+
+def _is_repeat_safe(loaded: LoadedRun, name: str) -> bool:
+    """The repeat of a lost attempt often fails because that one took effect. Whoever approved it approved no third."""
+    if not loaded.run.steps[name].is_effect_unknown:
+        return True
+    return loaded.ctx.control.policy.get_action(loaded.definition.steps[name].topic).retry_safe
 
 
 _REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, str, int, Any], bool]]] = {
     Decision: _on_decision,
     Granted: lambda machine, _loaded, name, attempt, _event: machine.granted(name, attempt),
+    AttemptEnded: lambda machine, _loaded, name, attempt, _event: machine.lost(name, attempt),
     Closed: _on_closed,
     Refused: _on_refused,
     Result: _on_result,

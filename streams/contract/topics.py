@@ -202,7 +202,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "timer.fired", "the owner's key", "timers", "gate outputs desk workflows", "TimerFired", one_per="owner"
     ),
     _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
-    _define_topic("workflow.replies", "run", "gate outputs", "workflows", "Decision Granted Closed Refused Result"),
+    _define_topic(
+        "workflow.replies", "run", "gate outputs", "workflows", "Decision Granted AttemptEnded Closed Refused Result"
+    ),
     _define_topic(
         RUNS,
         "run",

@@ -205,3 +205,10 @@ def test_help_is_wrapped_only_to_the_terminal() -> None:
     """The line breaks of a docstring would make every second line short."""
     paragraphs = ROOT_COMMAND.commands["archive"].help.split("\n\n")
     assert (len(paragraphs), [text for text in paragraphs if "\n" in text]) == (2, [])
+
+
+def test_no_help_shows_a_python_type(capsys: pytest.CaptureFixture[str]) -> None:
+    """An option whose type comes from an event's schema showed `<typing.Annotated[...]>`."""
+    for words in commands():
+        assert run([*words, "--help"]) == 0
+        assert "typing." not in capsys.readouterr().out, words

@@ -65,7 +65,10 @@ def test_a_compensation_has_its_own_timeout() -> None:
     run.apply(("failed", ("b", 1, "failed", "")))
     assert run.apply(("granted", ("undo", 1)))[1] == [StartTimer("undo", 1, "timeout", 5)]
     run.apply(("fired", ("undo", 1, "timeout")))
-    assert (run.run.outcome, run.run.reason) == ("failed", "`undo` failed: `a` is not undone")
+    assert (run.run.outcome, run.run.reason) == (
+        "failed",
+        "the effect of `undo` is unknown: check by hand whether `a` is undone",
+    )
 
 
 def test_a_failed_run_does_not_wait_for_a_postponed_intent() -> None:
@@ -131,7 +134,8 @@ def test_a_completed_run_names_the_loser_of_a_race_whose_effect_is_unknown() -> 
     run = journal(RACE)
     for word, step in (("granted", "a"), ("granted", "b"), ("completed", "a")):
         run.apply((word, (step, 1)))
-    run.apply(("lost", ("b", 1, "the worker was lost")))
+    run.apply(("lost", ("b", 1)))
+    run.apply(("failed", ("b", 1, "failed", "")))
     assert (run.run.outcome, run.run.undone) == ("completed", [])
     assert run.run.reason.startswith("`b` may have taken effect and is not undone")
 
@@ -147,5 +151,6 @@ def test_an_action_with_an_unknown_effect_does_not_start_again_without_its_appro
     run = journal(steps)
     run.apply(("fired", ("time", 1, "wait")))
     assert run.run.steps["a"].approval_waived
-    run.apply(("lost", ("a", 1, "the worker was lost")))
+    run.apply(("lost", ("a", 1)))
+    run.apply(("failed", ("a", 1, "failed", "")))
     assert (run.run.outcome, run.run.steps["a"].attempt) == ("failed", 1)

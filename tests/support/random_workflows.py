@@ -205,7 +205,7 @@ class World:
     def apply(self, word: str, *given: Any) -> None:
         """Apply a stimulus and check the invariants."""
         self.troubled = self.troubled or self._troubles(word, *given)
-        if word in ("completed", "failed", "lost", "postponed"):
+        if word in ("completed", "failed", "postponed"):
             self.intents.pop((given[0], given[1]), None)
         elif word == "granted" and (given[0], given[1]) in self.intents:
             self.intents[given[0], given[1]] = "granted"
@@ -323,8 +323,8 @@ class World:
 _FAILS: Final[tuple[tuple[str, StepOutcome, str], ...]] = (("failed", "failed", "no"),)
 _ENDS: Final[dict[str, tuple[tuple[Any, ...], ...]]] = {
     "asked": (("granted",), ("failed", "denied", "no"), ("failed", "expired", "late"), ("postponed", "full"), *_FAILS),
-    "granted": (("completed",), ("lost", "gone"), *_FAILS),
+    "granted": (("completed",), ("lost",), *_FAILS),
     "withdrawn": (("failed", "withdrawn", "back"),),
-    "withdrawing": (("failed", "withdrawn", "back"), ("completed",), ("lost", "gone")),
+    "withdrawing": (("failed", "withdrawn", "back"), ("completed",), ("lost",)),
 }
 """The possible next stimuli of an intent, by phase. One that was granted may be done before its withdrawal arrives."""

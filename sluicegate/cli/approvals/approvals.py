@@ -53,7 +53,9 @@ RequestsArgument = Annotated[list[str], Argument(metavar="REQUEST...", help="The
 def list_(
     queue: Annotated[str, Option(help="Only this queue.")] = "",
     mine: Annotated[bool, Option("--mine", help="Only what you have claimed.")] = False,
-    tier: Annotated[RiskTier | None, Option(help="Only requests of this risk tier.")] = None,
+    tier: Annotated[
+        RiskTier | None, Option(metavar="TIER", help="Only requests of this risk tier: high, medium or low.")
+    ] = None,
     claim: Annotated[bool, Option("--next", help="Instead claim the most urgent request that you may decide.")] = False,
     person: AsPerson = "",
     as_json: JsonOption = False,
@@ -151,7 +153,9 @@ def approve(
     conversation_only: ConversationOption = False,
     choice: Annotated[str, Option(help="One of the request's choices; see the description above.")] = "",
     error_class: Annotated[str, Option("--class", help="The kind of error, such as `wrong-customer`.")] = "",
-    severity: Annotated[Severity | None, Option(help="How bad the error is.")] = None,
+    severity: Annotated[
+        Severity | None, Option(metavar="LEVEL", help="How bad the error is: low, medium, high or critical.")
+    ] = None,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:

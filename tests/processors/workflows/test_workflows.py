@@ -10,7 +10,6 @@ import yaml
 from workflow_world import REFUND, SUPPORT, WorkflowWorld, erasing_flow
 from world import ARTICLE, TENANT, agent_key, policy_files
 
-from sluicegate.processors.workflows.state import job_id
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Decision,
@@ -252,26 +251,3 @@ def test_a_run_is_verified_after_an_erasure(tmp_path: Path, erased: str, amount:
     assert flow.verify().clean
     flow.erase(erased) if erased else flow.erase(agent="workflow/customer-refund")
     assert flow.verify().faults == []
-
-
-@pytest.mark.parametrize("timeout", ["", ", timeout_sec: 1"])
-def test_a_run_says_that_a_step_with_an_unknown_effect_is_not_undone(timeout: str) -> None:
-    """Cancelled or out of time, and then its worker is lost. The run ended as if there were nothing to undo."""
-    workflow = f"""
-    name: booking
-    trigger: booking.wanted
-    steps:
-      book: {{ type: action, topic: job.support.book{timeout} }}
-      undo: {{ type: compensate, undoes: book, topic: job.support.unbook }}
-    """
-    flow = WorkflowWorld({"booking.yaml": workflow})
-    flow.begin("r1", "booking.wanted")
-    flow.start(flow.grants(job_id("r1", "book", 1))[0])
-    if not timeout:
-        flow.send_run_command("r1", "cancel")
-    flow.advance(flow.state().settings.attempt_lease_sec)
-    ended = flow.ended("r1")
-    assert ended is not None
-    assert ended.outcome == "failed"
-    assert "`book` may have taken effect and is not undone" in (ended.reason or "")
-    assert (flow.grants(job_id("r1", "undo", 1)), flow.verify().faults) == ([], [])
