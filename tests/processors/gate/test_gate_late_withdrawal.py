@@ -28,6 +28,12 @@ def assert_ends(world: World, *outcomes: str) -> None:
         assert (world.verify().faults, log.check("j1").faults) == ([], [])
 
 
+def advance_past_lease(world: World) -> None:
+    """Two lease times, since a lease whose timer fires late starts again."""
+    for _ in range(2):
+        world.advance(world.state().settings.attempt_lease_sec)
+
+
 def test_a_cancelled_job_gets_no_new_grant_when_its_grant_lapses(world: World) -> None:
     """It ran days after its cancellation, when a worker came back."""
     world.withdraw("j1")
@@ -60,12 +66,13 @@ def test_a_cancelled_job_ends_when_kafka_has_deleted_its_grant(world: World, is_
     if is_cancelled_early:
         world.withdraw("j1")
     world.advance(RETENTION_SEC - 3_600)
+    advance_past_lease(world)
     assert_ends(world)
     world.advance(2 * 3_600)
     if not is_cancelled_early:
         world.withdraw("j1")
-    for _ in range(2):
-        world.advance(world.state().settings.attempt_lease_sec)
+    assert_ends(world)
+    advance_past_lease(world)
     assert_ends(world, "withdrawn")
 
 
@@ -78,6 +85,5 @@ def test_the_cancellation_of_an_earlier_job_does_not_end_one_with_the_same_id() 
     world.advance(RETENTION_SEC - 3_600)
     world.submit("j1", "job.crm.read")
     world.advance(2 * 3_600)
-    for _ in range(2):
-        world.advance(world.state().settings.attempt_lease_sec)
+    advance_past_lease(world)
     assert [grant.attempt for grant in world.grants("j1")] == [1, 1]
