@@ -169,7 +169,7 @@ class Settings(BaseSettings):
     attempt_lease_sec: int = Field(default=30, ge=3)
     """How long a worker may be silent about a running job before the job counts as lost, in seconds."""
     attempts_max: int = Field(default=3, ge=1, le=100)
-    """Number of grants that a job gets by itself. If a worker is lost after that, a person can approve more."""
+    """Number of grants that a job gets by itself; if a worker is lost after that, a person can approve more."""
     unmatched_wait_sec: int = Field(default=30, ge=1)
     """How long a worker's message about an unknown grant is kept before it is refused, in seconds."""
     payload_bytes_max: int = Field(default=262_144, ge=1, le=524_288)
