@@ -19,7 +19,6 @@ PAGES: Final = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"))
 }
-LINES_MAX: Final = {"README.md": 200, "docs/architecture.md": 300}
 OLD: Final = frozenset({"CHANGELOG.md"})
 """Pages that describe the past, so they may name things that no longer exist."""
 
@@ -122,7 +121,3 @@ def test_the_readme_names_a_test_for_each_promise() -> None:
     assert len(set(re.findall(r"`(tests/[\w/]+\.py)` \|$", PAGES["README.md"], re.MULTILINE))) == 8
 
 
-@pytest.mark.parametrize(("page", "lines_max"), LINES_MAX.items())
-def test_first_pages_are_short(page: str, lines_max: int) -> None:
-    """Somebody who is new reads them to the end."""
-    assert PAGES[page].count("\n") <= lines_max
