@@ -371,7 +371,7 @@ def start_keys(service: RunningService) -> None:
 
     stop, control = service.listen_for_stop(), _start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
-    key_process.serve(service.settings, control.codec, control.key, stop, announce, control.current().state.renewals_ms)
+    key_process.serve(service.settings, control.codec, control.key, stop, announce, control.reader.current)
 
 
 def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:

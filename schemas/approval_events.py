@@ -136,6 +136,14 @@ class RequestWithdrawn(Event, kw_only=True):
     reason: Reason | None = None
 
 
+class RequestErased(Event, kw_only=True):
+    """The key service reports that the key of a request's payload was erased, so nobody can decide the request."""
+
+    request_id: RequestId
+    desk: DeskName
+    key_id: Annotated[str, "id of the erased key"]
+
+
 class Verdict(Event, kw_only=True):
     """What one reviewer says about one request; signed. The desk refuses it if evidence is missing."""
 
@@ -281,3 +289,4 @@ class Resolution(Event, kw_only=True):
     permit: Annotated[Permit | None, "what the approval permits for later jobs"] = None
     of_request_id: Annotated[str | None, "for a second review: the request that was approved first"] = None
     edited_sha256: EditedSha256 | None = None
+    is_erased: Annotated[bool, "whether it was withdrawn because the key of its payload was erased"] = False

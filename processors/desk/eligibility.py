@@ -71,9 +71,15 @@ def _has_current_rights(ctx: DeskContext, person: str) -> bool:
 def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
     if person in request.approved_by:
         return "own_approval", "you approved this job, so another person must audit it"
-    if is_known_as(ctx, person, partial(is_barred, request)):
+    if is_known_as(ctx, person, partial(is_barred, request)) or _is_current_owner(ctx, request, person):
         return "own_agent", "this is your own job; another person must decide"
     return None
+
+
+def _is_current_owner(ctx: DeskContext, request: ApprovalRequest, person: str) -> bool:
+    """Return whether a policy that was published after the request has made this person the owner of its agent."""
+    owner = ctx.control.get_agent_owner(request.agent_id) if ctx.logic_version >= 2 else None
+    return owner not in (None, request.agent_owner) and is_known_as(ctx, person, lambda name: name == owner)
 
 
 def is_known_as(ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:

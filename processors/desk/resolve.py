@@ -210,6 +210,8 @@ def resolve(
     constraints: str,
     verdict: Verdict | None = None,
     permit: Permit | None = None,
+    *,
+    is_erased: bool = False,
 ) -> None:
     """End a request. Only this function writes resolutions."""
     choice = None if verdict is None else verdict.choice
@@ -254,6 +256,7 @@ def resolve(
         permit=permit,
         of_request_id=entry.of_request_id,
         edited_sha256=None if verdict is None else verdict.edited_sha256,
+        is_erased=is_erased,
     )
     ctx.send("approval.resolutions", request.reply_key, resolution, derive_id("resolution", request.request_id))
     ctx.state.count_open(entry, -1)

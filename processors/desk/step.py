@@ -57,6 +57,7 @@ from sluicegate.schemas.events import (
     LoginChecked,
     PermitCommand,
     RequestAnswered,
+    RequestErased,
     RequestTitle,
     RequestTitled,
     RequestWithdrawn,
@@ -125,6 +126,17 @@ def on_withdrawn(ctx: DeskContext, event: RequestWithdrawn) -> None:
         note(ctx, "withdrawal", f"{event.request_id} does not come from `{event.origin}`", request)
         return
     resolve(ctx, request, entry, "withdrawn", request.agent_id, [], request.constraints)
+
+
+def on_erased(ctx: DeskContext, event: RequestErased) -> None:
+    """Resolve a request as withdrawn, because its payload was erased and nobody can read it any more."""
+    entry, request = load_request(ctx, event.request_id)
+    if entry is None or request is None:
+        note(ctx, "erasure", f"{event.request_id} is not open")
+    elif not event.key_id or event.key_id != request.payload.key_id:
+        note(ctx, "erasure", f"{event.request_id} is encrypted with another key", request)
+    else:
+        resolve(ctx, request, entry, "withdrawn", None, [], request.constraints, is_erased=True)
 
 
 def on_answered(ctx: DeskContext, event: RequestAnswered) -> None:
@@ -260,6 +272,7 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
 HANDLERS: Final[Handlers[DeskState]] = {
     ("approval.requests", ApprovalRequest): on_request,
     ("approval.requests", RequestWithdrawn): on_withdrawn,
+    ("approval.requests", RequestErased): on_erased,
     ("approval.requests", RequestAnswered): on_answered,
     ("approval.requests", RequestTitle): on_title,
     ("approval.requests", Comparison): cross_agent.on_comparison,

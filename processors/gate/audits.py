@@ -182,6 +182,10 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
     sample = ctx.get(_entry_name(event.request_id), PendingAudit)
     choice = next((option for option in CHOICES if option == event.choice), None)
     by = get_decider(event)
+    if sample is not None and event.is_erased:
+        ctx.delete(_entry_name(event.request_id))
+        ctx.note("finding", "none, because the job was erased", event.job_id, ctx.key)
+        return
     if sample is None or choice is None or by is None:
         ctx.note("finding", "not an open audit", event.job_id, ctx.key)
         return

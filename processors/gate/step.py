@@ -9,7 +9,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
-from sluicegate.processors.base.context import ENTRY_RETENTION_MS, Handlers, Processor, get_approvers, get_decider
+from sluicegate.processors.base.context import (
+    ENTRY_RETENTION_MS,
+    PAYLOAD_ERASED,
+    Handlers,
+    Processor,
+    get_approvers,
+    get_decider,
+)
 from sluicegate.processors.base.replies import forward_to_run
 from sluicegate.processors.base.requests import withdraw_request
 from sluicegate.processors.gate import audits, cross_agent, permit_store, permits, trust, unreported
@@ -130,7 +137,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     payload: Any = None
     if fault is None:
         payload, fault = check_content(intent, ctx.control)
-    if fault is not None:
+    if fault is not None and not _is_harmless_retry(ctx, intent, fault[0]):
         _refuse_intent(ctx, intent, *fault)
         return
     existing = load_job(ctx, intent.job_id)
@@ -156,6 +163,18 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
         hold_job(ctx, intent, job, scope)
         return
     judge(ctx, intent, job, payload=payload)
+
+
+def _is_harmless_retry(ctx: GateContext, intent: Intent, code: str) -> bool:
+    """Return whether an intent that would be refused only repeats a known job, and must be answered as a duplicate.
+
+    An agent reads a refusal as "this job has not run". After a retry that may be false, and the agent could then submit
+    the job again under a new id.
+    """
+    if ctx.logic_version < 2 or code not in ("intents_per_min_max", PAYLOAD_ERASED):
+        return False
+    existing = load_job(ctx, intent.job_id)
+    return existing is not None and existing.job_hash == intent.job_hash
 
 
 def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
@@ -226,7 +245,9 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     last_verdict = event.verdicts[-1] if event.verdicts else None
     reason = last_verdict.reason if last_verdict else None
     by = get_decider(event) or "desk"
-    if event.outcome == "approved" and job.withdrawn_because is not None:
+    if event.is_erased:
+        close_erased(ctx, intent, job)
+    elif event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif event.outcome == "approved":
         job.satisfy(event.rules)
@@ -378,6 +399,9 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
     is_last_attempt = job.attempt >= ctx.control.settings.attempts_max
     if job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
+    elif event.outcome == "lapsed" and event.worker_id is None and ctx.logic_version >= 2:
+        # The pool has had no worker for a week. Another grant could make the job run weeks after it was allowed.
+        close_job(ctx, intent, job, "lapsed", event.detail, "gate")
     elif event.outcome == "lapsed" and is_last_attempt:
         suffix = f": {event.detail}" if event.detail else ""
         close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{suffix}", "gate")

@@ -2,6 +2,7 @@
 
 Reviewers get the keys for the texts of an approval request, and the key of a held output only after `approval.events`
 has recorded that they viewed it. If that is not known yet, the service first reads to the current end of the log.
+The service also tells the desk which open requests are about an erased job (`erased_requests.py`).
 """
 
 from __future__ import annotations
@@ -10,18 +11,22 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.keys.erased_requests import FIRST_LOGIC_VERSION, ErasedRequestFinder
 from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.schemas.events import ApprovalRequest, Event, KeyIssued, KeysErased, KeysMade, RequestErased
+from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES
+from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES, REQUESTS
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
 from sluicegate.streams.keys.folder import MASTER, load_former_masters, load_master
 from sluicegate.streams.keys.identity import VerifierLookup
@@ -33,6 +38,7 @@ from sluicegate.streams.views.request_sink import RequestsSink
 from sluicegate.streams.views.requests import RequestState, RequestsView
 
 if TYPE_CHECKING:
+    from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -42,6 +48,7 @@ ERASE_EVERY_SEC: Final = 3_600.0
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
 KMS_RETRY_SEC: Final = 2.0
+TELL_DESK_RETRY_SEC: Final = 30.0
 
 
 class RequestIndex:
@@ -64,6 +71,12 @@ class RequestIndex:
             if state is None or state.of_request_id is not None:  # a second review names the first request
                 return frozenset()
             return frozenset(envelope.key_id for envelope in state.envelopes if envelope.key_id)
+
+    def list_open(self) -> list[ApprovalRequest]:
+        """Return the open requests, without their encrypted texts; none until the log was read to its end."""
+        with self._follower.changed:
+            states = self._view.open_requests.values() if self.caught_up else ()
+            return [state.request for state in states if state.request is not None]
 
     def has_viewed(self, request_id: str, person_id: str) -> bool:
         """Check whether the desk has committed that this person viewed this request."""
@@ -92,13 +105,62 @@ class RequestIndex:
         self._follower.close()
 
 
+class EventWriter:
+    """Writes events as the key service. For one thread at a time."""
+
+    def __init__(self, settings: Settings, codec: Codec) -> None:
+        self._settings, self._codec = settings, codec
+        self._publisher: Publisher | None = None
+
+    def write(self, topic: str, key: str, event: Event, event_id: str) -> None:
+        """Write an event and wait until Kafka has stored it. Raises Unavailable or NotPermitted."""
+        publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
+        headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event_id)
+        publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
+        self._publisher = publisher  # one that has failed is not used again
+
+
+class ErasedRequestWatch:
+    """Tells the desk about the open requests of erased jobs. A failure is logged, and never stops the key service."""
+
+    def __init__(self, manager: KeyManager, requests: RequestIndex, writer: EventWriter) -> None:
+        self._manager, self._requests, self._writer = manager, requests, writer
+        self._finder = ErasedRequestFinder(self._get_key, self._tell_desk)
+        self._is_upgraded = False
+        self._retry_at = 0.0
+
+    def poll(self, get_state: Callable[[], ControlState]) -> None:
+        """Check the open requests that are new, or all of them if something was erased since the last call."""
+        if time.monotonic() < self._retry_at:
+            return
+        try:
+            if not self._is_upgraded:
+                # The first check comes one call later, so that the desk has read the `upgrade` command, too.
+                self._is_upgraded = get_state().logic_version >= FIRST_LOGIC_VERSION
+            elif open_requests := self._requests.list_open():
+                self._finder.check(open_requests, self._manager.generation(), now_ms())
+        except SluicegateError as error:
+            self._retry_at = time.monotonic() + TELL_DESK_RETRY_SEC
+            log.warning(
+                "requests of erased jobs may stay in the queue; trying again in %g s: %s", TELL_DESK_RETRY_SEC, error
+            )
+
+    def _get_key(self, text: str) -> bytes | None:
+        key_id = parse_key_id(text)
+        # A missing key is not erased: it comes back when the key store is restored from a newer backup.
+        return None if self._manager.is_missing(key_id) else self._manager.get_seed(key_id).derive_key(key_id)
+
+    def _tell_desk(self, event: RequestErased) -> None:
+        self._writer.write(REQUESTS, event.desk, event, derive_id("erased", event.request_id))
+
+
 class KafkaKeyLog:
     """The `KeyLog` of a tenant. For one thread at a time."""
 
     def __init__(self, settings: Settings, codec: Codec) -> None:
         self._settings, self._codec = settings, codec
         self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning", lasting=True)
-        self._publisher: Publisher | None = None
+        self._writer = EventWriter(settings, codec)
         self._unread: list[tuple[int, KeyEvent]] = []
 
     def read(self) -> list[tuple[int, KeyEvent]]:
@@ -111,11 +173,8 @@ class KafkaKeyLog:
 
     def write(self, event: KeyEvent | KeyIssued) -> None:
         """As `KeyLog.write`."""
-        publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
-        headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event.proof)
         topic = KEY_ISSUES if isinstance(event, KeyIssued) else KEY_EVENTS
-        publisher.publish(topic, event.agent_id.encode(), self._codec.encode(event), headers)
-        self._publisher = publisher  # one that has failed is not used again
+        self._writer.write(topic, event.agent_id, event, event.proof)
 
     def was_used(self) -> bool:
         """Check whether the log may hold encrypted data. An older version wrote intents, but no key events."""
@@ -138,13 +197,14 @@ def serve(
     public_keys: VerifierLookup,
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
-    renewals_ms: Sequence[int] = (),
+    get_state: Callable[[], ControlState],
 ) -> None:
     """Answer until asked to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
 
-    ``renewals_ms`` are the times at which the tenant's keys were renewed, in milliseconds.
+    ``get_state`` returns the current control state.
     Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
     """
+    renewals_ms = get_state().renewals_ms
     network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
     with closing(KafkaKeyLog(settings, codec)) as events, closing(_open_store(settings, events)) as store:
         if not _wait_until_unlocked(store, settings.keys_kms, stop):
@@ -158,8 +218,10 @@ def serve(
                 service.start()
                 announce(lambda: {"ready": requests.caught_up, "missing_units": manager.status().missing_units})
                 erase_at = 0.0 if settings.content_retention_days else math.inf
+                erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
                 while not stop.wait(POLL_INTERVAL_SEC):
                     requests.check()
+                    erased_requests.poll(get_state)
                     if time.monotonic() >= erase_at:
                         erase_at = time.monotonic() + ERASE_EVERY_SEC
                         _erase_expired(manager, settings.content_retention_days)

@@ -238,10 +238,12 @@ def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
     choice = event.choice if event.outcome == "approved" else DESTROY if event.outcome == "denied" else None
     sealed = None if redacted is None else redacted.sealed
     rule, reason = held.rule, _build_reason(event, held, event.verdicts[-1].reason if event.verdicts else None)
+    is_erased = event.is_erased
     try:
         decision, output, result_hash = ctx.control.read_sealed(release_output, ctx, event, choice, raw.sealed, sealed)
     except KeyErased:
-        decision, output, result_hash = "QUARANTINE", None, ""
+        decision, output, result_hash, is_erased = "QUARANTINE", None, "", True
+    if is_erased:
         rule, reason = PAYLOAD_ERASED, ERASED_REASON
     details = held.redacted_details if decision == "REDACT" else []
     ctx.journal(

@@ -43,6 +43,8 @@ class OutputsState(ProcessorState, kw_only=True):
     """The jobs that run and share one timer, at most `LEASES_MAX`."""
     leases_end_ms: int = 0
     """When that timer fires; 0 if there is none."""
+    untaken_check_ms: int = 0
+    """When the timer fires that looks for grants that no worker has taken (`untaken.py`); 0 if there is none."""
 
 
 OutputsContext = StepContext[OutputsState]

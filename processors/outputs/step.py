@@ -13,6 +13,7 @@ import msgspec
 
 from sluicegate.processors.base.context import Handlers, Processor
 from sluicegate.processors.base.replies import forward_lost_attempt, forward_to_run
+from sluicegate.processors.outputs import untaken
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
@@ -167,13 +168,18 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
             return
         attempt.lease_until_ms = event.start_by_ms
         _track_lease(ctx, event.job_id, attempt)
+    elif ctx.logic_version >= 2:
+        untaken.watch(ctx, event.job_id, event.grant_id, event.start_by_ms + GRANT_RETENTION_MS)
     ctx.journal(AttemptOpened, **get_attempt_ids(event, attempt), job_hash=event.job_hash)
     ctx.put(entry_name(event.job_id), attempt)
     _unpark(ctx, event.job_id, attempt)
 
 
 def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
-    """Set a timer for when Kafka may delete the grant of a cancelled job: no worker would ever report its lapse."""
+    """Set a timer for when Kafka may delete the grant of a cancelled job: no worker would ever report its lapse.
+
+    Since logic version 2 every grant is watched (`untaken.py`). This still ends the jobs that were granted before that.
+    """
     attempt = ctx.get(entry_name(event.job_id), Attempt)
     if attempt is None or not _awaits_worker(attempt):
         ctx.note("withdrawal", "nothing to end", event.job_id, event.agent_id)
@@ -391,6 +397,8 @@ def _handle_started(ctx: OutputsContext, event: Started, attempt: Attempt, appen
 
 
 def _start_attempt(ctx: OutputsContext, event: Started | Granted, attempt: Attempt, worker_id: str) -> None:
+    if _awaits_worker(attempt):
+        untaken.forget(ctx, event.job_id)
     attempt.phase, attempt.worker_id = "started", worker_id
     attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
     _track_lease(ctx, event.job_id, attempt)
@@ -414,6 +422,8 @@ def _check_grant_at_start(
 def _end_without_output(
     ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, outcome: AttemptOutcome, detail: str | None
 ) -> None:
+    if _awaits_worker(attempt):
+        untaken.forget(ctx, event.job_id)
     end_attempt(ctx, event.job_id, attempt)
     ctx.journal(
         AttemptEnded,
@@ -444,6 +454,10 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
     elif kind == "retention":
         job_id, _, grant_id = rest.rpartition("/")
         _handle_deleted_grant(ctx, job_id, grant_id)
+    elif kind == untaken.TIMER and event.fire_at_ms == ctx.state.untaken_check_ms:
+        for job_id, grant_id in untaken.pop_due(ctx):
+            _handle_deleted_grant(ctx, job_id, grant_id)
+        _note_leases(ctx, None, 0)
     elif kind == "parked":
         _handle_parked_timeout(ctx, rest)
     else:
@@ -509,7 +523,7 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
         detail = f"the agent {'did not take its permission' if never_started else 'reported no output'} in time"
         attempt.overdue = not never_started
     elif never_started:
-        detail = "no worker read the grant while Kafka kept it"
+        detail = f"no worker of pool `{attempt.pool}` took the job within {GRANT_RETENTION_MS // 86_400_000} days"
     end_attempt(ctx, job_id, attempt)
     ctx.journal(
         AttemptEnded,

@@ -70,6 +70,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.ConfirmationRecorded: f"the question to the user about {JOB}: {{answer}}; this is no approval",
     # approvals
     ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
+    ev.RequestErased: "the key service reports that the payload of request {request_id} is erased",
     ev.RequestWithdrawn: "{origin} withdraws request {request_id}{reason:: @}",
     ev.Verdict: "a verdict arrives in the name of {approver_id}, for the desk to check: {verdict} request {request_id}"
     "{choice: (@)}{constraints: within @}{reason:: @}",

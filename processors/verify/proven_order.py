@@ -115,6 +115,8 @@ class _Submission:
 
     def _follow_resolution(self, resolution: ev.Resolution, events: Sequence[ev.SubmissionEvent]) -> bool:
         agent, last = f"agent/{resolution.agent_id}", self._records.find_last_verdict(resolution.request_id)
+        if resolution.is_erased:
+            return resolution.outcome == "withdrawn" and self._close(events, "withdrawn", "gate")
         if resolution.outcome == "approved":
             return self._proceed(events) or (resolution.edits is not None and self._close(events, "denied", "gate"))
         if resolution.outcome == "denied":

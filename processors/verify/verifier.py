@@ -49,7 +49,7 @@ from sluicegate.processors.verify.wording import encode_without_wording
 from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import Granted, Started, TimerFired, TimerRequest
+from sluicegate.schemas.events import Granted, RequestErased, Started, TimerFired, TimerRequest
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import (
@@ -61,6 +61,7 @@ from sluicegate.streams.contract.topics import (
     KEY_EVENTS,
     KEY_ISSUES,
     NOTICES,
+    REQUESTS,
     SNAPSHOTS,
     TIMER_OWNERS,
     TOPICS,
@@ -75,8 +76,11 @@ from sluicegate.streams.log.scratch import DiskDict, StoredRecords, TempFolder, 
 
 PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
-    spec.name for spec in TOPICS if spec.writers <= {processor.name for processor in PROCESSORS}
+    spec.name
+    for spec in TOPICS
+    if spec.writers <= {processor.name for processor in PROCESSORS} or spec.name == REQUESTS
 )
+"""The topics whose records are all recomputed. The one exception is the key service's `RequestErased`."""
 READ_WHOLE: Final = (COMMANDS, SNAPSHOTS, KEY_EVENTS)
 """The short topics that a run needs from their beginning, also after a checkpoint."""
 NOT_RECOMPUTED: Final = (NOTICES, KEY_EVENTS, KEY_ISSUES, TREE)
@@ -344,7 +348,8 @@ class Verifier:
         for record in self._records.iter_records(topic):
             if not shared:
                 check_partition(record, 1 if get_topic_spec(topic).single_partition else self._partitions, report)
-            if not self._match(table, _hash_record(record.key, record.value), record, report):
+            is_expected = self._match(table, _hash_record(record.key, record.value), record, report)
+            if not is_expected and not self._check_erased_request(record, report):
                 unmatched[get_position(record)] = None
         reworded = self._index_unmatched(topic, table) if unmatched else None
         for record in filter(None, map(self._records.get_record, unmatched) if reworded or not shared else ()):
@@ -356,6 +361,16 @@ class Verifier:
             report,
             pending_records=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report),
         )
+
+    def _check_erased_request(self, record: Record, report: VerifyReport) -> bool:
+        """Return whether a record is the key service's `RequestErased`, and report it if no erasure explains it."""
+        event = self._codec.decode_or_none(record.value) if record.topic == REQUESTS else None
+        if not isinstance(event, RequestErased):
+            return False
+        if not self._history.erasures.covers(event.key_id):
+            message = f"says that key `{event.key_id}` was erased, but the log has no accepted `erase` command for it"
+            report.add_fault("erased", record, message)
+        return True
 
     def _match(
         self, table: DiskDict[bytes, ExpectedRecord], digest: bytes, record: Record, report: VerifyReport

@@ -349,6 +349,8 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
     outcome: StepOutcome = "done" if event.outcome == "approved" else event.outcome
     verdict_reason = event.verdicts[-1].reason if event.verdicts else None
     reason = verdict_reason or ("nobody answered in time" if outcome == "expired" else get_decider(event) or "")
+    if event.is_erased:  # as for a request whose payload is erased before it is opened
+        outcome, reason = "failed", ERASED_REASON
     if not machine.resolved(*step_attempt, outcome, reason, event.choice):
         ctx.note("resolution", "no longer needed")
     apply_effects(loaded, machine)

@@ -69,7 +69,10 @@ DEAD_LETTER_BYTES_MAX: Final = 2 * MESSAGE_BYTES_MAX
 INTERNAL_WRITERS: Final[frozenset[Role]] = frozenset(
     {"gate", "outputs", "desk", "workflows", "timers", "oversight", "notify"}
 )
-"""Writers that are processors of Sluicegate; all others are programs of users."""
+"""Writers that are processors of Sluicegate.
+
+The key service is not listed, because that would change the Kafka settings of its topics in existing tenants.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +93,11 @@ class TopicSpec:
     single_partition: bool = False
     one_per: Literal["", "pool", "owner"] = ""
 
+    @property
+    def is_internal(self) -> bool:
+        """Whether only processors of Sluicegate write to the topic, and no program of a user."""
+        return self.writers <= INTERNAL_WRITERS or self.name == REQUESTS
+
     def config(self) -> dict[str, str]:
         """The Kafka settings of the topic; `up` refuses to run if they differ."""
         return {
@@ -100,7 +108,7 @@ class TopicSpec:
             "max.message.bytes": str(DEAD_LETTER_BYTES_MAX if self.name == "dead.letters" else MESSAGE_BYTES_MAX),
             # The broker unpacks compressed batches and checks their size. Otherwise an agent could send a batch that
             # no client can unpack, and every reader of the topic would stop forever.
-            "compression.type": "producer" if self.writers <= INTERNAL_WRITERS else "uncompressed",
+            "compression.type": "producer" if self.is_internal else "uncompressed",
         }
 
 
@@ -162,9 +170,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         REQUESTS,
         "desk",
-        "gate outputs workflows",
+        "gate outputs workflows keys",  # the key service writes only `RequestErased`
         "desk reviewer web keys",
-        "ApprovalRequest RequestWithdrawn RequestAnswered RequestTitle Comparison ActionEnded",
+        "ApprovalRequest RequestWithdrawn RequestErased RequestAnswered RequestTitle Comparison ActionEnded",
     ),
     _define_topic(
         VERDICTS,

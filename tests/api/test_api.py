@@ -69,6 +69,16 @@ def test_a_worker_runs_it_and_the_same_request_gets_the_same_answer(api_tenant: 
     assert post(api_tenant.http, job, "output", output="forged")["code"] == "not_permitted"
 
 
+def test_the_request_of_an_erased_job_leaves_the_queue(api_tenant: ApiTenant, job: str) -> None:
+    """The real key service notices the erasure and tells the desk, and the agent learns why its job has ended."""
+    submit(api_tenant.http, job, "job.worker.pay", wait_sec=0)
+    request_id = api_tenant.request(job).request_id
+    api_tenant.tenant.run("erase", "--agent", "bot", "--job", job, "--reason", "asked to", "--yes")
+    until(lambda: state(api_tenant.http, job) == "withdrawn")
+    assert api_tenant.http.get(f"/v1/jobs/{job}").json()["reason"].startswith("payload_erased")
+    until(lambda: request_id not in [request.request_id for request in api_tenant.ken.requests()])
+
+
 def test_what_waits_is_answered_with_a_handle(api_tenant: ApiTenant) -> None:
     """The response is 202 with `Location` and `Retry-After`. The model learns nothing about the rule."""
     answer = api_tenant.http.post("/v1/jobs", json={"topic": "job.worker.pay", "wait_sec": 0})

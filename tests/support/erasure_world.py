@@ -11,11 +11,13 @@ import msgspec
 import yaml
 from world import CODEC, TENANT, World, policy_files
 
+from sluicegate.processors.keys.erased_requests import ErasedRequestFinder
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.events import Held, Quarantined, Refused, Result
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from sluicegate.streams.views.requests import RequestsView
 
 SSN = "536-90-4399"
 TOKEN = "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"
@@ -73,6 +75,18 @@ class ErasureWorld(World):
             self.store.erase_agent(TENANT, agent, "asked to", "operator/olga")
         if said:
             self.command("erase", f"job:{job}" if job else f"agent:{agent}", reason="asked to")
+
+
+def report_erased_requests(world: World) -> None:
+    """Do what the key service does after an erasure, and let the steps answer."""
+    view = RequestsView("key_ids")
+    for record in (*world.log.records("approval.requests"), *world.log.records("approval.events")):
+        view.apply(CODEC.decode(record.value), record.timestamp_ms)
+    finder = ErasedRequestFinder(
+        world.keys.leaf, lambda event: world.write_unsigned("approval.requests", "desk", event)
+    )
+    finder.check([state.request for state in view.open_requests.values() if state.request], "", world.log.clock_ms)
+    world.run()
 
 
 def make_erasure_world(folder: Path, **action: Any) -> ErasureWorld:

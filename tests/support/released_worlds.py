@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from desk_world import OVERSIGHT
-from erasure_world import FILES, SSN, TOKEN
+from erasure_world import FILES, SSN, TOKEN, report_erased_requests
 from next_version import NEXT_SECRET
 from renewal_world import RenewalWorld
 from test_gate_questions import answer
@@ -101,6 +101,10 @@ def add_outputs(world: WatchedWorld) -> None:
 
 def add_erasure(world: WatchedWorld) -> None:
     world.submit("erased", "job.pay.out", b'{"amount": 1400, "to": "c-1", "final": false}')
+    world.submit("erased-waiting", "job.pay.out", b'{"amount": 140, "to": "c-1", "final": false}')
+    world.keys.erased.append(job_digits("erased-waiting"))
+    world.command("erase", "job:erased-waiting", reason="asked to")
+    report_erased_requests(world)
     world.keys.erased.append(job_digits("erased"))
     world.command("erase", "job:erased", reason="asked to")
     fields: dict[str, Any] = {"month": to_month(world.log.clock_ms), "erased_at_ms": world.log.clock_ms}

@@ -17,7 +17,7 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
-from sluicegate.streams.contract.topics import INTERNAL_WRITERS, get_topic_spec
+from sluicegate.streams.contract.topics import get_topic_spec
 
 if TYPE_CHECKING:
     from sluicegate.schemas.events import DeadLetter
@@ -75,7 +75,7 @@ def _print_dead_letter(out: Output, position: str, dead_letter: DeadLetter) -> N
 def _replay(out: Output, position: str, *, confirm: bool) -> None:
     dead_letter = _find_dead_letter(out, position)
     topic = dead_letter.cause.topic
-    if get_topic_spec(topic).writers <= INTERNAL_WRITERS:  # `verify` would report a replayed record there
+    if get_topic_spec(topic).is_internal:  # `verify` would report a replayed record there
         raise BadInput(f"only processors write to `{topic}`; fix the cause of the record instead")
     if confirm:
         typer.confirm(f"write {_format_cause(dead_letter)} to `{topic}` again?", abort=True)

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from world import PEOPLE, World, agent_key
+from world import PEOPLE, World, agent_key, policy_files
 
 from sluicegate.schemas.events import Noted, Refused, Resolution, Resolved, TimerFired, VerdictAccepted
 
@@ -186,3 +186,17 @@ def test_a_stale_verdict_is_refused(world: World) -> None:
     world.signed(PEOPLE["ken"], "approval.verdicts", "desk", verdict, issued_ms_ago=86_400_001)
     world.run()
     assert refusal(world).code == "stale"
+
+
+def test_a_person_who_has_become_the_owner_cannot_approve_an_earlier_request() -> None:
+    """The request names the owner at the time when it was made. Neither of the two may approve it."""
+    world = World()
+    world.submit("j1", "job.deploy.web")
+    files = policy_files()
+    world.activate(files | {"agents.yaml": files["agents.yaml"].replace("owner: rosa", "owner: ken")})
+    for person in ("ken", "rosa"):
+        world.decide("j1", "approve", person)
+    assert [refused.code for refused in world.events("approval.events", Refused)] == ["own_agent", "own_agent"]
+    world.decide("j1", "approve", "mia")
+    assert len(world.grants("j1")) == 1
+    assert world.verify().faults == []

@@ -150,3 +150,15 @@ def test_a_job_is_withdrawn_once() -> None:
     world.run()
     assert len(world.events("approval.requests", RequestWithdrawn)) == 1
     assert world.last("job.decisions", Closed).outcome == "withdrawn"
+
+
+def test_a_retry_over_the_rate_limit_is_answered_with_the_state_of_its_job() -> None:
+    """It was refused, so the agent read `denied` for a job that had run. A new job is still refused."""
+    world = World(intents_per_min_max=1)
+    world.submit("j1", "job.crm.read")
+    world.start(world.grants("j1")[0])
+    world.finish(world.grants("j1")[0])
+    world.submit("j1", "job.crm.read")
+    world.submit("j2", "job.crm.read")
+    assert world.last("job.decisions", Repeated).state == "succeeded"
+    assert [(one.job_id, one.code) for one in world.events("job.decisions", Refused)] == [("j2", "intents_per_min_max")]

@@ -11,6 +11,7 @@ from erasure_world import (
     ErasureWorld,
     incidents,
     make_erasure_world,
+    make_finished_job,
     make_granted_job,
     make_held_job,
     make_quarantined_job,
@@ -19,7 +20,7 @@ from erasure_world import (
 from world import agent_key, ids
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
-from sluicegate.schemas.events import Closed, Output, Refused, Result
+from sluicegate.schemas.events import Closed, Intent, Output, Refused, Repeated, Result
 
 
 @pytest.fixture
@@ -105,13 +106,20 @@ def test_destroying_needs_no_key(world: ErasureWorld) -> None:
 
 def test_an_intent_under_an_erased_key_is_refused_without_an_incident(world: ErasureWorld) -> None:
     """The gate cannot read the job. An agent that resends it cannot know of the erasure."""
-    intent = world.submit("j1", "job.pay.out", b'{"amount":100,"final":false}')
-    other = world.intent("j2", "job.pay.out", b'{"amount":100,"final":false}')
-    world.erase("j1")
+    intent = world.intent("j2", "job.pay.out", b'{"amount":100,"final":false}')
     world.erase("j2")
-    for item in (intent, other):
-        world.signed(agent_key("deployer"), "job.intents", "deployer", item)
-        world.run()
-        refused = world.last("job.decisions", Refused)
-        assert (refused.job_id, refused.code, refused.incident) == (item.job_id, PAYLOAD_ERASED, False)
+    world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
+    world.run()
+    refused = world.last("job.decisions", Refused)
+    assert (refused.job_id, refused.code, refused.incident) == ("j2", PAYLOAD_ERASED, False)
+    assert world.verify().faults == []
+
+
+def test_the_retry_of_an_erased_job_that_has_run_is_not_refused(world: ErasureWorld) -> None:
+    """The agent would read a refusal as "has not run". It is told the job's real state instead."""
+    make_finished_job(world)
+    world.erase("j1")
+    world.signed(agent_key("deployer"), "job.intents", "deployer", world.last("job.intents", Intent))
+    world.run()
+    assert world.last("job.decisions", Repeated).state == "succeeded"
     assert world.verify().faults == []

@@ -1,0 +1,85 @@
+"""The whole system, simulated from seeds. See "The simulation" in CONTRIBUTING.md."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+import pytest
+from simulation import Simulation, check_seed, choose_setup, simulate
+
+from sluicegate.processors.desk import eligibility
+from sluicegate.processors.desk import step as desk
+from sluicegate.processors.gate import step as gate
+from sluicegate.processors.outputs import untaken
+from sluicegate.schemas.events import RequestErased
+
+QUICK_SEEDS: Final = 12
+CAMPAIGN_SEEDS: Final = 10_000
+SEEDS_PER_TEST: Final = 100
+SEEDS_PER_BUG_MAX: Final = 1_000
+
+
+@pytest.mark.parametrize("seed", range(QUICK_SEEDS))
+def test_the_invariants_hold(seed: int) -> None:
+    """Nothing runs without a grant, everything ends, nobody approves their own job, and agents are told the truth."""
+    check_seed(seed)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("first_seed", range(0, CAMPAIGN_SEEDS, SEEDS_PER_TEST))
+def test_the_invariants_hold_for_many_seeds(first_seed: int) -> None:
+    """The same, for 10,000 seeds."""
+    for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
+        check_seed(seed)
+
+
+def test_a_history_always_gives_the_same_log() -> None:
+    """Otherwise a failure could be neither repeated nor shrunk."""
+    history = simulate(1)[1]
+    first, second = Simulation(choose_setup(1)), Simulation(choose_setup(1))
+    for action in history:
+        first.apply(action)
+        second.apply(action)
+    assert first.tenant.records() == second.tenant.records()
+    assert len(first.tenant.records()) > len(history)
+
+
+def _ignore_erasure(ctx: Any, _: RequestErased) -> None:
+    ctx.note("erasure", "ignored")
+
+
+def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
+    """Make a step behave as it did in release 0.3.0."""
+    if bug == "untaken grants are not watched":
+        patch.setattr(untaken, "watch", lambda *_: None)
+    elif bug == "the desk keeps erased requests":
+        patch.setitem(desk.HANDLERS, ("approval.requests", RequestErased), _ignore_erasure)  # type: ignore[arg-type]  # it is a dict
+    elif bug == "a retry over the rate limit is refused":
+        patch.setattr(gate, "_is_harmless_retry", lambda *_: False)
+    else:
+        patch.setattr(eligibility, "_is_current_owner", lambda *_: False)
+
+
+@pytest.mark.parametrize(
+    ("bug", "rule"),
+    [
+        ("untaken grants are not watched", "every job, workflow run and request ends"),
+        ("the desk keeps erased requests", "the request of an erased job leaves the queue"),
+        pytest.param(
+            "a retry over the rate limit is refused",
+            "the retry of a known job is not shown as denied",
+            marks=pytest.mark.campaign,
+        ),
+        pytest.param("a new owner may approve", "nobody approves their own agent's job", marks=pytest.mark.campaign),
+    ],
+)
+def test_the_simulation_finds_a_bug_that_is_put_back(bug: str, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The failure names the seed and the rule, and its history is shrunk to a few actions."""
+    put_back(bug, monkeypatch)
+    seed = next(seed for seed in range(1, SEEDS_PER_BUG_MAX) if simulate(seed)[0] is not None)
+    with pytest.raises(AssertionError, match=f"seed {seed} breaks the rule that {rule}") as failure:
+        check_seed(seed)
+    shrunk = re.search(r"shrunk from \d+ to (\d+) actions", str(failure.value))
+    assert shrunk is not None
+    assert 0 < int(shrunk[1]) <= 8, failure.value
