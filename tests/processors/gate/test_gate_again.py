@@ -66,7 +66,7 @@ def test_every_intent_counts_against_the_rate_limit() -> None:
     for _ in range(2):
         world.submit("j1", "job.x")
     world.submit("j2", "job.x", confidence=7.0)
-    world.submit("j1", "job.x")
+    world.submit("j3", "job.x")
     assert world.last("job.decisions", Refused).code == "intents_per_min_max"
 
 

@@ -51,7 +51,7 @@ def test_this_version_can_record_its_logs(tmp_path: Path) -> None:
         *("agent_signature", "content_erased", "content_key", "epoch_key", "master_key", "names_key")
     }
     encrypted = reports["logs/encrypted.jsonl.gz"].without_keys
-    assert encrypted.erased == {"Decision": 1}
+    assert encrypted.erased == {"Decision": 2, "ApprovalRequest": 1}
     assert encrypted.without_key["Decision"] > 5
 
 
