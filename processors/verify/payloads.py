@@ -53,8 +53,9 @@ from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION
-from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
+from sluicegate.streams.keys.identity import ISSUED_AT
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
 CHANGES_BYTES_MAX: Final = 4_000_000
@@ -218,7 +219,8 @@ class Replayer:
         """Key and id of the jobs with an output that is removed, and has no copy."""
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._payloads: DiskDict[str, Sealed] = DiskDict(str, Sealed)
-        self._intents: DiskDict[str, Intent] = DiskDict(str, Intent)
+        self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
+        """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
         self._offers: DiskDict[tuple[str, str], PermitOffered] = DiskDict(tuple[str, str], PermitOffered)
         self._decisions: DiskLists[tuple[bytes, str], Decision] = DiskLists(tuple[bytes, str], Decision)
 
@@ -279,7 +281,7 @@ class Replayer:
                 self._offers[event.agent_id, event.job_id] = event
             elif isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
-                    self._intents.setdefault(event.job_id, event)
+                    self._intents.setdefault((event.job_id, _get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
@@ -310,10 +312,9 @@ class Replayer:
         first = self._run_once(step, store, source, replay, RECOMPUTED)
         first.erased, tainted = dict(self._keys.erased), tainted_by_key.get(source.key, set())
         is_withheld = self._keys.was_withheld or "master_key" in first.assumed
-        # A workflow's journal can match although the run submits another payload.
-        matches = self._matches_journal(step, first, group) and not (
-            first.erased and step.processor.name == "workflows"
-        )
+        matches = self._matches_journal(step, first, group)
+        if matches and first.erased and step.processor.name == "workflows":
+            matches = self._has_recorded_contents(first)
         is_output_removed = not matches and self._is_output_removed(step, source, group)
         # A later version is a fault of its own. Recomputing its findings would only add false ones.
         is_older = replay.detector_version != DETECTOR_VERSION and any(
@@ -366,6 +367,26 @@ class Replayer:
             for output, (record, event) in zip(outputs, group, strict=True)
         )
 
+    def _has_recorded_contents(self, rerun: RerunResult) -> bool:
+        """Check whether the intents and requests of a workflow's step have the contents that the log has.
+
+        A run continues without a value that was erased, so its journal is the same before and after the erasure. Only
+        these contents show whether the step really ran without the value.
+        """
+        self._build_index()
+        for output in rerun.outputs:
+            event = self._codec.decode(output.value)
+            recorded: Intent | ApprovalRequest | None
+            if isinstance(event, Intent):
+                recorded = self._intents.get((event.job_id, _get_signed_ms(output.headers)))
+            elif isinstance(event, ApprovalRequest):
+                recorded = self._requests.get(event.request_id)
+            else:
+                continue
+            if recorded is None or (recorded.payload, recorded.context) != (event.payload, event.context):
+                return False
+        return True
+
     def _build_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> RecordedAnswers:
         """Return the answers that a group of events gives."""
         events: list[Event] = [event for _, event in group]
@@ -389,3 +410,9 @@ class Replayer:
                     else None
                 )
         return None
+
+
+def _get_signed_ms(headers: Headers) -> int:
+    """Return the time in a record's signature, which for a workflow's intent is that of its step; 0 without one."""
+    text = dict(headers).get(ISSUED_AT, b"")
+    return int(text) if text.isdigit() and len(text) < 19 else 0

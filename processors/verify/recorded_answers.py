@@ -74,14 +74,15 @@ class RecordedAnswers:
         decision: ev.Decision | None,
         requests: Mapping[str, ev.ApprovalRequest],
         payloads: Mapping[str, ev.Sealed],
-        intents: Mapping[str, ev.Intent],
+        intents: Mapping[tuple[str, int], ev.Intent],
         offers: Mapping[tuple[str, str], ev.PermitOffered],
         *,
         tainted: Collection[str] = (),
     ) -> None:
         """``decision`` has the facts.
 
-        ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id, ``offers`` by agent and job id.
+        ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id and the time of their step in ms, and
+        ``offers`` by agent and job id.
         ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision.
         """
         self._events = events
@@ -348,7 +349,7 @@ class RecordedAnswers:
         self, now: LoadedRun, step: Step, agent_id: str, job_id: str, step_name: str
     ) -> effects.IntentParts:
         self.used_recorded = True
-        recorded = self._intents.get(job_id)
+        recorded = self._intents.get((job_id, now.ctx.at_ms))
         if recorded is not None:
             return effects.IntentParts(recorded.payload, recorded.context, recorded.job_hash, recorded.confidence)
         reasons = [event.reason or "" for event in self._iter_events(ev.StepChanged) if event.step == step_name]

@@ -85,7 +85,7 @@ class Simulation:
         for run_id in sorted(self.checks.open_runs):
             self.do("steer_workflow", run_id, "resume")
         self._check_bystander_works()
-        self._cancel_jobs_of_logic_1()
+        self._end_grants_of_logic_1()
         for _ in range(QUIET_WEEKS_MAX):
             self._answer_audits()
             if not self.checks.list_unfinished():
@@ -102,18 +102,12 @@ class Simulation:
         outcomes = [one.outcome for key, one in self.checks.submissions.items() if key[:2] == (BYSTANDER, "probe")]
         require(outcomes == ["succeeded"], "nobody stops the work of others", outcomes)
 
-    def _cancel_jobs_of_logic_1(self) -> None:
-        """Release 0.3.0 set no timer for a grant. As the upgrade guide says, such a job ends when it is cancelled."""
-        for (agent, job_id, _), submission in list(self.checks.submissions.items()):
+    def _end_grants_of_logic_1(self) -> None:
+        """Release 0.3.0 set no timer for a grant, so such a job ends only if it is cancelled or a worker comes."""
+        for (_, job_id, _), submission in list(self.checks.submissions.items()):
             granted = submission.granted
             if submission.outcome is None and granted is not None and granted.logic_version == 1:
-                self.do(
-                    *(
-                        ("steer_workflow", granted.run_id, "cancel")
-                        if agent.startswith(WORKFLOW)
-                        else ("cancel", job_id)
-                    )
-                )
+                self.do("cancel" if job_id in self.actors.jobs else "take", job_id)
 
     def _answer_audits(self) -> None:
         """An audit never expires: it is escalated until somebody answers it."""

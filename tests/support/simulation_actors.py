@@ -99,6 +99,7 @@ class Actors:
 
     def read_log(self) -> None:
         """Learn of new grants. An agent runs a job itself as soon as the log names it as the job's one runner."""
+        self.tenant.state()
         entries = self.tenant.log.entries
         for record, event in entries[self._read :]:
             if isinstance(event, ev.Grant):
@@ -110,7 +111,11 @@ class Actors:
                 self._run_if_allowed(self.grants[event.grant_id][1], runner)
         self._read = len(entries)
         oldest_ms = self.tenant.log.clock_ms - GRANT_RETENTION_MS
-        self.grants = {grant_id: entry for grant_id, entry in self.grants.items() if entry[0] > oldest_ms}
+        for grant_id, (appended_ms, grant) in list(self.grants.items()):
+            # A workflow's grant of logic version 1 is kept, because only a worker can end it.
+            is_kept = grant.run_id is not None and self.tenant.states[grant.control_offset].logic_version == 1
+            if appended_ms <= oldest_ms and not is_kept:
+                del self.grants[grant_id]
 
     def _run_if_allowed(self, grant: ev.Grant, runner: str) -> None:
         if isinstance(self._judge(grant), Start):

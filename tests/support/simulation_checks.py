@@ -76,7 +76,8 @@ class Checks:
         self._withdrawals: dict[tuple[str, int, int], ev.Withdrawal] = {}
         self._requests: dict[str, ev.ApprovalRequest] = {}
         self._resolutions: Counter[tuple[str, str]] = Counter()
-        self._permits: set[str] = set()
+        self._permit_ends: dict[str, ev.Cause | None] = {}
+        """The permits that were given, each with the input that has ended it, if any."""
         self._read = self._runs_read = 0
 
     def check(self, *, is_idle: bool) -> None:
@@ -127,9 +128,9 @@ class Checks:
             case ev.PermitGiven():
                 approvers = {person for request_id, person in self._truth.approvals if request_id == event.permit_id}
                 require(approvers >= set(event.given_by), "a permit comes from people who approved", event.permit_id)
-                self._permits.add(event.permit_id)
+                self._permit_ends[event.permit_id] = None
             case ev.PermitEnded():
-                self._permits.discard(event.permit_id)
+                self._permit_ends[event.permit_id] = event.cause
             case ev.AuditDrawn():
                 self._check_named_approvers(event)
             case ev.RunStarted():
@@ -153,7 +154,9 @@ class Checks:
         submission = self.submissions[key]
         if isinstance(event, ev.Decision):
             submission.decision = event
-            require(self._permits >= set(event.permit_ids), "a permit that has ended is not used", key)
+            for permit_id in event.permit_ids:  # its last use ends a permit in the same step
+                is_valid = permit_id in self._permit_ends and self._permit_ends[permit_id] in (None, event.cause)
+                require(is_valid, "a permit that has ended is not used", key)
         elif isinstance(event, ev.Granted):
             self._check_grant(submission, event)
             submission.granted = event
