@@ -128,8 +128,8 @@ def test_the_desk_is_told_until_it_has_worked_and_then_only_rarely(world: Erasur
     with pytest.raises(Unavailable):
         finder.check(requests, "one erased", 0)
     counts = []
-    for now_ms in (1_000, 2_000, RECHECK_MS):
-        finder.check(requests, "one erased", now_ms)
+    for at_ms in (1_000, 2_000, RECHECK_MS):
+        finder.check(requests, "one erased", at_ms)
         counts.append(len(told))
     assert counts == [2, 2, 3]
 

@@ -134,7 +134,7 @@ def test_a_repeated_answer_and_a_used_id_are_verified_after_an_erasure(world: Er
     world.erase("j1")
     report = world.verify()
     assert report.faults == []
-    assert report.erased["Repeated"] == 1
+    assert report.recomputed["Repeated"] == 1, "the answer to a retry does not depend on the payload"
 
 
 @pytest.mark.parametrize("before", [True, False])
