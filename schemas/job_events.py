@@ -506,7 +506,7 @@ class Result(SubmissionEvent, kw_only=True):
         Sealed | None, "the reviewed output, encrypted; null if none may leave, or if it passed and nobody needs a copy"
     ] = None
     output_hash: OutputHash
-    result_hash: Annotated[str, "SHA-256 in hex of the reviewed output"]
+    result_hash: Annotated[str, "as `output_hash`, of the reviewed output and the salt in its envelope"]
     worker_id: WorkerId
     run_id: RunId | None = None
     correlation_id: CorrelationId | None = None

@@ -16,7 +16,7 @@ from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key
-from sluicegate.schemas.payload import NONE, SALT_BYTES
+from sluicegate.schemas.payload import NONE, SALT_BYTES, hash_payload, matches_output_hash
 
 RELEASE_REDACTED: Final = "release_redacted"
 EMPTY_PREVIEW: Final = b"null"
@@ -57,22 +57,26 @@ def review_content(
 ) -> ReviewedOutput | tuple[str, str]:
     """Decrypt and review an output, or return a refusal's code and message. Raises KeyErased."""
     try:
-        content, _ = ctx.control.keys.open(event.output)
+        content, salt = ctx.control.keys.open(event.output)
     except KeyErased:
         raise
     except SealingError as error:
         return "malformed", str(error)
-    if hashlib.sha256(content).hexdigest() != event.output_hash or len(content) != event.output_size_bytes:
+    # A salted hash counts in every logic version, because a worker can learn of the upgrade before this step does.
+    if not matches_output_hash(event.output_hash, content, salt) or len(content) != event.output_size_bytes:
         return "hash_mismatch", "the output does not match its hash or size"
     review = hold_if_breached(_review(ctx, event, content, attempt), broken)
+    raw_salt, redacted_salt = _choose_salts(ctx, event, salt)
     if review.decision != "QUARANTINE":
         document = review.document or b""
-        released = event.output if document == content else seal_output(ctx, event, document)
-        return ReviewedOutput(review, released, hashlib.sha256(document).hexdigest())
-    redacted = None if review.redacted is None else seal_output(ctx, event, review.redacted)
-    raw = seal_output(ctx, event, content, get_quarantine_key_id(event, request_id(event)))
+        if document == content:
+            return ReviewedOutput(review, event.output, event.output_hash)
+        released = _seal_output(ctx, event, document, redacted_salt)
+        return ReviewedOutput(review, released, hash_redacted(ctx, document, redacted_salt))
+    redacted = None if review.redacted is None else _seal_output(ctx, event, review.redacted, redacted_salt)
+    raw = _seal_output(ctx, event, content, raw_salt, get_quarantine_key_id(event, request_id(event)))
     fits = redacted is not None and len(redacted.content) + len(event.output.content) <= REQUEST_BYTES_MAX
-    preview = redacted if redacted is not None and fits else seal_output(ctx, event, EMPTY_PREVIEW)
+    preview = redacted if redacted is not None and fits else _seal_output(ctx, event, EMPTY_PREVIEW, redacted_salt)
     return ReviewedOutput(review, raw=raw, redacted=redacted, preview=preview)
 
 
@@ -120,11 +124,32 @@ def hold_if_breached(review: Review, breached: list[str]) -> Review:
     )
 
 
-def seal_output(ctx: OutputsContext, event: Output, content: bytes, key_id: str | None = None) -> Sealed:
+def _get_event_id(ctx: OutputsContext, event: Output) -> str:
+    return f"{ctx.key}/{event.job_id}/{ctx.state.seq}"
+
+
+def _choose_salts(ctx: OutputsContext, event: Output, worker_salt: bytes) -> tuple[bytes, bytes]:
+    """Return the salts for the envelopes of the raw output and of its redacted form.
+
+    The second is a one-way function of the first. With the raw output's salt, the reader of a redacted result could
+    try values for what was removed until the output's hash matches.
+    """
+    event_id = _get_event_id(ctx, event).encode()
+    if ctx.logic_version >= 2:
+        return worker_salt, hashlib.sha256(b"redacted/" + event_id + worker_salt).digest()[:SALT_BYTES]
+    public_salt = hashlib.sha256(event_id).digest()[:SALT_BYTES]
+    return public_salt, public_salt
+
+
+def hash_redacted(ctx: OutputsContext, content: bytes, salt: bytes) -> str:
+    """Return the `result_hash` of a redacted output, given the salt in its envelope."""
+    return hash_payload(content, salt if ctx.logic_version >= 2 else b"")
+
+
+def _seal_output(ctx: OutputsContext, event: Output, content: bytes, salt: bytes, key_id: str | None = None) -> Sealed:
     """Seal content, by default under the job's key. Running the step again gives the same bytes."""
-    event_id = f"{ctx.key}/{event.job_id}/{ctx.state.seq}"
-    salt = hashlib.sha256(event_id.encode()).digest()[:SALT_BYTES]
-    return ctx.control.keys.seal(content, salt, event.output.key_id if key_id is None else key_id, event_id)
+    key_id = event.output.key_id if key_id is None else key_id
+    return ctx.control.keys.seal(content, salt, key_id, _get_event_id(ctx, event))
 
 
 def get_quarantine_key_id(event: Output, request: str) -> str:

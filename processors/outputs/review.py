@@ -6,7 +6,6 @@ then the raw output is only in the state and in the approval request, encrypted.
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any, Final
 
 import msgspec
@@ -19,6 +18,7 @@ from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.outputs.content_review import (
     RELEASE_REDACTED,
     ReviewedOutput,
+    hash_redacted,
     request_id,
     review_output,
 )
@@ -288,7 +288,7 @@ def release_output(
         return "ALLOW", keys.seal(content, salt, get_release_key_id(raw), event.request_id), ""
     # Use the redaction made when the output was held, even if the policy has changed: the reviewers saw that one.
     if choice == RELEASE_REDACTED and redacted is not None:
-        return "REDACT", redacted, hashlib.sha256(keys.open(redacted)[0]).hexdigest()
+        return "REDACT", redacted, hash_redacted(ctx, *keys.open(redacted))
     return "QUARANTINE", None, ""
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import secrets
 import time
@@ -207,7 +206,7 @@ async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
     )
     status = await get_job(ctx, params)
     job = jobs.get_job(ctx.job_id)
-    if job.result is None or job.result.output_hash != hashlib.sha256(content).hexdigest():
+    if not jobs.is_reviewed_report(job, content):
         return status
     if status.review == "incomplete":
         status = build_job_status(job, await jobs.get_outcome(job), has_parts=True)

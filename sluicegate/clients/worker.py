@@ -346,7 +346,8 @@ class Worker:
         self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
-        self._lease_sec = get_latest_control(source).lease_sec
+        latest = get_latest_control(source)
+        self._lease_sec, self._events.logic_version = latest.lease_sec, latest.logic_version
         aborted: NothingWritten | None = None
         self._collect_results()
         try:

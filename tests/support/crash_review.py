@@ -245,7 +245,7 @@ def _expect_nothing_out(
     for event, choice in log_index.results():
         if event.output is None:
             continue
-        content = keys.open(event.output)[0]
+        content, salt = keys.open(event.output)
         number = numbers[event.job_id]
         secrets = secret_of(number).encode() in content, SSN.encode() in content
         kind = get_output_kind(number)
@@ -255,7 +255,7 @@ def _expect_nothing_out(
         if found != {number} or mark_of(number).encode() not in content:
             alien.append((event.job_id, found))
         whole = event.output_hash == event.result_hash
-        if hashlib.sha256(content).hexdigest() != event.result_hash or whole != (b"[REDACTED]" not in content):
+        if hashlib.sha256(salt + content).hexdigest() != event.result_hash or whole != (b"[REDACTED]" not in content):
             altered.append(event.job_id)
     expect("a result holds what was to be taken out", leaks)
     expect("a result is another job's", alien)

@@ -46,7 +46,7 @@ from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
@@ -324,10 +324,21 @@ class AgentJobs:
                 result, succeeded=succeeded, interrupted=interrupted, api_review=review, agent_has_copy=agent_has_copy
             )
         breaches = [events.build_breached(grant, 1, breach, record.headers) for breach in result.breaches]
-        outputs = await self.run_in_thread(
-            events.build_output, result, record.headers, [breach.constraint for breach in result.breaches]
-        )
+        broken = [breach.constraint for breach in result.breaches]
+        salt = self._derive_output_salt(grant.grant_id)
+        outputs = await self.run_in_thread(events.build_output, result, record.headers, broken, salt)
         return await self._send_to_outputs(job, *breaches, *outputs)
+
+    def is_reviewed_report(self, job: Job, content: bytes) -> bool:
+        """Return whether the job has a result, and this content is the report that it was made from."""
+        result = job.result
+        return result is not None and matches_output_hash(
+            result.output_hash, content, self._derive_output_salt(result.grant_id)
+        )
+
+    def _derive_output_salt(self, grant_id: str) -> bytes:
+        """Every agent API derives the same salt, so that each of them recognises a repeated report."""
+        return self._signer.salt(f"output of {grant_id}")  # no job id has a blank
 
     async def withdraw(self, job_id: str) -> Job:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
@@ -396,6 +407,7 @@ class AgentJobs:
 
     def _create_worker_events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
+        events.logic_version = self._backend.logic_version
         events.set_signer(self._backend.pool_signer, wall_clock.now_ms)
         return events
 

@@ -91,6 +91,11 @@ class Backend:
         return active.documents
 
     @property
+    def logic_version(self) -> int:
+        """The logic version that the log was last known to have."""
+        return self._control.latest.logic_version
+
+    @property
     def _retention_ms(self) -> int:
         return self._control.latest.settings.idempotency_window_sec * 1000 + KEPT_LONGER_MS
 

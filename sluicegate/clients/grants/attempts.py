@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import hashlib
 import logging
 import os
 import signal
@@ -39,9 +38,10 @@ from sluicegate.schemas.events import (
     StopAnswered,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.schemas.payload import SALT_BYTES, hash_payload
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.traceparent import get_traceparent, log_fields
+from sluicegate.schemas.versions import FIRST_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
@@ -237,10 +237,15 @@ class Attempt:
 
 
 class WorkerEvents:
-    """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`."""
+    """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`.
+
+    Keep ``logic_version`` at that of the log. From version 2 on, the hash of an output includes its salt, so that
+    nobody can guess a short output from the log. Output review of an older release would refuse such a hash.
+    """
 
     def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
         self._codec, self._worker_id, self._tenant = codec, worker_id, tenant
+        self.logic_version = FIRST_VERSION
         self._signing: tuple[Signer, Callable[[], int]] | None = None
         self._keys: Keyring = NoKeyring() if keys is None else keys
 
@@ -349,16 +354,18 @@ class WorkerEvents:
         fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
         return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
 
-    def build_output(self, result: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[OutputRecord]:
+    def build_output(
+        self, result: Finished, headers: Headers, broken: Iterable[str] = (), salt: bytes | None = None
+    ) -> list[OutputRecord]:
         """Build the encrypted output, which ends the attempt. Raises Unavailable while there is no key.
 
         A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
         worker's key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the
-        review may read the output before the `Breached` events.
+        review may read the output before the `Breached` events. ``salt`` has 16 secret bytes, and is random by default.
         """
         if result.overran:
             return [self.build_ended(result.grant, result.outcome, result.detail, headers)]
-        grant, salt = result.grant, os.urandom(SALT_BYTES)
+        grant, salt = result.grant, salt or os.urandom(SALT_BYTES)
         try:
             sealed = self._keys.seal(result.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
         except KeyRefused as error:  # the refusal concerns this worker, not the output
@@ -379,7 +386,7 @@ class WorkerEvents:
             succeeded=result.succeeded,
             interrupted=result.interrupted or result.stopped,
             output=sealed,
-            output_hash=hashlib.sha256(result.content).hexdigest(),
+            output_hash=hash_payload(result.content, salt if self.logic_version >= 2 else b""),
             output_size_bytes=len(result.content),
             breached=list(broken),
             api_review=result.api_review,
