@@ -1,7 +1,8 @@
 """Pauses the inputs of a partition whose next record needs an encryption key that is currently unavailable.
 
 Nothing is written for a held record and its offset stays, so the log looks as if the step had been slow. All inputs of
-the partition wait together: otherwise a timer could declare a job lost whose output is held.
+the partition wait together: otherwise a timer could declare a job lost whose output is held. After the hold,
+`late_timers` keeps the timers behind the backlog.
 """
 
 from __future__ import annotations
@@ -16,8 +17,6 @@ from confluent_kafka import TopicPartition
 log = logging.getLogger(__name__)
 
 RETRY_SEC: Final = 0.5
-TIMER_DELAY_SEC: Final = 5.0
-"""After a hold, timer topics resume this much later than the other inputs, which may make the timers obsolete."""
 
 
 class HeldPartitions:
@@ -25,11 +24,12 @@ class HeldPartitions:
 
     def __init__(self, consumer: Any, inputs: list[str], queue: deque[Any]) -> None:
         self._consumer, self._inputs, self._queue = consumer, inputs, queue
-        self._timers = [topic for topic in inputs if "timer.fired." in topic]
         self._rows: dict[int, list[Any]] = {}
         """The rows of each held partition; none while they are in the queue for another try."""
         self._retry_at = 0.0
-        self._resume_timers_at: dict[int, float] = {}
+
+    def __contains__(self, partition: object) -> bool:
+        return partition in self._rows
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -43,8 +43,7 @@ class HeldPartitions:
         partition = row.partition
         if partition not in self._rows:
             log.warning("partition %d waits for a key: %s", partition, reason)
-            self._consumer.pause(self._to_topic_partitions(self._inputs, partition))
-            self._resume_timers_at.pop(partition, None)
+            self._consumer.pause(self._list_inputs(partition))
         following = [queued for queued in self._queue if queued.partition == partition]
         for queued in following:
             self._queue.remove(queued)
@@ -53,29 +52,23 @@ class HeldPartitions:
 
     def retry_due(self) -> None:
         """Requeue held rows when a retry is due, and resume partitions whose rows succeeded. Call before each poll."""
-        if self._queue or not (self._rows or self._resume_timers_at):
+        if self._queue or not self._rows:
             return
         now = time.monotonic()
         for partition, rows in list(self._rows.items()):
             if not rows:
                 log.info("partition %d goes on", partition)
                 del self._rows[partition]
-                self._consumer.resume(
-                    self._to_topic_partitions([topic for topic in self._inputs if topic not in self._timers], partition)
-                )
-                self._resume_timers_at[partition] = now + TIMER_DELAY_SEC
+                self._consumer.resume(self._list_inputs(partition))
             elif now >= self._retry_at:
                 self._queue.extend(rows)
                 rows.clear()
-        for partition in [partition for partition, resume_at in self._resume_timers_at.items() if now >= resume_at]:
-            del self._resume_timers_at[partition]
-            self._consumer.resume(self._to_topic_partitions(self._timers, partition))
 
     def reset(self) -> None:
         """Clear all holds before a rebalance, because a paused partition would stay paused after it."""
-        for partition in {*self._rows, *self._resume_timers_at}:
-            self._consumer.resume(self._to_topic_partitions(self._inputs, partition))
-        self._rows, self._resume_timers_at = {}, {}
+        for partition in self._rows:
+            self._consumer.resume(self._list_inputs(partition))
+        self._rows = {}
 
-    def _to_topic_partitions(self, topics: list[str], partition: int) -> list[TopicPartition]:
-        return [TopicPartition(topic, partition) for topic in topics]
+    def _list_inputs(self, partition: int) -> list[TopicPartition]:
+        return [TopicPartition(topic, partition) for topic in self._inputs]

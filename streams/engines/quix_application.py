@@ -62,6 +62,7 @@ from sluicegate.streams.contract.topics import (
     to_kafka_name,
 )
 from sluicegate.streams.engines.held_partitions import HeldPartitions
+from sluicegate.streams.engines.late_timers import LateTimers
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
 from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
@@ -295,6 +296,9 @@ class StepApplication(QuixApplication):
         """Records of a transaction that failed, and those that were read after them."""
         inputs = [to_kafka_name(config.tenant, name) for name in config.application.inputs]
         self.held_partitions = HeldPartitions(self._consumer, inputs, self._row_queue)
+        self._late_timers = LateTimers(
+            self._consumer, self._metadata_consumer, inputs, self._row_queue, self._start_offsets
+        )
         self._failing_since = 0.0
 
     def configure_loop(self, tick: Callable[[], None]) -> None:
@@ -329,6 +333,8 @@ class StepApplication(QuixApplication):
             row = self._poll_row(0.0 if self._row_queue else wait_sec, buffered)
             if row is not None:
                 self.held_partitions.add(row)
+        while self._row_queue and self._late_timers.defer(self._row_queue[0]):
+            self._row_queue.popleft()
         self._drained = not self._row_queue
         if self._drained:
             return None
@@ -337,6 +343,7 @@ class StepApplication(QuixApplication):
 
     def _process_message(self, dataframe_composed: Any) -> None:
         self.held_partitions.retry_due()
+        self._late_timers.release_due(self.held_partitions)
         try:
             super()._process_message(dataframe_composed)  # type: ignore[no-untyped-call]
         except KeysUnavailable as error:
@@ -466,6 +473,7 @@ class StepApplication(QuixApplication):
         self._open_rows, self._failing_since = [], 0.0
         self._row_queue.clear()
         self.held_partitions.reset()
+        self._late_timers.reset()
 
     def _assign_partitions(self, topic_partitions: list[TopicPartition]) -> None:
         inputs = [tp for tp in topic_partitions if tp.topic in self._topic_manager.non_changelog_topics]
