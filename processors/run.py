@@ -458,6 +458,7 @@ class StepControl:
             ControlState(),
             complete=lambda state: state.check_understood() and state.active is not None,
             acknowledge=self._acknowledge if name == "gate" else None,
+            is_refusal=lambda state: state.last_result is not None and not state.last_result.accepted,
             checkpoints=folding,
         )
         self._cached: tuple[ControlState, Control] | None = None

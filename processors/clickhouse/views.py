@@ -102,17 +102,27 @@ LEFT ANY JOIN (
 ) AS q ON s.request_id = q.request_id
 ORDER BY resolved_at, request_id, decision_ts"""
 
+# Whoever can write to `control.commands` can copy the id of a command. An id means the first command that has it and
+# that the gates did not refuse. Acknowledgements name the offset, which nobody can copy.
+_COMMANDS_BY_ID: Final = """(
+    SELECT * FROM {db}.commands WHERE log_offset NOT IN (
+        SELECT control_offset FROM {db}.acknowledged WHERE topic = 'control.commands'
+        GROUP BY control_offset HAVING NOT max(accepted)
+    )
+    ORDER BY log_offset LIMIT 1 BY command_id
+)"""
+
 # The review of a run is the request of kind `break_glass` about its job; without a resolution it is still open.
-_BREAK_GLASS_RUNS: Final = """
+_BREAK_GLASS_RUNS: Final = f"""
 SELECT
     d.log_timestamp AS decided_at, d.job_id AS job_id, d.agent_id AS agent_id, d.topic AS job_topic,
     d.break_glass AS command_id, c.by AS broken_by, c.reason AS reason, d.`rules.id` AS rules,
     if(s.outcome = '', 'open', s.outcome) AS review, q.expires_at_ms AS review_until_ms
-FROM {db}.decisions AS d
-LEFT ANY JOIN {db}.commands AS c ON c.command_id = assumeNotNull(d.break_glass)
-LEFT ANY JOIN (SELECT * FROM {db}.approval_requests WHERE kind = 'break_glass') AS q
+FROM {{db}}.decisions AS d
+LEFT ANY JOIN {_COMMANDS_BY_ID} AS c ON c.command_id = assumeNotNull(d.break_glass)
+LEFT ANY JOIN (SELECT * FROM {{db}}.approval_requests WHERE kind = 'break_glass') AS q
     ON q.job_id = d.job_id AND q.agent_id = d.agent_id
-LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolutions) AS s
+LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {{db}}.resolutions) AS s
     ON s.request_id = q.request_id
 WHERE d.break_glass IS NOT NULL
 ORDER BY decided_at"""
@@ -233,8 +243,8 @@ GROUP BY day, agent_id, stratum, probability
 ORDER BY day, agent_id, stratum, probability"""
 
 # The gates' acknowledgements show whether an activation was refused or still waits for a sign-off; those are left out.
-# A gate that starts acknowledges only the last command, and `up` activates before any gate runs. So an activation
-# without an acknowledgement counts if its policy is known to have been active.
+# A gate that starts acknowledges only the last command and those that it refuses, and `up` activates before any gate
+# runs. So an activation without an acknowledgement counts if its policy is known to have been active.
 _POLICY_CHANGES: Final = """
 WITH heard AS (
     SELECT c.*, multiIf(a.answers = 0, 'unheard', NOT a.ok, 'refused', a.waits, 'waits', 'taken') AS answer
@@ -285,7 +295,7 @@ WITH toDateTime64('2100-01-01', 3, 'UTC') AS open_end, periods AS (
         JSONExtractString(p.document, 'oidc', 'issuer') AS issuer,
         ifNull(JSONExtract(p.document, 'oidc', 'valid_sec', 'Nullable(Int64)'), 28800) AS valid_sec
     FROM ({_POLICY_CHANGES}) AS c
-    LEFT ANY JOIN {{db}}.commands AS m ON m.command_id = c.command_id
+    LEFT ANY JOIN {_COMMANDS_BY_ID} AS m ON m.command_id = c.command_id
     LEFT ANY JOIN (
         SELECT digest, arrayFirst(
             file -> startsWith(file.1, 'reviewers.'), JSONExtractKeysAndValuesRaw(documents)
@@ -339,23 +349,39 @@ SELECT * FROM (
 )
 WHERE valid_from < valid_until ORDER BY person, valid_from, source"""
 
-_COMMANDS_OBEYED: Final = """
+_COMMANDS_OBEYED: Final = f"""
 SELECT
-    c.log_timestamp AS commanded_at, toString(c.kind) AS kind, c.scope AS scope, c.by AS by, c.reason AS reason,
+    c.log_timestamp AS commanded_at, c.kind AS kind, c.scope AS scope, c.by AS by, c.reason AS reason,
     a.obeyed AS gates_obeyed, a.refused AS gates_refused, a.codes AS codes,
     if(a.obeyed + a.refused = 0, NULL, dateDiff('millisecond', c.log_timestamp, a.last_at)) AS answered_ms,
     s.stopped AS attempts_stopped, c.command_id AS command_id
-FROM {db}.commands AS c
+FROM (
+    SELECT log_timestamp, log_offset, command_id, toString(kind) AS kind, scope, by, reason FROM {{db}}.commands
+    UNION ALL
+    SELECT log_timestamp, log_offset, command_id, if(token_sha256 IS NULL, 'revoke_token', 'set_token'), scope, by, NULL
+    FROM {{db}}.token_changed
+    UNION ALL
+    SELECT log_timestamp, log_offset, command_id, 'enrol_member', concat('member:', member_id), by, NULL
+    FROM {{db}}.member_enrolled
+    UNION ALL
+    SELECT log_timestamp, log_offset, command_id, 'revoke_member', concat('member:', member_id), by, reason
+    FROM {{db}}.member_revoked
+    UNION ALL
+    SELECT log_timestamp, log_offset, command_id, 'renew_keys', 'everything', by, reason FROM {{db}}.keys_renewed
+) AS c
 LEFT JOIN (
     SELECT
-        command_id, uniqExactIf(instance, accepted) AS obeyed, uniqExactIf(instance, NOT accepted) AS refused,
+        control_offset, uniqExactIf(instance, accepted) AS obeyed, uniqExactIf(instance, NOT accepted) AS refused,
         groupUniqArray(code) AS codes, max(log_timestamp) AS last_at
-    FROM {db}.acknowledged WHERE topic = 'control.commands' GROUP BY command_id
-) AS a ON a.command_id = c.command_id
+    FROM {{db}}.acknowledged WHERE topic = 'control.commands' GROUP BY control_offset
+) AS a ON a.control_offset = c.log_offset
 LEFT JOIN (
-    SELECT command_id, countIf(answer = 'stopped') AS stopped FROM {db}.stop_answered GROUP BY command_id
-) AS s ON s.command_id = c.command_id
-ORDER BY commanded_at"""
+    SELECT original.log_offset AS control_offset, countIf(answers.answer = 'stopped') AS stopped
+    FROM {{db}}.stop_answered AS answers
+    INNER JOIN {_COMMANDS_BY_ID} AS original ON original.command_id = answers.command_id
+    GROUP BY control_offset
+) AS s ON s.control_offset = c.log_offset
+ORDER BY commanded_at, c.log_offset"""
 
 _ALL_INCIDENTS: Final = """
 SELECT * FROM (

@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from confluent_kafka import (
@@ -57,6 +57,8 @@ _POLL_SEC: Final = 0.02
 _IDLE_SEC_MAX: Final = 0.5
 _FIRST_FETCH_WAIT_MS: Final = 150
 """A topic that misses the first fetch waits for its end."""
+OLD_REFUSALS_MAX: Final = 10_000
+"""How many refusals of commands from before its start a reader writes."""
 _BATCH_RECORDS: Final = 500
 
 
@@ -94,13 +96,22 @@ def _clock() -> float:
     return time.clock_gettime(_CLOCK_ID)
 
 
+class _PendingAck(NamedTuple):
+    """An acknowledgement that is not written yet, and the topic of the record that it answers."""
+
+    topic: str
+    output: OutputRecord
+    is_refusal: bool
+
+
 class ControlReader(Generic[S]):
     """A `ControlSource` over the two control topics.
 
     ``fold`` is pure: it gives the next state for a state and a record. ``acknowledge`` makes the record that says
     whether this process accepted a command or a snapshot. It is called once for each record, in the order of the topic.
-    Its answers are written when the state is complete; of the commands read at the start only the last is answered.
-    With ``checkpoints`` it begins where the last reader ended.
+    Its answers are written when the state is complete; of the commands read at the start only the last is answered,
+    and those that ``is_refusal`` names, given the state after each. With ``checkpoints`` it begins where the last
+    reader ended.
     """
 
     def __init__(
@@ -111,6 +122,7 @@ class ControlReader(Generic[S]):
         *,
         complete: Callable[[S], bool] | None = None,
         acknowledge: Callable[[S, Record], OutputRecord | None] | None = None,
+        is_refusal: Callable[[S], bool] | None = None,
         checkpoints: Checkpoints[S] | None = None,
     ) -> None:
         self._config = config
@@ -118,6 +130,7 @@ class ControlReader(Generic[S]):
         self._folded_state = initial
         self._is_complete = complete or (lambda _: True)
         self._acknowledge = acknowledge
+        self._is_refusal = is_refusal or (lambda _: False)
         self._state = initial
         self._fresh_until = 0.0
         self._checkpoints = checkpoints
@@ -126,7 +139,7 @@ class ControlReader(Generic[S]):
         self._next_offsets: dict[str, int] = dict.fromkeys(config.topics, 0)
         self._positions, self._quiet_wait_ms = Positions(), 0
         self._pending_commands: list[Record] = []
-        self._pending_acks: list[tuple[str, OutputRecord]] = []
+        self._pending_acks: list[_PendingAck] = []
         self._caught_up = False
         self._failure: SluicegateError | None = None
         self._stopping = False
@@ -346,7 +359,7 @@ class ControlReader(Generic[S]):
     def _queue_acknowledgement(self, record: Record) -> None:
         output = self._acknowledge(self._folded_state, record) if self._acknowledge is not None else None
         if output is not None:
-            self._pending_acks.append((record.topic, output))
+            self._pending_acks.append(_PendingAck(record.topic, output, self._is_refusal(self._folded_state)))
 
     def _fold_pending(self) -> None:
         """Apply a record only after the preceding topic is read to its end, because topics have no common order."""
@@ -369,7 +382,10 @@ class ControlReader(Generic[S]):
         is_at_end = bool(end_offsets) and all(self._next_offsets[name] >= end for name, end in end_offsets.items())
         self._caught_up = is_at_end and not self._pending_commands
         if self._caught_up:
-            self._pending_acks = [ack for ack in self._pending_acks if ack[0] == COMMANDS][-1:]
+            acks = [ack for ack in self._pending_acks if ack.topic == COMMANDS]
+            # Without its refusal in the log, a forged command would look like one that took effect while no gate ran.
+            refusals = [ack for ack in acks[:-1] if ack.is_refusal]
+            self._pending_acks = refusals[-OLD_REFUSALS_MAX:] + acks[-1:]
         return self._caught_up
 
     def _send_acks(self, producer: Producer | None) -> None:
@@ -377,8 +393,8 @@ class ControlReader(Generic[S]):
         if producer is None:
             return
         acks, self._pending_acks = self._pending_acks, []
-        for _, output in acks:
-            produce_output(producer, to_kafka_name(self._config.tenant, output.topic), output)
+        for ack in acks:
+            produce_output(producer, to_kafka_name(self._config.tenant, ack.output.topic), ack.output)
         producer.poll(0)
 
     def _fetch_end_offsets(self, names: Sequence[str]) -> dict[str, int]:

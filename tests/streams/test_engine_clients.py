@@ -52,7 +52,7 @@ def reader(kafka_tenant: KafkaTenant) -> Iterator[Make]:
     """Makes readers for the gate, and ends them with the test."""
     control_readers: list[ControlReader[State]] = []
 
-    def make(acknowledge: Any = None, **changes: Any) -> ControlReader[State]:
+    def make(acknowledge: Any = None, is_refusal: Any = None, **changes: Any) -> ControlReader[State]:
         reply: dict[str, Any] = {
             "connection": kafka_tenant.connection("gate"),
             "wait_sec_max": 20.0,
@@ -60,7 +60,9 @@ def reader(kafka_tenant: KafkaTenant) -> Iterator[Make]:
         }
         config = ControlConfig(user="gate", instance="0", tenant=kafka_tenant.tenant, **{**reply, **changes})
         begun: State = ()
-        control_reader = ControlReader(config, _fold, begun, complete=_complete, acknowledge=acknowledge)
+        control_reader = ControlReader(
+            config, _fold, begun, complete=_complete, acknowledge=acknowledge, is_refusal=is_refusal
+        )
         control_readers.append(control_reader)
         control_reader.start()
         return control_reader
@@ -183,6 +185,21 @@ def test_each_command_is_acknowledged_once_it_applies(kafka_tenant: KafkaTenant,
     records = kafka_tenant.read("job.decisions", 3)
     assert [record.value for record in records] == [b"1 2", b"2 3", b"3 4"]
     assert {record.key for record in records} == {b"gate/0"}
+
+
+def test_a_refusal_is_also_acknowledged_if_its_command_was_written_before_the_start(
+    kafka_tenant: KafkaTenant, reader: Make
+) -> None:
+    """Otherwise auditors' views could not tell a forged command from one that took effect while no gate ran."""
+
+    def acknowledge(state: State, record: Record) -> OutputRecord:
+        return OutputRecord("job.decisions", b"gate/0", record.value)
+
+    for command in ("old", "forged", "older than the last", "last"):
+        _command(kafka_tenant, command)
+    reader(acknowledge, lambda state: state[-1] == "forged").current()
+    _command(kafka_tenant, "new")
+    assert [record.value for record in kafka_tenant.read("job.decisions", 2)][:2] == [b"forged", b"last"]
 
 
 def test_deleted_commands_end_the_reader(kafka_tenant: KafkaTenant, reader: Make) -> None:

@@ -240,7 +240,7 @@ def test_a_policy_change_names_who_published_it_and_who_agreed(audit_store: Audi
 
 def test_a_command_is_listed_with_the_gates_that_obeyed(audit_store: AuditStore) -> None:
     """The row shows how many gates accepted or refused it, how quickly, and how many attempts it stopped."""
-    taken = {"command_id": "c", "topic": "control.commands"}
+    taken = {"command_id": "c", "topic": "control.commands", "control_offset": 1}
     project(
         audit_store,
         [
@@ -256,6 +256,53 @@ def test_a_command_is_listed_with_the_gates_that_obeyed(audit_store: AuditStore)
         "SELECT kind, gates_obeyed, gates_refused, codes, answered_ms, attempts_stopped FROM commands_obeyed",
     )
     assert actual == [["stop", 1, 1, ["late"], 2000, 1], ["pause", 0, 0, [], None, 0]]
+
+
+def test_a_refused_command_with_a_copied_id_does_not_share_the_effect_of_the_original(audit_store: AuditStore) -> None:
+    """It makes no difference whether the copy was written before or after the original, or was never answered."""
+    stop = {"command_id": "c", "kind": "stop", "scope": "everything"}
+    answer = {"command_id": "c", "topic": "control.commands", "instance": "0"}
+    project(
+        audit_store,
+        [
+            record("control.commands", 1, sample("Command", **stop, by="person/early")),
+            record("control.commands", 2, sample("Command", **stop, by="operator/olga")),
+            record("control.commands", 3, sample("Command", **stop, by="person/late")),
+            record("job.decisions", 4, sample("Acknowledged", **answer, control_offset=1, accepted=False)),
+            record("job.decisions", 5, sample("Acknowledged", **answer, control_offset=2, accepted=True)),
+            record("job.decisions", 6, sample("Decision", job_id="j", agent_id="a", break_glass="c")),
+            record("job.starts", 7, sample("StopAnswered", **GRANT, command_id="c", answer="stopped")),
+        ],
+    )
+    assert rows(audit_store, "SELECT by, gates_obeyed, gates_refused, attempts_stopped FROM commands_obeyed") == [
+        ["person/early", 0, 1, 0],
+        ["operator/olga", 1, 0, 1],
+        ["person/late", 0, 0, 0],
+    ]
+    assert rows(audit_store, "SELECT broken_by FROM break_glass_runs") == [["operator/olga"]]
+
+
+def test_changes_of_tokens_hosts_and_keys_are_listed_as_commands(audit_store: AuditStore) -> None:
+    """Gates acknowledge these records like any other command."""
+    answer = {"topic": "control.commands", "instance": "0", "accepted": True}
+    project(
+        audit_store,
+        [
+            record("control.commands", 1, sample("TokenChanged", scope="agent:a", token_sha256="0" * 64)),
+            record("control.commands", 2, sample("TokenChanged", scope="agent:a", token_sha256=None)),
+            record("control.commands", 3, sample("MemberEnrolled", member_id="web-1")),
+            record("control.commands", 4, sample("MemberRevoked", member_id="web-1")),
+            record("control.commands", 5, sample("KeysRenewed")),
+            record("job.decisions", 6, sample("Acknowledged", **answer, control_offset=2)),
+        ],
+    )
+    assert rows(audit_store, "SELECT kind, scope, gates_obeyed FROM commands_obeyed") == [
+        ["set_token", "agent:a", 0],
+        ["revoke_token", "agent:a", 1],
+        ["enrol_member", "member:web-1", 0],
+        ["revoke_member", "member:web-1", 0],
+        ["renew_keys", "everything", 0],
+    ]
 
 
 def test_incidents_are_one_list_whoever_found_them(audit_store: AuditStore) -> None:
