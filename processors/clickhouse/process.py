@@ -31,6 +31,10 @@ log = logging.getLogger(__name__)
 RETRY_SEC: Final = 10.0
 
 
+class ClickHouseKilled(Unavailable):
+    """The embedded ClickHouse was stuck and had to be killed. A new one can be started at once."""
+
+
 def serve(
     settings: Settings,
     stop: threading.Event,
@@ -44,14 +48,16 @@ def serve(
     ``service_settings`` say where to listen, if not ``settings``; ``tree`` answers requests for proofs.
     Raises what opening the store, the broker or the
     projection raises; starting again is always safe.
+    Raises ClickHouseKilled if the embedded ClickHouse was stuck.
     """
     database = get_database_name(settings.tenant)
     ddl = build_ddl(
         database, replicated=bool(settings.clickhouse_cluster), retention_days=settings.clickhouse_retention_days
     )
     with contextlib.ExitStack() as stack:
-        dsn = settings.clickhouse_dsn or stack.enter_context(run_embedded(settings.run_dir / "clickhouse", database))
-        store = stack.enter_context(contextlib.closing(AuditStore(dsn, database)))
+        stuck, folder = threading.Event(), settings.run_dir / "clickhouse"
+        dsn = settings.clickhouse_dsn or stack.enter_context(run_embedded(folder, database, stuck))
+        store = stack.enter_context(contextlib.closing(AuditStore(dsn, database, on_overrun=stuck.set)))
         stack.enter_context(store.explain_failures())
         store.check_rights()
         store.prepare(ddl)
@@ -66,7 +72,15 @@ def serve(
         with AuditService(AuditQueries(store, projector), service_settings or settings, tree) as service:
             service.start()
             on_start(projector)
-            projector.run(stop)
+
+            def was_killed() -> bool:
+                return stuck.is_set() and not settings.clickhouse_dsn
+
+            try:
+                projector.run(stop, was_killed)
+            finally:
+                if was_killed():
+                    raise ClickHouseKilled("ClickHouse was killed, because a query hung or took too much memory")
 
 
 def serve_through_outages(
@@ -76,7 +90,7 @@ def serve_through_outages(
     on_outage: Callable[[], object],
     tree: AuditBackend,
 ) -> None:
-    """Like `serve`, but when a ClickHouse server is away, call ``on_outage``, wait, and begin again.
+    """Like `serve`, but when a ClickHouse server is away or was killed, call ``on_outage``, wait, and begin again.
 
     The tree is signed in this process, so its end would let whoever can stop that server stop the checkpoints.
     """
@@ -84,7 +98,7 @@ def serve_through_outages(
         try:
             serve(settings, stop, on_start, tree=tree)
         except Unavailable as error:
-            if not settings.clickhouse_dsn:
+            if not settings.clickhouse_dsn and not isinstance(error, ClickHouseKilled):
                 raise
             log.error("the log is not copied to ClickHouse for now: %s", error)  # noqa: TRY400  # it says what to do
             on_outage()

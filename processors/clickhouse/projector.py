@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -122,15 +122,15 @@ class Projector:
         self._changed = threading.Condition()
         self._ended = False
 
-    def run(self, stop: threading.Event) -> None:
-        """Project until ``stop`` is set; what was read by then is written.
+    def run(self, stop: threading.Event, is_store_gone: Callable[[], bool] = lambda: False) -> None:
+        """Project until ``stop`` is set or ``is_store_gone``; what was read by then is written.
 
         Raises InvariantBroken when the store holds another log, and whatever ClickHouse raises: the outcome of that
         write is then unknown, and a new projector must resume. Raises Unavailable when the lease is lost.
         """
         try:
             self._check_identity()
-            while not stop.is_set():
+            while not stop.is_set() and not is_store_gone():
                 self._run_cycle()
             if self._batch.events:
                 self._write_batch()

@@ -10,10 +10,10 @@ import contextlib
 import json
 import re
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from itertools import compress
-from typing import Any, Final, cast
+from typing import Any, Final, Self, cast
 from urllib.parse import urlencode
 
 import clickhouse_connect
@@ -119,6 +119,15 @@ class HttpAnswer(msgspec.Struct, frozen=True):
     content: bytes
 
 
+class _RetryUnlessTimedOut(urllib3.Retry):
+    """Sends a query again if the server has closed an idle connection, but not one that may still be running."""
+
+    def increment(self, *args: Any, **kwargs: Any) -> Self:
+        if isinstance(error := kwargs.get("error"), urllib3.exceptions.ReadTimeoutError):
+            raise error
+        return super().increment(*args, **kwargs)
+
+
 def _shorten_error(error: Exception | str) -> str:
     """The message of ClickHouse in one short line."""
     text = " ".join(str(error).split())
@@ -139,9 +148,13 @@ _STORE_ID: Final = f"SELECT uuid FROM system.tables WHERE database = {{database:
 class AuditStore:
     """The tables of one tenant. One thread may write; any thread may read, `READERS` at a time."""
 
-    def __init__(self, dsn: str, database: str) -> None:
-        """Connect to ClickHouse; ``database`` need not exist yet. Raises Unavailable."""
-        self.dsn = dsn
+    def __init__(self, dsn: str, database: str, on_overrun: Callable[[], object] = lambda: None) -> None:
+        """Connect to ClickHouse; ``database`` need not exist yet. Raises Unavailable.
+
+        ``on_overrun`` is called if a query has no answer after `RESPONSE_SEC_MAX`, long after ClickHouse should have
+        stopped it. Such a query may run until ClickHouse is restarted.
+        """
+        self.dsn, self._on_overrun = dsn, on_overrun
         self.database, self.raw_database = database, database + RAW_SUFFIX
         # The driver would send even requests for this machine to the proxy that the environment names.
         options = {"pool_mgr": get_pool_manager()} if f"@{LOOPBACK}:" in dsn else {}
@@ -337,7 +350,7 @@ class AuditStore:
         """Send a query with `READ_SETTINGS`, and return ClickHouse's response. All arguments must have been checked.
 
         ``options`` are the parameters of its URL. Raises Unavailable if ClickHouse is away or busy, and QueryFailed if
-        the response is too large.
+        the response is too large or too late.
         """
         if not self._readers.acquire(timeout=QUERY_SEC_MAX):
             raise Unavailable(f"{READERS} long queries are already running; try again later")
@@ -349,10 +362,13 @@ class AuditStore:
                 body=sql.encode(),
                 headers={**writer.headers, "Accept-Encoding": "identity", **(headers or {})},
                 timeout=RESPONSE_SEC_MAX,
-                retries=urllib3.Retry(1, allowed_methods=None),  # the server may have closed an idle connection
+                retries=_RetryUnlessTimedOut(1, allowed_methods=None),
                 preload_content=False,
             ) as response:
                 content = response.read(RESPONSE_BYTES_MAX + 1, decode_content=False)
+        except urllib3.exceptions.ReadTimeoutError:
+            self._on_overrun()
+            raise QueryFailed(f"it did not end within {RESPONSE_SEC_MAX:g} s; ask for less data") from None
         except urllib3.exceptions.HTTPError as error:
             raise self._build_outage_error(error) from None
         finally:

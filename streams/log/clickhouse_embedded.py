@@ -7,11 +7,13 @@ ours. So it answers only on loopback and at a random path, which nobody but the 
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 import secrets
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -24,13 +26,19 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.log import clickhouse_listener
+from sluicegate.streams.log.clickhouse import READER_MEMORY_BYTES_MAX, READERS
 from sluicegate.streams.log.clickhouse_plan import list_projector_grants
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK
 
+log = logging.getLogger(__name__)
+
 START_SEC_MAX: Final = 60.0
 """How long a start may make no progress."""
 LOCK_SEC_MAX: Final = 5.0
+MEMORY_BYTES_MAX: Final = (READERS + 1) * READER_MEMORY_BYTES_MAX
+"""ClickHouse is stopped above this. Its own limits miss some memory, such as time zones, which it never frees."""
+_WATCH_SEC: Final = 1.0
 _POLL_SEC: Final = 0.02
 _PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH")
 _BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
@@ -57,21 +65,27 @@ _ACCESS: Final = f"""<http_handlers>
 
 
 @contextmanager
-def run_embedded(folder: Path, database: str) -> Iterator[str]:
-    """Run ClickHouse on a data folder, and yield the DSN of a user with a projector's rights. Raises Unavailable."""
+def run_embedded(folder: Path, database: str, stuck: threading.Event | None = None) -> Iterator[str]:
+    """Run ClickHouse on a data folder, and yield the DSN of a user with a projector's rights. Raises Unavailable.
+
+    ``stuck`` is as in `run_listener`.
+    """
     path, password = secrets.token_hex(24), secrets.token_hex(24)
     grants = "".join(f"<query>GRANT {grant}</query>" for grant in list_projector_grants(database))
     access = _ACCESS.format(path=path, digest=hashlib.sha256(password.encode()).hexdigest(), grants=grants)
-    with run_listener(folder, access) as port:
+    with run_listener(folder, access, stuck) as port:
         yield f"http://projector:{password}@{LOOPBACK}:{port}?proxy_path={path}"
 
 
 @contextmanager
-def run_listener(folder: Path, sections: str) -> Iterator[int]:
+def run_listener(folder: Path, sections: str, stuck: threading.Event | None = None) -> Iterator[int]:
     """Run ClickHouse with these sections of its configuration, and yield its port on loopback.
 
     It ends with this process, however that ends. Raises Unavailable if it does not start or the folder is in use.
+    Set ``stuck`` to kill it, which is the only way to end some queries. The event is also set, and ClickHouse killed,
+    if it takes more than `MEMORY_BYTES_MAX`, and when the block ends.
     """
+    stuck = stuck or threading.Event()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with (folder / "lock").open("wb") as lock:
         if not try_lock(lock, LOCK_SEC_MAX):
@@ -79,12 +93,12 @@ def run_listener(folder: Path, sections: str) -> Iterator[int]:
         write_private(folder / "config.xml", _CONFIG.format(sections=sections).encode(), replace=True)
         log_path = folder / "clickhouse.log"
         own_end, child_end = socket.socketpair()  # a query could open a pipe as /dev/stdin, and would wait for ever
-        with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log, child_end:
+        with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log_file, child_end:
             process = subprocess.Popen(
                 [sys.executable, "-P", clickhouse_listener.__file__],
                 stdin=child_end.fileno(),
-                stdout=log,
-                stderr=log,
+                stdout=log_file,
+                stderr=log_file,
                 cwd=folder,
                 env={name: value for name, value in os.environ.items() if name in _PASSED_VARIABLES} | {"TZ": "UTC"},
                 pass_fds=(lock.fileno(),),
@@ -92,9 +106,21 @@ def run_listener(folder: Path, sections: str) -> Iterator[int]:
             )
         with own_end, process:
             try:
+                threading.Thread(target=_kill_when_stuck, args=(process, stuck), name="clickhouse", daemon=True).start()
                 yield _wait_for_port(process, log_path)
             finally:
+                stuck.set()
                 process.kill()
+
+
+def _kill_when_stuck(process: subprocess.Popen[bytes], stuck: threading.Event) -> None:
+    """No row is lost by this: an insert is complete before it is answered, and the projector resumes after a crash."""
+    with suppress(psutil.Error):  # it has ended by itself
+        while not stuck.wait(_WATCH_SEC):
+            if psutil.Process(process.pid).memory_info().rss > MEMORY_BYTES_MAX:
+                log.error("ClickHouse is stopped, because it takes more than %d bytes of memory", MEMORY_BYTES_MAX)
+                stuck.set()
+        process.kill()
 
 
 def _wait_for_port(process: subprocess.Popen[bytes], log_path: Path) -> int:

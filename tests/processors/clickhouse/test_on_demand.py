@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import os
 import threading
-from contextlib import closing
-from typing import Any
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, cast
 
+import psutil
 import pytest
 from fixtures_kafka import TenantFactory
-from waiting import until
+from waiting import WAIT_SEC, until
 
 from sluicegate.clients.auditor import Auditor
-from sluicegate.processors.clickhouse import on_demand
+from sluicegate.processors.clickhouse import on_demand, process
 from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.log import clickhouse, clickhouse_embedded
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -71,3 +75,45 @@ def test_why_it_cannot_start_is_told_to_whoever_asks(tenant: TenantFactory) -> N
         service.start()
         with pytest.raises(Unavailable, match=r"ClickHouse did not start: .*missing\.json"):
             Auditor(wrong).health()
+
+
+def list_clickhouse_processes(folder: Path) -> list[psutil.Process]:
+    found = []
+    for child in psutil.Process().children():
+        with suppress(psutil.Error):
+            if Path(child.cwd()) == folder.resolve():
+                found.append(child)
+    return found
+
+
+def test_a_query_that_never_ends_gets_clickhouse_restarted(
+    tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ClickHouse cannot interrupt the reading of a time zone from a pipe, and all other queries would wait for it."""
+    settings, starts, stop = tenant(services=("projector",)), list[Any](), threading.Event()
+    folder, no_tree = settings.run_dir / "clickhouse", cast(Any, None)
+    monkeypatch.setattr(process, "RETRY_SEC", 0.0)
+    thread = threading.Thread(
+        target=process.serve_through_outages, args=(settings, stop, starts.append, list, no_tree), daemon=True
+    )
+    thread.start()
+    try:
+        until(lambda: starts)
+        os.mkfifo(folder / "pipe")
+        with monkeypatch.context() as patch:
+            patch.setattr(clickhouse, "RESPONSE_SEC_MAX", 2.0)
+            with pytest.raises(BadInput, match="did not end"):
+                Auditor(settings).query(f"SELECT toDateTime(1, 'fi' || 'le:{folder}/pipe')")
+        until(lambda: len(starts) == 2)
+        assert Auditor(settings).query("SELECT toHour(toDateTime(1, 'Asia/Tokyo'))").rows == [[9]]
+    finally:
+        stop.set()
+        thread.join(WAIT_SEC)
+
+
+def test_a_clickhouse_that_takes_too_much_memory_is_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Time zones that it has loaded count against no query's limit, and are never freed."""
+    with clickhouse_embedded.run_embedded(tmp_path, "sluicegate"):
+        assert len(list_clickhouse_processes(tmp_path)) == 1
+        monkeypatch.setattr(clickhouse_embedded, "MEMORY_BYTES_MAX", 1_000_000)
+        until(lambda: not list_clickhouse_processes(tmp_path))
