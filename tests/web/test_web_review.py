@@ -80,6 +80,16 @@ def test_what_cannot_wait_is_sent_at_once(web_ui: WebUi, word: str, more: dict[s
     assert len(web_ui.done) == 1
 
 
+@pytest.mark.parametrize(("status", "actions"), [("accepted", ["claim"]), ("refused", ["claim", "deny"])])
+def test_a_denial_waits_for_an_undo_only_while_a_claim_protects_it(
+    web_ui: WebUi, status: Any, actions: list[str]
+) -> None:
+    """The desk gives no claim to somebody on a break, so a colleague could approve during the ten seconds."""
+    web_ui.answer = VerdictAnswer(request_id="r1", verdict_id="v", status=status)
+    press(web_ui, "/requests/r1/deny", reason="no")
+    assert [done[1] for done in web_ui.done] == actions
+
+
 def test_a_killed_web_ui_reports_what_it_did_not_send(web_ui: WebUi) -> None:
     """After the restart it sends only a denial without which the job would run. Payload edits never reach its disk."""
     refund(web_ui, 2, on_timeout="approve")

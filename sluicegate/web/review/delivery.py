@@ -35,6 +35,9 @@ FAILED_RETENTION_MS: Final = 7 * 86_400_000
 POLL_SEC: Final = 0.1
 CLOSE_SEC_MAX: Final = 3.0
 CLAIMS_MAX: Final = 20
+"""A denial of more requests than this is sent at once."""
+CLAIM_SEC_MAX: Final = 2.0
+"""How long a denial waits for the desk to answer all its claims."""
 REASON_CHARS_MAX: Final = 10_000
 
 
@@ -62,14 +65,29 @@ def enqueue_decision(
     app_state.outbox.add(entry, send)
     if urgent or not open_requests:
         return deliver(app_state, entry)
-    # The claim keeps others from approving meanwhile. An approval claims nothing: that would bypass a due break.
-    if action_name in ("deny", "destroy"):
-        try:
-            for request in open_requests[:CLAIMS_MAX]:
-                app_state.reviewer_for(me).claim(request.request_id, 0)
-        except SluicegateError as error:
-            log.warning("could not claim what `%s` is about to deny: %s", me, error)
+    # An approval claims nothing: that would bypass a due break.
+    if action_name in ("deny", "destroy") and not _claim_all(app_state, me, open_requests):
+        return deliver(app_state, entry)
     return entry
+
+
+def _claim_all(app_state: AppState, person: str, requests: Sequence[Request]) -> bool:
+    """Claim requests, so that nobody approves them while their denial waits. Return False if that is refused.
+
+    The desk refuses a claim during a break, and at the person's limit of claims. A claim that it has not answered yet
+    counts, because it is in the log before any later approval.
+    """
+    if len(requests) > CLAIMS_MAX:
+        return False
+    deadline = time.monotonic() + CLAIM_SEC_MAX
+    try:
+        for request in requests:
+            answer = app_state.reviewer_for(person).claim(request.request_id, max(0.0, deadline - time.monotonic()))
+            if answer.status == "refused":
+                return False
+    except SluicegateError as error:  # the denial could not be sent now either
+        log.warning("could not claim what `%s` is about to deny: %s", person, error)
+    return True
 
 
 def deliver(app_state: AppState, entry: OutboxEntry) -> OutboxEntry:
