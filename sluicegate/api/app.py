@@ -14,6 +14,7 @@ from urllib.parse import quote, urljoin
 
 from pydantic import BaseModel, ValidationError
 from starlette.applications import Starlette
+from starlette.middleware import Middleware
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
@@ -24,6 +25,7 @@ from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.hooks import HOOK_OPERATIONS
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.backend import Backend
+from sluicegate.api.jobs.large_jobs import SlotMiddleware
 from sluicegate.api.models import JobStatus
 from sluicegate.api.openapi import build_document
 from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
@@ -77,7 +79,9 @@ def make_app(backend: Backend) -> Starlette:
         methods = {operation.method: operation for operation in OPERATIONS if operation.path == path}
         routes.append(Route(path, partial(_handle_request, callers, methods), methods=list(methods)))
     app = Starlette(
-        routes=routes, exception_handlers={404: _handle_no_route, 405: _handle_no_route, Exception: _handle_error}
+        routes=routes,
+        middleware=[Middleware(SlotMiddleware)],
+        exception_handlers={404: _handle_no_route, 405: _handle_no_route, Exception: _handle_error},
     )
     app.router.redirect_slashes = False
     return app

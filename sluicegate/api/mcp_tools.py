@@ -129,7 +129,8 @@ class ToolServer:
     async def _wait(self, request: ServerRequestContext[Any]) -> JobStatus:
         """Wait until the job has ended or the time is up, and report each change of its state meanwhile."""
         ctx = self._ctx
-        deadline, job, count = ctx.started_at + WAIT_SEC, ctx.jobs.get_job(ctx.job_id), 0
+        deadline, count = ctx.started_at + WAIT_SEC, 0
+        job = await ctx.jobs.require_job(ctx.job_id)
         while not job.has_ended and time.monotonic() < deadline and not ctx.jobs.is_stopping:
             await ctx.check_not_revoked()
             count += 1

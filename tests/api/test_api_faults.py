@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import resource
+import selectors
 import socket
 import ssl
 import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import effort
 import httpx2
@@ -119,6 +120,37 @@ def test_a_thousand_calls_wait_without_a_thread_each(api_tenant: ApiTenant) -> N
         assert psutil.Process(api["pid"]).num_threads() < 100
         api_tenant.approve("crowded")
         assert {caller.recv(12) for caller in callers} == {b"HTTP/1.1 200"}
+
+
+def test_many_calls_for_one_large_output_take_turns(api_tenant: ApiTenant) -> None:
+    """Slow readers hold only a few copies of it in the agent API, and do not block another agent."""
+    token, output = api_tenant.new_token("crowd"), ["a line of the report " * 4] * 10_000
+    with api_tenant.other_api("large") as (url, process), ExitStack() as stack:
+        http = stack.enter_context(api_tenant.client(token, url))
+        until(lambda: http.post("/v1/jobs", json={**READ, "job_id": "large", "claim": "c"}).status_code == 200)
+        until(lambda: http.post("/v1/jobs/large/output", json={"output": output}).json().get("review") == "passed")
+        bytes_before = psutil.Process(process.pid).memory_info().rss
+        callers = [stack.enter_context(socket.socket()) for _ in range(200)]
+        for caller in callers:
+            caller.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+            caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 500)  # so that the kernel buffers little
+            caller.connect(("127.0.0.1", http.base_url.port or 0))
+            caller.sendall(head("GET /v1/jobs/large", token).encode())
+        assert stack.enter_context(api_tenant.client(api_tenant.token, url)).post("/v1/jobs", json=READ).is_success
+        bytes_max, unanswered = 0, set(callers)
+        with selectors.DefaultSelector() as selector:
+            for caller in callers:
+                selector.register(caller, selectors.EVENT_READ)
+            while unanswered:
+                (key, _), *_ = selector.select(30)
+                caller = cast(socket.socket, key.fileobj)
+                bytes_max = max(bytes_max, psutil.Process(process.pid).memory_info().rss)
+                assert caller.recv(12) == b"HTTP/1.1 200"
+                selector.unregister(caller)
+                unanswered.remove(caller)
+                caller.close()
+        assert bytes_max - bytes_before < 100_000_000
+        assert http.get("/v1/jobs/large").json()["output"] == output
 
 
 def test_over_tls_a_flood_is_slowed_down_and_others_are_not(api_tenant: ApiTenant, tmp_path: Path) -> None:

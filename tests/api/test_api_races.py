@@ -423,3 +423,10 @@ def test_the_next_intent_records_that_the_api_failed_to_take_a_report(api_world:
     api_world.api.fault_at_ms = 7
     asyncio.run(report_and_submit())
     assert (api_world.last("job.intents", Intent).api_fault_at_ms > 7) == (away != "nothing")
+
+
+def test_the_hash_of_a_report_has_a_salt_and_a_repeated_report_is_still_recognised(api_world: ApiWorld) -> None:
+    """A later report with other content does not come back as if it had passed review."""
+    api_world.submit_allowed()
+    assert [api_world.call("jobs/r/output", output=output)["output"] for output in ("yes", "yes", "no")] == ["yes"] * 3
+    assert api_world.last("job.results", Result).output_hash != hashlib.sha256(b'"yes"').hexdigest()

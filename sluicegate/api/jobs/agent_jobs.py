@@ -24,6 +24,7 @@ import msgspec
 
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.job import Job, derive_runner_id
+from sluicegate.api.jobs.large_jobs import LARGE_JOBS_MAX, current_slot
 from sluicegate.api.prompts import SessionPrompts
 from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.grants.attempts import WorkerEvents, check_output
@@ -94,6 +95,7 @@ class AgentJobs:
         self._signer = load_agent_signer(backend.settings, agent_id, first_salts=True)  # callers repeat to poll
         self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC)
         self._threads = asyncio.Semaphore(THREADS_MAX)
+        self._large_jobs = asyncio.Semaphore(LARGE_JOBS_MAX)
         self._fault_at_ms = 0
         self.prompts = SessionPrompts()
 
@@ -130,18 +132,26 @@ class AgentJobs:
         return [self.get_job(job_id) for job_id in self._backend.index.list_open(self.agent_id, prefix)]
 
     async def wait_until(self, job_id: str, condition: Callable[[Job], object], deadline: float) -> Job:
-        """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then."""
+        """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then.
+
+        For a large job it also waits for one of the agent's slots; see `large_jobs`.
+        """
+        slot = current_slot.get()
         with self._backend.subscribe(self.agent_id, job_id) as changed:
-            while (
-                not condition(job := self.get_job(job_id))
-                and time.monotonic() < deadline
-                and not self._backend.stopping
-            ):
+            while True:
+                job = self.get_job(job_id)
+                is_over = condition(job) or time.monotonic() >= deadline or self._backend.stopping
+                if is_over and not (job.is_large and slot.is_needed):
+                    return job
+                del job  # each call has its own copy, and thousands of calls may wait
+                if is_over:
+                    await slot.take(self._large_jobs)
+                    continue
+                slot.give_back()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(deadline - time.monotonic()):
                         await changed.wait()
                 changed.clear()
-        return job
 
     @contextmanager
     def _recording_faults(self) -> Iterator[None]:
@@ -254,6 +264,8 @@ class AgentJobs:
                 job.state = "paused" if job.state == "ready" or isinstance(judgement, Wait) else job.state
                 break
             else:
+                del job, grant, record  # a pause may be long, so keep neither a large payload nor its slot
+                current_slot.get().give_back()
                 await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))
         return job, None
 

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from sluicegate.api.jobs.large_jobs import LARGE_BYTES
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
@@ -50,6 +51,7 @@ class Job:
     def __init__(self, agent_id: str, job_id: str, entries: Iterable[Entry], keys: Keyring) -> None:
         self.fold = JobFold(Handle.of_job(agent_id, job_id), keys)
         entries = list(entries)
+        self.is_large = any(len(record.value) > LARGE_BYTES for record, _ in entries)
         for _, event in entries:
             self.fold.apply(event)
         submission = self.fold.submission
