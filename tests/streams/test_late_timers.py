@@ -9,8 +9,7 @@ from contextlib import closing
 from typing import Final
 
 import pytest
-from engine_worlds import EVENTS, FIRED, REQUESTS, VERDICTS, KafkaWorld, assert_exactly_once, counting_step
-from fixtures_engine import KafkaTenant
+from engine_worlds import EVENTS, FIRED, REQUESTS, VERDICTS, KafkaTenant, KafkaWorld, assert_exactly_once, counting_step
 from waiting import until
 
 from sluicegate.schemas.errors import KeysUnavailable
