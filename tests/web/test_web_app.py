@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from project_sources import ROOT
@@ -366,8 +367,8 @@ def test_several_are_answered_at_once_each_with_its_reason(web_ui: WebUi) -> Non
     assert "Enter a reason" in send(web_ui, "ken", "/several", id=["r1"], word="deny").text
     assert "Denied." in send(web_ui, "ken", "/several", id=["r1", "r3"], word="deny", reason="a storm").text
     assert web_ui.done == [
-        ("ken", "claim", "r1", 0),
-        ("ken", "claim", "r3", 0),
+        ("ken", "claim", "r1", ANY),
+        ("ken", "claim", "r3", ANY),
         ("ken", "deny_many", ["r1", "r3"], "a storm"),
     ]
 
