@@ -226,6 +226,15 @@ class _TopicAdmin(TopicAdmin):
         return {name: self._found[name] for name in topic_names}
 
 
+def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
+    """Limit the memory of the state stores. With the defaults they fill gigabytes as the state grows."""
+    return RocksDBOptions(
+        write_buffer_size=STATE_BUFFER_BYTES // partitions,
+        max_write_buffer_number=2,
+        block_cache_size=STATE_CACHE_BYTES,
+    )
+
+
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
@@ -264,11 +273,7 @@ class StepApplication(QuixApplication):
             producer_extra_config=extra_config,
             topic_manager=TopicManager(_TopicAdmin(config), config.group, auto_create_topics=False),
             state_dir=config.state_dir,
-            rocksdb_options=RocksDBOptions(  # the defaults fill gigabytes as the state grows
-                write_buffer_size=STATE_BUFFER_BYTES // config.partitions,
-                max_write_buffer_number=2,
-                block_cache_size=STATE_CACHE_BYTES,
-            ),
+            rocksdb_options=_build_rocksdb_options(config.partitions),
             loglevel=None,
             on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
             auto_create_topics=False,
