@@ -32,11 +32,20 @@ from confluent_kafka.admin import (
 )
 
 from sluicegate.infra import acls
-from sluicegate.infra.plan.desired import MIN_ISR_SETTING, SCRAM_ITERATIONS, compute_min_isr, plan_members, plan_topics
+from sluicegate.infra.plan.desired import (
+    MIN_ISR_SETTING,
+    SCRAM_ITERATIONS,
+    Topic,
+    compute_min_isr,
+    plan_members,
+    plan_tenant,
+    plan_topics,
+)
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, OUTPUTS, to_kafka_name
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, OUTPUTS, to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -126,7 +135,10 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
 
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
     """Create all missing topics of the table, with those of each pool, and the changelogs of the engines."""
-    client, desired = _ensure_client(client, settings), plan_topics(settings)
+    _create_topics(_ensure_client(client, settings), plan_topics(settings))
+
+
+def _create_topics(client: AdminClient, desired: Mapping[str, Topic]) -> None:
     existing = client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics
     missing = [
         NewTopic(name, partitions, replicas, config=dict(config))
@@ -190,6 +202,34 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
     ensure_quotas(settings, [login])
     ensure_users(settings, [login], client)
     _ensure_rights(set(acls.iter_login_rights(settings.tenant, login, settings.pools)), client)
+
+
+def add_pools(settings: Settings, pools: Sequence[str], members: Sequence[str]) -> None:
+    """Create the topics, logins and rights of these pools while the tenant runs. Nothing else is changed or removed.
+
+    ``members`` are the logins of enrolled hosts, without the tenant. Raises BadInput or Unavailable.
+    """
+    client, journal = connect_admin(settings), to_kafka_name(settings.tenant, DECISIONS)
+    # The settings of this command may differ from those that the tenant was created with.
+    partitions = client.list_topics(journal, timeout=REQUEST_TIMEOUT_SEC).topics[journal].partitions
+    shape = {"partitions": len(partitions), "replication": len(partitions[0].replicas)} if partitions else {}
+    plan = plan_tenant(settings.model_copy(update={"pools": tuple(pools), **shape}), (), members)
+    topics = [to_kafka_name(settings.tenant, GRANTS_PREFIX + pool) for pool in pools]
+    workers = [acls.WORKER + pool for pool in pools if pool != AGENT_POOL]
+    ensure_quotas(settings, workers)
+    ensure_users(settings, workers, client)
+    logins = {to_kafka_name(settings.tenant, worker) for worker in workers}
+    add_rights(client, {right for right in plan.rights if right.name in topics or right.login in logins})
+    _create_topics(client, {name: plan.topics[name] for name in topics})  # last, so a pool with a topic is complete
+
+
+def add_rights(client: AdminClient, desired: set[acls.Right]) -> None:
+    """Create these rights, keep all others, and wait until they take effect. Raises Unavailable."""
+    logins = {right.login for right in desired}
+    if missing := desired - set(map(_to_right, _fetch_bindings(client, logins))):
+        bindings = list(map(_to_binding, missing))
+        _await_all(client.create_acls(bindings, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
+        _wait_until(lambda: desired <= set(map(_to_right, _fetch_bindings(client, logins))), "rights")
 
 
 def ensure_members(settings: Settings, members: Sequence[str], client: AdminClient | None = None) -> None:

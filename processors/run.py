@@ -43,6 +43,7 @@ from sluicegate.streams.control.members import with_revocation_check
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.connection import choose_session_timeout_ms, make_ping
+from sluicegate.streams.kafka.writable import WritableTopics
 from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import (
     AUDIT_MASTER,
@@ -52,6 +53,7 @@ from sluicegate.streams.keys.folder import (
     load_former_masters,
     load_master,
     load_names_key,
+    load_new_pool_keys,
     load_oversight_signer,
     load_service_signer,
     load_trusted_monitors,
@@ -287,7 +289,7 @@ def start_step(service: RunningService) -> None:
         session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
     )
     step = processor.bind(control.codec, settings.tenant, settings.partitions)
-    engine: QuixEngine[Control] = QuixEngine(config, step, control)
+    engine: QuixEngine[Control] = QuixEngine(config, step, control, control.writable_topics.forget)
 
     def status() -> EngineStatus:
         status = engine.status
@@ -426,7 +428,9 @@ class StepControl:
         self, settings: Settings, name: str, instance: str, codec: Codec, history: CommandHistory | None = None
     ) -> None:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
+        self._settings = settings
         check_trust(settings)
+        self.writable_topics = WritableTopics(build_kafka_config(settings, name), settings.tenant)
         self._master = load_master(settings) if name in AGENT_MASTER_HOLDERS else None
         self._former_masters = load_former_masters(settings, MASTER) if name in AGENT_MASTER_HOLDERS else []
         self._signer = load_service_signer(settings, name) if name in SIGNERS else None
@@ -484,6 +488,7 @@ class StepControl:
         if self._cached is None or self._cached[0] is not state:
             if self._keys is not None:
                 self._keys.forget()  # the command may be an erasure
+            self._learn_pool_keys()
             keys = {**self._operators, **self._monitor_and_service_keys}
             control = Control(
                 state,
@@ -495,9 +500,17 @@ class StepControl:
                 self._epoch_keys,
                 names_key=self._names_key,
                 former_masters=self._former_masters,
+                is_writable=self.writable_topics.can_write,
             )
             self._cached = state, control
         return self._cached[1]
+
+    def _learn_pool_keys(self) -> None:
+        """Trust the keys of pools that were added since the start. A publication creates them before its command."""
+        try:
+            self._monitor_and_service_keys |= load_new_pool_keys(self._settings, self._monitor_and_service_keys)
+        except BadInput as error:
+            log.warning("the keys of new pools cannot be read: %s", error)
 
     def _acknowledge(self, state: ControlState, record: Record) -> OutputRecord | None:
         last = state.last_result if record.topic == COMMANDS else state.last_snapshot

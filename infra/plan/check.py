@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient
 
 from sluicegate.infra.admin import find_drift
 from sluicegate.infra.plan.desired import Plan, plan_topics
-from sluicegate.infra.plan.probe import Gap, find_login_gaps
+from sluicegate.infra.plan.probe import Gap, find_login_gaps, is_worker_topic
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.streams.contract.topics import to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
@@ -72,7 +72,10 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
     missing_topics = {difference.topic for difference in differences if difference.setting == "topic"}
     hint = f" that `{connection['sasl.username']}` may see"
     all_gaps = [
-        Gap(f"{difference}{hint * (difference.topic in missing_topics)}", fatal=True) for difference in differences
+        Gap(f"{difference}{hint}", fatal=not is_worker_topic(difference.topic))
+        if difference.topic in missing_topics
+        else Gap(str(difference), fatal=True)
+        for difference in differences
     ]
     if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
         topics = [name for name in plan_topics(settings) if name not in missing_topics]

@@ -15,6 +15,8 @@ from confluent_kafka.admin import AdminClient
 
 from sluicegate.infra.acls import Right
 from sluicegate.schemas.errors import LoginRefused, Unavailable
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 
 REQUEST_TIMEOUT_SEC: Final = 30.0
@@ -54,17 +56,26 @@ def find_login_gaps(
         return [Gap(f"login `{login}` does not exist, or has another password", needed)]
     except (KafkaException, TimeoutError) as error:
         raise Unavailable(f"Kafka did not say what the login `{login}` may do: {error}; try again") from None
-    surplus_gaps = []
+    surplus_gaps, pool_gaps = [], []
     for topic in topics:
         desired = {right.operation for right in rights if _is_for_topic(right, topic)}
         granted = allowed.get(topic, set())
-        if missing := sorted(desired - granted):
+        missing = sorted(desired - granted)
+        if missing and is_worker_topic(topic):
+            pool_gaps.append(Gap(f"login `{login}` lacks {', '.join(missing)} on topic `{topic}`", fatal=False))
+        elif missing:
             missing_rights.append(f"{', '.join(missing)} on topic `{topic}`")
         if surplus := sorted(granted - desired - _HARMLESS_OPERATIONS):
             surplus_gaps.append(
                 Gap(f"login `{login}` must not have {', '.join(surplus)} on topic `{topic}`", fatal=True)
             )
-    return surplus_gaps + [Gap(f"login `{login}` lacks {description}", needed) for description in missing_rights]
+    missing_gaps = [Gap(f"login `{login}` lacks {description}", needed) for description in missing_rights]
+    return surplus_gaps + missing_gaps + pool_gaps
+
+
+def is_worker_topic(topic: str) -> bool:
+    """Return whether a topic (Kafka name) has the grants of one worker pool. Without it, only that pool cannot work."""
+    return GRANTS_PREFIX in topic and not topic.endswith(GRANTS_PREFIX + AGENT_POOL)
 
 
 def _is_for_topic(right: Right, topic: str) -> bool:

@@ -404,6 +404,7 @@ class AgentEntry(StrictModel):
     agent_class: Name = Field(alias="class", default="default")
     initial_level: InitialLevel | None = None
     pools: list[PoolName] | None = None
+    """The worker pools that may run its jobs; by default all. It does not limit the jobs that the agent runs itself."""
     subjects: list[ProviderString] = []
     """Whose access tokens count as this agent's."""
 

@@ -41,7 +41,7 @@ from sluicegate.policies.snapshot.load import Bundle, load_shipped_output_policy
 from sluicegate.policies.trust.autonomy import AutonomyTerms
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
 
 __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "content_hash"]
@@ -62,6 +62,8 @@ SCHEMA_REASON_PREFIX: Final = "the payload does not match its schema in actions.
 REDACTION_MARK: Final = "redaction-mark"
 """The name of the rule that denies a payload that contains a redaction mark from output review."""
 TOOL_CHANGED: Final = "tool-changed"
+POOL_NOT_LISTED: Final = "pool-not-listed"
+"""The name of the rule that denies a job whose pool is not among the `pools` of its agent."""
 DEFAULT_CLASS: Final = "default"
 WORKFLOWS_OWNER: Final = "workflows"
 """The owner of workflows that are not in `agents.yaml`. It is not a person, so everybody may approve for them."""
@@ -171,9 +173,11 @@ class CompiledPolicy:
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
         judgement = self._judge_by_rules(subject)
-        if subject.fault is None and subject.changed_tool is None and not subject.has_redaction_mark:
+        agent = None if subject.ignores_pools else self.agents.get(subject.agent_id)
+        pools = None if agent is None else agent.pools
+        if subject.fault is None and subject.changed_tool is None and not subject.has_redaction_mark and pools is None:
             return judgement
-        for rule, is_observed in _match_built_in_rules(subject, self.get_action(subject.topic)):
+        for rule, is_observed in _match_built_in_rules(subject, self.get_action(subject.topic), pools):
             full_judgement = _add_built_in_rule(judgement.observed or judgement, rule)
             if is_observed or self.is_only_observed(subject.agent_class):
                 judgement = msgspec.structs.replace(judgement, observed=full_judgement)
@@ -528,8 +532,14 @@ def _make_built_in_rule(layer: str, name: str, decision: DecisionKind, reason: s
 _OBSERVE_RULE: Final = _make_built_in_rule(MODE_LAYER, OBSERVE, "ALLOW", "policy is only observed here")
 
 
-def _match_built_in_rules(subject: Subject, action: Action) -> Iterator[tuple[RuleRef, bool]]:
-    """Yield the built-in rules that match, each with whether it is only observed for this topic."""
+def _match_built_in_rules(subject: Subject, action: Action, pools: list[str] | None) -> Iterator[tuple[RuleRef, bool]]:
+    """Yield the built-in rules that match, each with whether it is only observed for this topic.
+
+    ``pools`` are the worker pools that the agent may use, or None for all.
+    """
+    if pools is not None and action.pool not in (*pools, AGENT_POOL):
+        reason = f"the job would run in the pool `{action.pool}`, which is not among the agent's `pools` in agents.yaml"
+        yield _make_built_in_rule(ACTIONS_LAYER, POOL_NOT_LISTED, "DENY", reason), False
     if subject.changed_tool is not None:
         reason = "The tool's definition has changed since it was allowed; `tool_changed` in the context shows how"
         rule = _make_built_in_rule(ACTIONS_LAYER, TOOL_CHANGED, "REQUIRE_APPROVAL", reason)

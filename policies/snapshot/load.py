@@ -28,6 +28,7 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.rules.constraints import ConstraintType
+from sluicegate.policies.snapshot.ineffective_keys import check_ineffective_keys
 from sluicegate.policies.snapshot.references import check_references
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
 from sluicegate.policies.snapshot.unknown_names import check_unknown_names
@@ -175,6 +176,7 @@ def _build_bundle(sources: list[Source]) -> Bundle:
     check_references(sources, models)
     check_calls(sources, models)
     check_unknown_names(sources, models)
+    check_ineffective_keys(sources, models)
     faults += [fault for source in sources for fault in source.faults]
     if any(fault.severity == "error" for fault in faults):
         raise PolicyFaults(faults)

@@ -49,6 +49,8 @@ Path = tuple[str | int, ...]
 
 RESERVED_LAYERS: Final = frozenset({"default", "autonomy", "mode", "ask", "gate"})
 """Layer names that a rules document must not have."""
+POOLS_MAX: Final = 200
+"""How many pools a policy may name. Publishing it creates a Kafka topic and a login for each."""
 
 
 class Vocabulary(NamedTuple):
@@ -158,7 +160,7 @@ def _check_rules(source: Source, path: Path, layer: str, rules: Any, vocabulary:
             )
         elif constraints and rule.get("decision") == "deny":
             message = "the constraints of a `deny` rule never apply"
-            source.add_fault((*rule_path, "constraints"), message, "remove them", at_key=True, severity="warning")
+            source.add_ineffective_key((*rule_path, "constraints"), message, "remove them")
         _check_request(source, rule_path, rule)
         _check_self_reported(source, (*rule_path, "match"), rule)
         _check_done_before(source, (*rule_path, "match", DONE_BEFORE), rule)
@@ -171,7 +173,7 @@ def _check_request(source: Source, rule_path: Path, rule: Mapping[str, Any]) -> 
     set_keys = [key for key in docs.REQUEST_KEYS if rule.get(key) is not None]
     if set_keys and rule.get("decision") in ("allow", "allow_with_constraints", "deny"):
         message = f"`{set_keys[0]}` has no effect: only a `require_approval` rule creates a request"
-        source.add_fault((*rule_path, set_keys[0]), message, "remove it", at_key=True, severity="warning")
+        source.add_ineffective_key((*rule_path, set_keys[0]), message, "remove it")
     if rule.get("approvals") is not None and rule.get("thresholds") is not None:
         message = "`approvals` and `thresholds` cannot be used together"
         source.add_fault((*rule_path, "approvals"), message, "remove one of them", at_key=True)
@@ -226,8 +228,13 @@ _LIST_INDEX: Final = re.compile(r"\[[0-9]+\]")
 
 
 def _check_actions(source: Source, actions: Any) -> None:
+    pools: set[str] = set()
     for index, entry in iter_mappings(actions):
         entry_path: Path = ("actions", index)
+        if isinstance(pool := entry.get("pool"), str) and pool not in pools:
+            pools.add(pool)
+            if len(pools) == POOLS_MAX + 1 and source.has_text:
+                source.add_fault((*entry_path, "pool"), f"more than {POOLS_MAX} pools", "let actions share a pool")
         for name, fact in as_mapping(entry.get("facts")).items():
             problem = find_fact_name_problem(name)
             if as_mapping(fact).get("kind") is not None and name in (*AGENT_FACTS, *BUILT_IN_FACTS):
@@ -313,7 +320,13 @@ def _check_constraints(source: Source, path: Path, constraints: Any, vocabulary:
 
 def _check_agents(source: Source, agents: Any) -> None:
     _check_unique(source, _iter_ids("agents", agents))
+    ids = {name for _, name in _iter_ids("agents", agents) if not name.startswith("workflow/")}
     for index, agent in iter_mappings(agents):
+        parts = str(agent.get("id")).split(".")
+        prefixes = (".".join(parts[:count]) for count in range(1, len(parts)))
+        if source.has_text and (other := next((prefix for prefix in prefixes if prefix in ids), None)):
+            message = f"the Kafka rights of the agent `{other}` would include those of this one, so `up` refuses it"
+            source.add_fault(("agents", index, "id"), message, "write `-` in place of the dot")
         key = as_mapping(agent.get("key"))
         key_path: Path = ("agents", index, "key")
         if key.get("kind") == "ed25519" and key.get("public_key") is None:

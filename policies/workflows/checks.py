@@ -105,6 +105,10 @@ def _check_keys(source: Source, step_path: Path, step: Mapping[str, Any]) -> Non
         source.add_fault(step_path, message, "add a `reason`", at_key=True, severity="warning")
     if kind in ("action", "parallel", "subworkflow"):
         _check_timeout(source, step_path, step)
+    retry = as_mapping(step.get("retry"))
+    if "factor" in retry and retry.get("attempts") == 2:
+        message = "`factor` has no effect with two attempts, because there is only one wait"
+        source.add_ineffective_key((*step_path, "retry", "factor"), message, "remove it")
 
 
 def _with_article(kind: str) -> str:
@@ -114,7 +118,7 @@ def _with_article(kind: str) -> str:
 def _check_timeout(source: Source, step_path: Path, body: Mapping[str, Any]) -> None:
     if body.get("on_timeout") is not None and body.get("timeout_sec") is None:
         message = "`on_timeout` has no effect without `timeout_sec`"
-        source.add_fault((*step_path, "on_timeout"), message, "add `timeout_sec`", at_key=True, severity="warning")
+        source.add_ineffective_key((*step_path, "on_timeout"), message, "add `timeout_sec`")
 
 
 def _iter_step_references(step_path: Path, step: Mapping[str, Any]) -> Iterator[tuple[Path, str]]:

@@ -114,8 +114,7 @@ class WriteBuffer:
     def flush(self) -> None:
         """Write everything to the store, or nothing. Raises RecordTooLarge."""
         for name, value in self._writes.items():
-            if value is not None:
-                check_state(name, value)
+            check_state(name, value or b"")
         for name, value in self._writes.items():
             if value is None:
                 self._store.delete(name)
@@ -422,9 +421,9 @@ class ProcessorStep:
             return self._dead_letter(store, record, control, key, None, "malformed", str(error))
         if not self.processor.accepts(record.topic, event):
             return []
-        if fault is not None:
-            return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
         try:
+            if fault is not None:
+                return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
             return self._run(store, record, control, key, lambda ctx: self.processor.handle(ctx, event), event)
         except (InvariantBroken, NewerVersion, Unavailable):
             raise  # the input is read again
@@ -459,11 +458,12 @@ class ProcessorStep:
         key: str,
         handle: Callable[[StepContext[ProcessorState]], None],
         event: Event | None = None,
+        processor: Processor[Any] | None = None,
     ) -> list[OutputRecord]:
         writes = WriteBuffer(store)
-        ctx = StepContext(self.processor, self.codec, record, key, writes, control)
+        ctx = StepContext(processor or self.processor, self.codec, record, key, writes, control)
         handle(ctx)
-        self.processor.after_handler(ctx)
+        ctx.processor.after_handler(ctx)
         ctx.close()
         trace_headers = tuple(
             [
@@ -496,10 +496,17 @@ class ProcessorStep:
         letter_id = derive_id("letter", self.processor.name, cause.topic, cause.partition, cause.offset)
 
         def handle(ctx: StepContext[ProcessorState]) -> None:
-            self.processor.on_unprocessable(ctx, event, code, message[:1000])
+            ctx.processor.on_unprocessable(ctx, event, code, message[:1000])
             ctx.send("dead.letters", key, dead_letter, letter_id)
 
-        return self._run(store, record, control, key, handle)
+        try:
+            return self._run(store, record, control, key, handle)
+        except (InvariantBroken, NewerVersion, Unavailable):
+            raise
+        except Exception:  # noqa: BLE001  # such as a refusal that repeats a job id of a megabyte
+            # Without the processor's hooks, the refusal takes nothing from the input, so the input cannot break it.
+            plain = Processor(self.processor.name, self.processor.journal_topic, self.processor.state_type, {})
+            return self._run(store, record, control, key, handle, processor=plain)
 
     def _encode(
         self,

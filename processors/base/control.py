@@ -92,7 +92,7 @@ class Control:
     """Read-only view of control state, active policy and keys for a step. A new one is built for each command.
 
     It has no clock: the engine makes sure that it is fresh. ``former_masters`` are the agents' master keys from before
-    each renewal, oldest first.
+    each renewal, oldest first. ``is_writable`` answers `can_write`; without it, every topic can be written.
     """
 
     detector_version = DETECTOR_VERSION
@@ -110,6 +110,7 @@ class Control:
         *,
         names_key: bytes | None = None,
         former_masters: Sequence[bytes] = (),
+        is_writable: Callable[[str], bool] | None = None,
     ) -> None:
         self.state = state
         self.tenant = tenant
@@ -124,6 +125,7 @@ class Control:
         self._epoch_key_cache: dict[int, bytes | None] = {}
         self._masters = () if master is None else (*former_masters, master)
         self._trusted = trusted
+        self._is_writable = is_writable
         self._verifiers: dict[tuple[str, int], Verifier] = {}
         self._policy = None if state.active is None else compile_snapshot(state.active.digest, state.active.documents)
 
@@ -203,6 +205,13 @@ class Control:
         This lets `verify` substitute results from the journal when a key is erased, without the step knowing.
         """
         return function(*args)
+
+    def can_write(self, topic: str) -> bool:
+        """Return whether Kafka accepts records for the topic of a pool (logical name).
+
+        A step must journal a no as `Closed` by `BY_KAFKA`, because `verify` takes the answer from the journal.
+        """
+        return self._is_writable is None or self._is_writable(topic)
 
     def epoch_key(self, epoch: Epoch) -> bytes | None:
         """Return the key of an audit sampling epoch, or None if no key that matches its commitment is available."""

@@ -26,7 +26,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import get_topic_spec, to_kafka_name, to_logical_name
+from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, get_topic_spec, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.messages import poll_batch
 from sluicegate.streams.log.clickhouse import AuditStore, PartitionId
@@ -351,11 +351,9 @@ class Projector:
     def _assign_new_partitions(self) -> None:
         """Begin to read partitions that are new, each where `events` ends, or at the log's beginning."""
         try:
-            new = [
-                topic_partition
-                for topic_partition in self._list_partitions()
-                if topic_partition not in self._read_offsets
-            ]
+            listed = self._list_partitions()
+            self._drop_deleted_grants(listed)
+            new = [topic_partition for topic_partition in listed if topic_partition not in self._read_offsets]
             if not new:
                 return
             earliest, end_offsets = self._fetch_offsets(new, OffsetSpec.earliest()), self._fetch_end_offsets(new)
@@ -367,7 +365,11 @@ class Projector:
         start_offsets: dict[PartitionId, int] = {}
         for topic_partition in new:
             resume_at = self._resume_offsets.get(topic_partition, 0)
-            if resume_at > end_offsets[topic_partition]:
+            if resume_at > end_offsets[topic_partition] and topic_partition[0].startswith(GRANTS_PREFIX):
+                # The journal repeats the terms of every grant, so one pool's topic must not stop the whole copy.
+                _LOG.error("%s/%s was deleted and created again; run `sluicegate verify`", *topic_partition)
+                resume_at = earliest[topic_partition]
+            elif resume_at > end_offsets[topic_partition]:
                 raise InvariantBroken(
                     f"ClickHouse has `{topic_partition[0]}/{topic_partition[1]}` up to offset {resume_at}, but "
                     f"Kafka ends at {end_offsets[topic_partition]}: "
@@ -385,6 +387,22 @@ class Projector:
         with self._changed:
             self._read_offsets.update(start_offsets)
             self._end_offsets.update(end_offsets)
+
+    def _drop_deleted_grants(self, listed: Sequence[PartitionId]) -> None:
+        """Stop reading the topic of a pool that was deleted. If it comes back, it is read as a new one."""
+        gone = [at for at in self._read_offsets if at[0].startswith(GRANTS_PREFIX) and at not in listed]
+        if not gone or not any(topic == DECISIONS for topic, _ in listed):  # a starting broker lists nothing
+            return
+        _LOG.warning("`%s` no longer exists, or may no longer be read", gone[0][0])
+        self._consumer.incremental_unassign(
+            [TopicPartition(to_kafka_name(self._tenant, topic), partition) for topic, partition in gone]
+        )
+        with self._changed:
+            self._completion_target = None
+            for topic_partition in gone:
+                self._resume_offsets[topic_partition] = self._read_offsets.pop(topic_partition)
+                self._written_offsets.pop(topic_partition, None)
+                self._end_offsets.pop(topic_partition, None)
 
     def _copy_deleted(self, topic_partition: PartitionId, start: int, end: int) -> None:
         """Take the records from ``start`` to before ``end`` from the archive, and count those that it lacks."""

@@ -164,6 +164,13 @@ def evaluate_policy(ctx: GateContext, intent: Intent, job: Job, payload: Any) ->
     """Collect the facts of an intent and evaluate the active policy on them."""
     session = open_session(ctx.control.policy, ctx.control.keys, intent, ctx.at_ms)
     computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic), session), intent, job, payload)
+    return judge_facts(ctx, computed)
+
+
+def judge_facts(ctx: GateContext, computed: ComputedFacts) -> tuple[ComputedFacts, Judgement]:
+    """Evaluate the active policy on these facts, as the step's logic version does."""
+    if ctx.logic_version < 2:
+        computed = replace(computed, subject=replace(computed.subject, ignores_pools=True))
     return computed, ctx.control.policy.judge(computed.subject)
 
 

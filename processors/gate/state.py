@@ -34,8 +34,8 @@ from sluicegate.schemas.events import (
     Sealed,
 )
 from sluicegate.schemas.files.tool_definitions import definition_hash
-from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.streams.contract.topics import GRANTS_PREFIX
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
@@ -333,8 +333,20 @@ def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
 
 
 def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
-    """Grant the next attempt: journal its terms and send the grant to the pool's workers."""
+    """Grant the next attempt: journal its terms and send the grant to the pool's workers.
+
+    If Kafka would refuse the grant, the job ends as not run. This applies in every logic version: version 1 could not
+    commit such a step at all, so no older log contains one.
+    """
     action = ctx.control.policy.get_action(intent.topic)
+    if not ctx.control.can_write(GRANTS_PREFIX + action.pool):
+        topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)
+        reason = (
+            f"the Kafka topic `{topic}` does not exist, or the gate may not write it; an operator must publish the "
+            "policy again, which creates the topic or says what Kafka's administrator must do"
+        )
+        close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
+        return
     job.attempt += 1
     # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
     job.grant_id = derive_id("grant", intent.agent_id, intent.job_id, job.attempt, ctx.state.seq)

@@ -27,7 +27,7 @@ from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.keys.folder import load_log_signer, load_public_keys
+from sluicegate.streams.keys.folder import load_log_signer, load_new_pool_keys, load_public_keys
 from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.process.metrics import get_metrics
 
@@ -69,6 +69,8 @@ class TreeService:
             raise Unavailable("the projector is still adding the log to its tree; try again later")
         try:
             began = time.monotonic()
+            if new_keys := load_new_pool_keys(self._settings, self._trusted):
+                self._trusted, self._writer = self._trusted | new_keys, None  # a new writer lists them in the log
             try:
                 self._access = self._access or KafkaAccess(self._settings, self._codec)
                 parts = (self._codec, self._settings.tenant, self._trusted, self._signer)

@@ -147,4 +147,5 @@ def _build_subject(
         fault=recorded_fault if payload is ERASED_PAYLOAD else action.find_schema_violation(payload),
         has_redaction_mark=REDACTION_MARK in checks,
         changed_tool=intent.tool_hash if has_changed else None,
+        ignores_pools=decision.logic_version < 2,
     )

@@ -16,7 +16,7 @@ from sluicegate.processors.outputs.content_review import RELEASE_REDACTED
 from sluicegate.processors.outputs.review import RELEASE
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL, BY_USER, CLOSED_BY_REVIEW, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, BY_USER, CLOSED_BY_REVIEW, derive_id
 
 GATE_EVENTS: Final = (
     *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.AttemptLost),
@@ -158,7 +158,8 @@ class _Submission:
                 if decision.decision == "DENY" and self._is_lost:
                     return self._close(rest, "denied", "policy")
                 if decision.decision != "DENY" and decision.request_id is None and not decision.asks_user:
-                    return [type(one) for one in rest] == [ev.Granted] and self._proceed(rest)
+                    is_granted = [type(one) for one in rest] == [ev.Granted]
+                    return self._proceed(rest) if is_granted else self._close(rest, "lapsed", BY_KAFKA)
                 waits: Literal["asked", "confirming"] = "asked" if decision.request_id else "confirming"
                 self.phase, self._request_id = "closed" if decision.decision == "DENY" else waits, decision.request_id
                 return not rest
@@ -168,7 +169,7 @@ class _Submission:
                     return False
                 self.phase, self._granted = "granted", granted
             case _:
-                return self._close(events, "withdrawn")
+                return self._close(events, "withdrawn") or self._close(events, "lapsed", BY_KAFKA)
         return True
 
     def _count_attempts(self) -> int:

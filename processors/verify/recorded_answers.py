@@ -205,7 +205,7 @@ class RecordedAnswers:
         if self.decision is None and judge.is_at_request_limit(ctx, job) and self.takes_findings():
             self.used_recorded = True
             return computed, _HELD_JUDGEMENT
-        return computed, ctx.control.policy.judge(computed.subject)
+        return judge.judge_facts(ctx, computed)
 
     def _get_comparison(
         self, ctx: GateContext, intent: ev.Intent, job: FactFields, payload: Any

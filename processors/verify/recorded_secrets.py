@@ -14,7 +14,8 @@ from sluicegate.processors.desk.state import DeskContext
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
 from sluicegate.schemas.errors import KeyWithheld
-from sluicegate.schemas.events import AliasMatched, Journal, LoginAccepted, LoginChecked, Refused
+from sluicegate.schemas.events import AliasMatched, Closed, Journal, LoginAccepted, LoginChecked, Refused
+from sluicegate.schemas.ids import BY_KAFKA
 from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, Signer, Verifier, parse_principal
 
 T = TypeVar("T")
@@ -93,6 +94,13 @@ class ReplayControl(Control):
         """As `Control.read_sealed`, but with the journal's answer, if there is one."""
         result: T = self.substitutes.get(function, function)(*args)
         return result
+
+    def can_write(self, topic: str) -> bool:
+        """Return what Kafka told the gate. A false no could only have kept a job from running."""
+        if not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
+            return True
+        self.assumed.add("topic_missing")
+        return False
 
     def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
         """As `Control.draw`, but as recorded if the epoch's key is not known here."""

@@ -16,6 +16,7 @@ class Fault(msgspec.Struct, frozen=True, order=True):
 
     ``line`` and ``column`` count from 1. Both are 0 when the document has no text, because it was read from the log.
     ``text`` is what the file says there, ``fix`` is what to do. A ``warning`` does not refuse the file.
+    ``has_no_effect`` marks a warning about a key that does nothing, which `policy check` treats as an error.
     """
 
     file: str
@@ -25,10 +26,16 @@ class Fault(msgspec.Struct, frozen=True, order=True):
     message: str
     fix: str
     severity: Severity = "error"
+    has_no_effect: bool = False
 
     def __str__(self) -> str:
         where = f"{self.file}:{self.line}:{self.column}" if self.line else self.file
         return f"{where}: {self.severity}: {self.message}; {self.fix}"
+
+
+def reject_ineffective_keys(faults: Iterable[Fault]) -> tuple[Fault, ...]:
+    """Return the faults, with each warning about a key that has no effect turned into an error."""
+    return tuple(msgspec.structs.replace(fault, severity="error") if fault.has_no_effect else fault for fault in faults)
 
 
 def find_nearest(name: str, candidates: Iterable[str], cutoff: float = 0.6) -> str | None:

@@ -75,6 +75,7 @@ class Source:
         *,
         at_key: bool = False,
         severity: Any = "error",
+        has_no_effect: bool = False,
     ) -> None:
         """Record a fault at ``path`` or its nearest existing parent; ``at_key`` points at the key, not the value."""
         node = self.root or Node("scalar", None, 0, 0)
@@ -88,7 +89,11 @@ class Source:
             return  # this value could not be read, which is reported already
         text = target.text or (key.text if key is not None else "")
         line = target.line + self.lines_above
-        self.faults.append(Fault(self.file, line, target.column, text, message, fix, severity))
+        self.faults.append(Fault(self.file, line, target.column, text, message, fix, severity, has_no_effect))
+
+    def add_ineffective_key(self, path: Sequence[str | int], message: str, fix: str) -> None:
+        """Record that the key at ``path`` has no effect: an error in `policy check`, and a warning elsewhere."""
+        self.add_fault(path, message, fix, at_key=True, severity="warning", has_no_effect=True)
 
     @property
     def has_text(self) -> bool:

@@ -17,7 +17,7 @@ from sluicegate.admin.folder_sync import FolderSync, add_public_keys, get_pendin
 from sluicegate.admin.observe_mode import find_observed_files, warn_of_observe_mode
 from sluicegate.admin.reporter import LOG_REPORTER, Reporter
 from sluicegate.admin.sign_off import check_signers
-from sluicegate.infra.plan.desired import Plan, plan_tenant
+from sluicegate.infra.plan.desired import Plan, plan_members, plan_tenant
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
@@ -26,7 +26,6 @@ from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.control.scopes import EVERYTHING
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import (
@@ -36,6 +35,7 @@ from sluicegate.streams.keys.logins import (
     delete_passwords,
     find_revoked_logins,
     list_member_logins,
+    list_valid_member_logins,
 )
 from sluicegate.streams.keys.tls import make_service_secrets
 
@@ -243,10 +243,13 @@ def _update_members(settings: Settings, state: ControlState, out: Reporter) -> N
         else:
             out.note(f"warning: `{member.name}` is revoked; have its Kafka login `{login}` deleted")
         delete_passwords(settings, [login])
-    if self_managed and (members := list_member_logins(settings)):
+    members, enrolled = list_member_logins(settings), list_valid_member_logins(state.members)
+    if self_managed and (members or enrolled):
         client = admin.connect_admin(settings)
-        pools = tuple(admin.list_pools(settings, client))
-        admin.ensure_members(settings.model_copy(update={"pools": pools}), members, client)
+        with_pools = settings.model_copy(update={"pools": tuple(admin.list_pools(settings, client))})
+        admin.ensure_members(with_pools, members, client)
+        # A restored logins file lacks the hosts that were enrolled after the backup. They keep their passwords.
+        admin.add_rights(client, set(plan_members(with_pools, sorted({*enrolled} - {*members})).rights))
 
 
 def _make_policy_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
@@ -354,14 +357,6 @@ def activate_if_new(
     return ActivationResult(command_id, new_snapshot.name, **comparison)
 
 
-def find_pools_without_topic(settings: Settings, bundle: Bundle) -> list[str]:
-    """Pools in the policies that have no topic of grants on the broker."""
-    from sluicegate.streams.log.reading import list_log_topics
-
-    topics = list_log_topics(settings)
-    return [pool for pool in compile_bundle(bundle).pools if f"{GRANTS_PREFIX}{pool}" not in topics]
-
-
 def read_git_state(folder: Path) -> tuple[str | None, bool]:
     """The commit of a folder, and whether it has local changes; (None, False) outside a repository."""
     directory = folder if folder.is_dir() else folder.parent
@@ -386,12 +381,3 @@ def _run_git(folder: Path, *args: str) -> str | None:
 
 
 PolicySource = Literal["folder", "active"]
-
-
-def warn_of_new_gaps(out: Reporter, settings: Settings, state: ControlState, bundle: Bundle) -> list[str]:
-    """Check the topics, and the logins that are new. It only warns: a stricter policy must not wait for an admin."""
-    from sluicegate.admin.kafka_gaps import warn_of_gaps
-
-    with_pools, plan = plan_for_bundle(settings, bundle)
-    old_logins = {} if state.active is None else plan_for_bundle(settings, to_bundle(state.active))[1].logins
-    return warn_of_gaps(out, with_pools, plan.filter_logins(login for login in plan.logins if login not in old_logins))

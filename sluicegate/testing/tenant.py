@@ -122,6 +122,7 @@ class ControlSource:
                 tenant.epoch_key,
                 names_key=names_key,
                 former_masters=tenant.former_masters,
+                is_writable=lambda topic: topic not in tenant.missing_topics,
             )
         return self._cached
 
@@ -141,6 +142,8 @@ class Tenant:
     """The keys whose commands and measurements are accepted."""
     keys: Keyring = NoKeyring()
     """The keyring that encrypts payloads."""
+    missing_topics: frozenset[str] = frozenset()
+    """The topics of pools that the gate cannot write."""
 
     def __init__(self, clock_ms: int = EPOCH_MS) -> None:
         self.log = MemoryLog(partitions=PARTITIONS, clock_ms=clock_ms)

@@ -147,11 +147,13 @@ def _get_size_limit(topic: str) -> int:
 
 
 def check_state(name: str, value: bytes) -> None:
-    """Raises RecordTooLarge for a state entry that does not fit into its changelog."""
+    """Raises RecordTooLarge for a state entry that does not fit into its changelog, together with its name."""
     if len(value) > STATE_BYTES_MAX:
         raise RecordTooLarge(
             f"the state entry `{name}` has {len(value)} bytes, more than {STATE_BYTES_MAX}; the step must limit it"
         )
+    if (size := len(name.encode()) + len(value)) > RECORD_BYTES_MAX:  # a name may contain an id that a writer chose
+        raise RecordTooLarge(f"a state entry has {size} bytes with its name, more than {RECORD_BYTES_MAX}; send less")
 
 
 def check_writer(application: str, topic: str) -> None:

@@ -57,6 +57,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections.abc import Callable
 from hashlib import sha256
 from typing import Any, Final, Generic, TypeVar
 
@@ -95,9 +96,16 @@ KEY_BYTES_MAX: Final = 1_024
 
 
 class QuixEngine(Generic[C]):
-    """Runs one step in this process until it is stopped or fails."""
+    """Runs one step in this process until it is stopped or fails.
 
-    def __init__(self, config: EngineConfig, step: Step[C], control: ControlSource[C]) -> None:
+    ``on_abort`` is called when a transaction has written nothing, before its records are processed again. It returns
+    whether the step may now avoid a topic that Kafka has refused.
+    """
+
+    def __init__(
+        self, config: EngineConfig, step: Step[C], control: ControlSource[C], on_abort: Callable[[], bool] = bool
+    ) -> None:
+        self._on_abort = on_abort
         self._config = config
         self._step = step
         self._control = control
@@ -140,7 +148,7 @@ class QuixEngine(Generic[C]):
         supervisor restarts it with the same instance name. Never call `run` twice.
         """
         await_broker(self._config.connection)
-        app = self._app = StepApplication(self._config, self._on_error)
+        app = self._app = StepApplication(self._config, self._on_error, self._on_abort)
         self._frame = self._build_frame(app)
         try:
             app.prepare_state(self._stopping.is_set)

@@ -63,7 +63,7 @@ from sluicegate.streams.contract.topics import (
 )
 from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
-from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
+from sluicegate.streams.kafka.client import RETRY_SEC, NotPermitted, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.kafka.messages import produce_output
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
@@ -228,7 +228,10 @@ class _TopicAdmin(TopicAdmin):
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
-    def __init__(self, config: EngineConfig, report: Callable[[KafkaError], None]) -> None:
+    def __init__(
+        self, config: EngineConfig, report: Callable[[KafkaError], None], on_abort: Callable[[], bool] = bool
+    ) -> None:
+        self._on_abort = on_abort
         self.group_metadata: Any = None
         """The group metadata at the last assignment. Kafka refuses commits with it after a later rebalance."""
         self.standby: Standby
@@ -351,7 +354,9 @@ class StepApplication(QuixApplication):
         try:
             self._commit_once(force=True)
             self._failing_since = 0.0
-        except NothingWritten as error:
+        except (NothingWritten, NotPermitted) as error:
+            if not self._on_abort() and isinstance(error, NotPermitted):
+                raise
             self._failing_since = self._failing_since or time.monotonic()
             if self.failing_sec > ABORTING_SEC_MAX:
                 raise

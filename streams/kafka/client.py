@@ -92,6 +92,11 @@ def translate_error(error: KafkaError, user: str, operation: str) -> SluicegateE
     return Unavailable(f"`{user}` cannot {operation}: {error.str()}; check that Kafka is running and try again")
 
 
+def is_topic_refusal(error: KafkaError) -> bool:
+    """Return whether an error says that a topic does not exist, or that the login may not use it."""
+    return error.code() in (*_UNKNOWN_TOPIC_ERRORS, KafkaError.TOPIC_AUTHORIZATION_FAILED)
+
+
 class BrokerErrors:
     """An ``error_cb`` that keeps the first fatal error, such as a wrong password."""
 

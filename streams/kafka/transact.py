@@ -31,7 +31,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer, Topic
 from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused, SluicegateError, Unavailable
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS, OutputRecord, check_output_size
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, MESSAGE_BYTES_MAX, to_kafka_name
-from sluicegate.streams.kafka.client import NotPermitted, translate_error
+from sluicegate.streams.kafka.client import NotPermitted, is_topic_refusal, translate_error
 from sluicegate.streams.kafka.connection import (
     ConnectionLossLogger,
     await_broker,
@@ -283,7 +283,9 @@ class Transactor:
                 self._fatal_error = self._make_fatal_error("a transaction was not aborted", exc.args[0])
                 raise self._fatal_error from exc
             usable = False
-        if not usable or self._has_lost_connection():
+        # A producer remembers for minutes that a topic was missing or forbidden, even if that has been corrected.
+        is_topic_refused = any(cause is not None and is_topic_refusal(cause) for cause in (error, self._delivery_error))
+        if not usable or is_topic_refused or self._has_lost_connection():
             self._recreate_producer()
         # A denial comes in the delivery report or from the call; in that case the report may only say "purged".
         for cause in (error, self._delivery_error):

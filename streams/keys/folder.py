@@ -17,6 +17,7 @@ import base64
 import json
 import secrets
 import shlex
+from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -34,6 +35,7 @@ from sluicegate.streams.keys.identity import (
     parse_public_key,
 )
 from sluicegate.streams.keys.members import can_sign_for
+from sluicegate.streams.keys.renewals import is_former_id
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -406,6 +408,15 @@ def load_public_keys(settings: Settings) -> dict[str, Ed25519Verifier]:
 def load_trusted_pools(settings: Settings) -> dict[str, Ed25519Verifier]:
     """Key id to verifier of each worker pool that may ask for the keys of jobs."""
     return _load_verifiers(settings, POOLS, "pool")
+
+
+def load_new_pool_keys(settings: Settings, known: Collection[str]) -> dict[str, Ed25519Verifier]:
+    """Return the verifiers of pools whose key ids are not ``known``, for a running process. Raises BadInput.
+
+    What a renewal has changed is left out, because it ends all running processes.
+    """
+    pools = load_trusted_pools(settings)
+    return {key_id: key for key_id, key in pools.items() if key_id not in known and not is_former_id(key_id)}
 
 
 def load_trusted_gates(settings: Settings) -> dict[str, Ed25519Verifier]:

@@ -111,6 +111,12 @@ def list_member_logins(settings: Settings) -> list[str]:
     ]
 
 
+def list_valid_member_logins(members: Mapping[str, Member]) -> list[str]:
+    """The logins of the hosts that the log has as enrolled and not revoked, without the tenant."""
+    valid = {key: member for key, member in members.items() if member.is_valid_at(None)}
+    return [build_member_login(member.role, member.subject, key) for key, member in valid.items()]
+
+
 def find_revoked_logins(settings: Settings, members: Mapping[str, Member]) -> dict[str, Member]:
     """The revoked hosts that are still in the logins file, by the Kafka names of their logins."""
     passwords = load_logins(settings.logins_path)
@@ -146,7 +152,7 @@ def _suggest_remedy(user: str) -> str:
     if user == f"worker.{AGENT_POOL}":
         return "this pool has no workers, because agents run its jobs themselves; name another pool"
     if user.startswith("worker."):
-        return f"add the pool `{user.removeprefix('worker.')}` to the setting `pools` and run `sluicegate up`"
+        return f"publish a policy whose actions.yaml has `pool: {user.removeprefix('worker.')}`"
     return "run `sluicegate up` once, or add the login to that file"
 
 

@@ -16,7 +16,8 @@ from fixtures_kafka import RunningBroker
 
 from sluicegate.admin.active_policy import load_control_state
 from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
-from sluicegate.admin.prepare import activate_if_new, find_pools_without_topic, prepare, read_bundle
+from sluicegate.admin.pools import find_pools_without_topic
+from sluicegate.admin.prepare import activate_if_new, prepare, read_bundle
 from sluicegate.infra.admin import list_agents
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.logins import OPERATOR

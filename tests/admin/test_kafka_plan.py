@@ -12,14 +12,19 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from fixtures_kafka import RunningBroker, TenantFactory
 from waiting import until
 
+from sluicegate.admin.kafka_gaps import require_plan
 from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.admin.prepare import prepare
+from sluicegate.admin.pools import provide_pools
+from sluicegate.admin.prepare import plan_for_bundle, prepare, read_bundle
+from sluicegate.admin.reporter import LOG_REPORTER
+from sluicegate.cli.output import Output
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
 from sluicegate.infra.plan.check import find_gaps
 from sluicegate.infra.plan.desired import plan_tenant
 from sluicegate.infra.quotas import fetch_quotas
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.logins import SUPER_USERS, build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
 
@@ -106,7 +111,23 @@ def test_too_few_replicas_and_missing_topics_are_named(tenant_settings: Settings
     )
     assert actual[f"`{t}.job.decisions` replicas: expected at least 3, found 1"]
     assert actual[f"`{t}.timers-changelog` min.insync.replicas: expected at least 2, found 1"]
-    assert actual[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"]
+    # Without the topic of a pool, only the jobs of that pool do not run, so the tenant still starts.
+    assert actual[f"`{t}.job.grants.mail` topic: expected to exist, found none that `{t}.auditor` may see"] is False
+
+
+def test_a_policy_with_a_new_pool_is_published_with_advice(
+    tenant_settings: Settings, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The warning names the topic and what the administrator must do, and the tenant can start without the topic."""
+    folder = tenant_settings.policies
+    with (folder / "actions.yaml").open("a") as actions:
+        actions.write("  - { topics: [job.wiki.*], pool: wiki }\n")
+    state, bundle = ControlState(), read_bundle(tenant_settings, folder)
+    fields = provide_pools(Output(False), tenant_settings, state, bundle)
+    assert fields["pools_without_topic"] == ["wiki"]
+    warnings = " ".join(capsys.readouterr().err.split())
+    assert f"`{tenant_settings.tenant}.job.grants.wiki` exists; have Kafka's administrator apply" in warnings
+    require_plan(LOG_REPORTER, *plan_for_bundle(tenant_settings, bundle))
 
 
 def test_a_start_before_the_plan_says_what_to_do(tenant_settings: Settings) -> None:

@@ -30,7 +30,7 @@ from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_person_signer
-from sluicegate.streams.log.reading import read_log
+from sluicegate.streams.log.reading import list_log_topics, read_log
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -406,15 +406,15 @@ def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
     assert rows["crawler"]["login"] is True
 
 
-def test_a_pool_without_a_topic_is_warned_of(cli: Cli, up: Tenant, tmp_path: Path) -> None:
-    """An action whose pool has no topic of grants causes a warning on publish."""
+def test_publishing_creates_the_topic_of_a_new_pool(cli: Cli, up: Tenant, tmp_path: Path) -> None:
+    """So there is nothing to warn of. `test_new_pools.py` runs jobs in such a pool."""
     folder = tmp_path / "pools"
     shutil.copytree(up.policies, folder)
     text = (folder / "actions.yaml").read_text().replace("pool: deploy ", "pool: moonbase ")
     (folder / "actions.yaml").write_text(text)
     result = cli("policy", "publish", str(folder), "--json")
-    assert result.json()["pools_without_topic"] == ["moonbase"]
-    assert "moonbase" in result.err
+    assert result.json()["pools_without_topic"] == []
+    assert "job.grants.moonbase" in list_log_topics(up.settings())
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 

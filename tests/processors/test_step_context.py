@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from world import CODEC, World
+from world import CODEC, World, agent_key
 
 from sluicegate.processors.base.context import OUT_BYTES_MAX
 from sluicegate.processors.gate import step as gate
-from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge
 from sluicegate.schemas.events import DeadLetter, Decision, Refused, Result
 from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.streams.contract.engine import check_state
 
 
 @pytest.fixture
@@ -93,6 +94,23 @@ def test_a_fault_of_ours_is_a_dead_letter_and_changes_no_state(world: World, mon
     monkeypatch.undo()
     world.submit("j1", "job.crm.read")
     assert world.last("job.decisions", Decision).decision == "ALLOW"
+
+
+@pytest.mark.parametrize("field", ["job_id", "run_id"])
+def test_an_intent_whose_refusal_is_too_large_stops_nobody(world: World, field: str) -> None:
+    """A refusal repeats the ids of its intent. If they do not fit into a record, it is written without them."""
+    intent = msgspec.structs.replace(world.intent("j1", "job.crm.read"), **{field: "x" * OUT_BYTES_MAX})
+    world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
+    world.submit("j2", "job.crm.read")
+    assert (letter(world).reason, world.last("job.decisions", Refused).code) == ("oversize", "oversize")
+    assert world.grants("j2")
+    assert world.verify().clean
+
+
+def test_the_name_of_a_state_entry_counts_towards_its_size() -> None:
+    """Name and value share one record of the changelog, and Kafka would refuse the whole transaction."""
+    with pytest.raises(RecordTooLarge, match="with its name"):
+        check_state("x" * 500_000, bytes(500_000))
 
 
 def test_a_broken_invariant_ends_the_process_before_anything_is_written(

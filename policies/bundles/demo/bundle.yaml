@@ -4,7 +4,3 @@ version: v1
 
 # Actions that no rule matches wait for approval. `deny` is stricter; with `allow`, every forgotten topic runs.
 default: require_approval
-
-# The constraints for `allow_with_constraints` rules that have none.
-default_constraints:
-  max_runtime_sec: 300

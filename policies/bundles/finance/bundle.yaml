@@ -7,9 +7,6 @@ constraint_types:
   allowed_currencies: { type: list, merge: intersection }
   second_ledger_entry: { type: boolean, merge: or }
 
-default_constraints:
-  max_runtime_sec: 120
-
 # These files decide about money, so two more people must agree to a change.
 sign_off:
   people: 2

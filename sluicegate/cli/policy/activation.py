@@ -63,9 +63,8 @@ def publish(
         bundle, sync = _read_publishable(out, settings, folder)
         source_folder, git = sync.folder, read_git_state(sync.folder)
         _print_warnings(out, bundle, source_folder)
-        gaps = check_kafka(out, settings, sync.state, bundle)
         result, fields = _activate(out, settings, sync.state, bundle, settings.step_settings(), reason, operator, git)
-        fields |= {"git_commit": git[0], "git_dirty": git[1], **gaps}
+        fields |= {"git_commit": git[0], "git_dirty": git[1]}
         message = f"published {bundle.snapshot_name} from {escape_line(str(source_folder))}"
         if not result.refused:
             sync.record_published()
@@ -142,10 +141,12 @@ def _activate(
 ) -> tuple[CommandResult, dict[str, Any]]:
     """The gates' answer and the fields for --json. ``git`` is None for a snapshot that is in the log already."""
     from sluicegate.admin.active_policy import compare_with_active, to_snapshot
+    from sluicegate.admin.pools import provide_pools
 
     new_snapshot = to_snapshot(bundle)
     check_signers(settings, state, new_snapshot, operator)
     comparison = compare_with_active(state, bundle, step_settings)
+    gaps = provide_pools(out, settings, state, bundle)
 
     def write(client: Operator) -> str:
         if git is not None:
@@ -156,6 +157,7 @@ def _activate(
         "snapshot": new_snapshot.name,
         "digest": new_snapshot.digest,
         **comparison,
+        **gaps,
     }
 
 
@@ -167,21 +169,6 @@ def _print_warnings(out: Output, bundle: Bundle, source_folder: Path) -> None:
         out.note(f"the folder itself is {folder_snapshot}; the public keys of people were added from the run folder")
     for fault in bundle.warnings:
         out.note(f"warning: {escape_line(str(fault))}")
-
-
-def check_kafka(out: Output, settings: Settings, state: ControlState, bundle: Bundle) -> dict[str, list[str]]:
-    """Warn of what Kafka lacks for a policy, and return the same as fields for --json."""
-    from sluicegate.admin.prepare import find_pools_without_topic, warn_of_new_gaps
-    from sluicegate.infra.plan.check import is_self_managed
-
-    pools, self_managed = find_pools_without_topic(settings, bundle), is_self_managed(settings)
-    for pool in pools if self_managed else ():
-        problem = "has no topic, so no job can run there; start `sluicegate up` again to create it"
-        out.note(f"warning: pool `{escape_line(pool)}` {problem}")
-    return {
-        "pools_without_topic": pools,
-        "kafka": [] if self_managed else warn_of_new_gaps(out, settings, state, bundle),
-    }
 
 
 def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEntry:
@@ -226,6 +213,7 @@ def sign_off(
     give --yes. You sign as a person in the active `reviewers.yaml`; whoever proposed a policy cannot sign it off.
     """
     from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
+    from sluicegate.admin.pools import provide_pools
 
     out = Output(as_json)
     settings = load_settings()
@@ -236,6 +224,7 @@ def sign_off(
     print_proposal(out, state, proposed, comparison["difference"])
     if not yes:
         _confirm_sign_off(out, proposed.snapshot)
+    gaps = provide_pools(out, settings, state, to_bundle(proposed.snapshot))
     target: CommandFields = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
     target["ref"] = proposed.command_id
 
@@ -246,7 +235,7 @@ def sign_off(
     active = bool(result.acknowledged) and not result.awaiting and not result.refused
     fields = {"snapshot": proposed.snapshot.name, "digest": proposed.snapshot.digest, "person": name, "active": active}
     message = f"{escape_line(name)} signed off {proposed.snapshot.name}{', which is now active' if active else ''}"
-    report_result(out, result, {**fields, **comparison}, message)
+    report_result(out, result, {**fields, **comparison, **gaps}, message)
     out.suggest("sluicegate control show")
 
 

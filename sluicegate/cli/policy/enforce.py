@@ -16,7 +16,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.acknowledgements import report_result
-from sluicegate.cli.policy.activation import check_kafka, publish, publish_edit
+from sluicegate.cli.policy.activation import publish, publish_edit
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
@@ -58,7 +58,6 @@ def enforce(
         if sync.has_own_policy:
             bundle, result, fields = publish_edit(out, sync, _plan_edit(sync, list(changed)), reason, operator)
             published = not result.refused
-            fields |= check_kafka(out, settings, sync.state, bundle)
             report_result(out, result, fields, f"published {bundle.snapshot_name}", fields["difference"])
             warn_of_observe_mode(out, settings, bundle, folder)
         else:

@@ -16,6 +16,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.files.faults import reject_ineffective_keys
 from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
 
@@ -133,13 +134,15 @@ def check_workflows(
     out = Output(as_json)
     with errors_as_json(out):
         workflows = _read_workflows(files)
-    for fault in workflows.faults:
+    faults = reject_ineffective_keys(workflows.faults)
+    for fault in faults:
         print_fault(out, fault)
     valid = [
         {"file": file, "name": definition.name, "trigger": definition.trigger, "steps": list(definition.steps)}
         for file, definition in workflows.definitions.items()
+        if not any(fault.has_no_effect for fault in faults)
     ]
-    out.print_json({"ok": bool(valid), "faults": workflows.faults, "workflows": valid})
+    out.print_json({"ok": bool(valid), "faults": faults, "workflows": valid})
     if not valid:
         out.say(format_count(len(workflows.faults), "fault"))
         raise typer.Exit(output.NEGATIVE)

@@ -34,6 +34,7 @@ from sluicegate.cli.policy.loading import (
     try_load_bundle,
 )
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.files.faults import reject_ineffective_keys
 from sluicegate.schemas.formatting import format_count
 from sluicegate.schemas.safe_text import escape_line
 
@@ -72,7 +73,7 @@ def check(
         if workers is not None:
             faults = tuple(sorted((*faults, *_find_worker_faults(workers, policy_paths, bundle))))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
-        faults = (*faults, *case_faults)
+        faults = reject_ineffective_keys((*faults, *case_faults))
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)
     for fault in faults:
         print_fault(out, fault)

@@ -1,7 +1,7 @@
 """Policies in the web UI, with the checks, key files and Kafka logins of `policy publish` and `policy sign-off`.
 
-The UI gets no right of its own: the login `web` cannot write a snapshot, and no key is made here. So this works only
-in the run folder of `up`, and only for people for whom the command with `--as` works there.
+The UI gets no right of its own: the login `web` cannot write a snapshot, and no key of a person is made here. So
+this works only in the run folder of `up`, and only for people for whom the command with `--as` works there.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from sluicegate.admin.active_policy import compare_with_active, to_bundle, to_sn
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.folder_sync import get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
-from sluicegate.admin.prepare import add_keys_to_bundle, find_pools_without_topic, warn_of_new_gaps
+from sluicegate.admin.pools import provide_pools
+from sluicegate.admin.prepare import add_keys_to_bundle
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.admin.sign_off import check_signers
 from sluicegate.clients.operator import CommandFields, CommandResult, Operator, listen_for_acks
-from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.policies.snapshot.load import Bundle, read_folder
 from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import load_snapshot_terms
@@ -109,7 +109,7 @@ class KafkaPolicyPublisher:
             state = self._control.refresh()
             change = self._preview_change(state, person, bundle)
             _check_signable(change, fingerprint, self.explain_missing_key("operator", person))
-            snapshot, warnings = to_snapshot(change.after), self._warn_of_gaps(state, change.after)
+            snapshot, warnings = to_snapshot(change.after), self._provide_pools(state, change.after)
 
             def write(operator: Operator) -> str:
                 if state.find_snapshot(snapshot.digest, snapshot.name) is None:
@@ -182,7 +182,7 @@ class KafkaPolicyPublisher:
         _check_signable(
             self._preview_proposal(state, pending, person)[1], fingerprint, self.explain_missing_key("person", person)
         )
-        snapshot = pending.snapshot
+        snapshot, warnings = pending.snapshot, self._provide_pools(state, _load_bundle(pending.snapshot))
         target: CommandFields = {
             "policy_snapshot": snapshot.name,
             "policy_digest": snapshot.digest,
@@ -191,7 +191,7 @@ class KafkaPolicyPublisher:
         result = self._send(
             lambda operator: operator.command("sign_off", "everything", reason or None, **target), person=person
         )
-        return self._build_result(result, snapshot, lambda updated: f"person/{person}" in updated.signed, [])
+        return self._build_result(result, snapshot, lambda updated: f"person/{person}" in updated.signed, warnings)
 
     def get_impact(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[ImpactReport] | None:
         return self._impacts.get_or_start(bundle, refresh=refresh) if self._settings.enrolment is None else None
@@ -228,14 +228,9 @@ class KafkaPolicyPublisher:
         with Operator(self._settings, operator, person=person) as client, listen_for_acks(self._settings) as acks:
             return acks.wait(write(client), ACK_TIMEOUT_SEC)
 
-    def _warn_of_gaps(self, state: ControlState, bundle: Bundle) -> list[str]:
-        """Return warnings about what Kafka lacks for a policy. As on the command line, they do not block."""
-        if not is_self_managed(self._settings):
-            return warn_of_new_gaps(LOG_REPORTER, self._settings, state, bundle)
-        return [
-            _("pool `{pool}` has no topic, so no job can run there; start `sluicegate up` with these files", pool=pool)
-            for pool in find_pools_without_topic(self._settings, bundle)
-        ]
+    def _provide_pools(self, state: ControlState, bundle: Bundle) -> list[str]:
+        """Set up the pools of a policy and return the warnings. As on the command line, they do not block."""
+        return provide_pools(LOG_REPORTER, self._settings, state, bundle)["kafka"]
 
 
 def _get_active(state: ControlState) -> Snapshot:

@@ -15,7 +15,7 @@ from sluicegate.clients.operator import Operator
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
-from sluicegate.streams.keys.logins import list_member_logins, load_logins, resolve_login, save_logins
+from sluicegate.streams.keys.logins import delete_passwords, list_member_logins, load_logins, resolve_login, save_logins
 
 
 def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Path) -> None:
@@ -42,3 +42,7 @@ def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Pa
         for binding in admin._fetch_bindings(client, [resolve_login(settings, kept.login)])
     )
     assert list_member_logins(settings) == [kept.login]
+    delete_passwords(settings, [resolve_login(settings, kept.login)])  # as in a backup from before its enrolment
+    prepare(settings.model_copy(update={"pools": ("newer",)}), get_built_in_folder())
+    rights = admin._fetch_bindings(client, [resolve_login(settings, kept.login)])
+    assert any(binding.name.endswith("grants.newer") for binding in rights)
