@@ -13,7 +13,8 @@ from pydantic import BaseModel
 
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ProgramsDocument
-from sluicegate.policies.documents.desk import ContractDocument
+from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
+from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.parsing.patterns import Glob, can_overlap
 from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
@@ -74,6 +75,13 @@ def _find_in_document(
         case ContractDocument(fatigue_controls=fatigue):
             if "cooldown_sec" in fatigue.model_fields_set and fatigue.cooldown_after_approvals is None:
                 yield _Finding(("fatigue_controls", "cooldown_sec"), "without `cooldown_after_approvals`", "add that")
+        case ReviewersDocument():
+            for index in (index for index, person in enumerate(model.people) if person.email is not None):
+                fix = "remove it; mail goes to the addresses in notify.yaml"
+                yield _Finding(("people", index, "email"), "because nothing reads a person's address here", fix)
+        case OutputPolicyDocument():
+            for index in (at for at, entry in enumerate(model.detectors) if "confidence" in entry.model_fields_set):
+                yield _Finding(("detectors", index, "confidence"), "because every finding of your detector counts")
         case ProgramsDocument():
             yield from _find_in_programs(model)
 

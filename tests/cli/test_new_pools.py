@@ -83,7 +83,8 @@ def test_a_published_pool_works_without_a_restart(cli: Cli, up: Tenant, tmp_path
     assert job["state"] == "succeeded"
     proof = str(tmp_path / "proof.json")
     until(lambda: cli("audit", "job", job["job_id"], "--proof", proof).code == 0)
-    assert cli("verify", "--proof", proof, "--key", cli("keys", "public").out.strip()).code == 0
+    (tmp_path / "log.key").write_text(cli("keys", "public").out)
+    assert cli("verify", "--proof", proof, "--key", "log.key").code == 0
     verified = cli("verify")
     assert verified.code == 0, verified.out
 

@@ -60,7 +60,7 @@ def worker(
         tools = asyncio.run(fetch_tools(build_server(server, headers)))
     pool = pool or to_pool_name(name)
     if settings.enrolment is None and not has_secret(settings, f"pool.{pool}.key"):
-        raise BadInput(f"there is no pool `{pool}` here yet; draft with --worker, then start `sluicegate up` (again)")
+        raise BadInput(f"there is no pool `{pool}` here yet; draft with --worker, then run `sluicegate policy publish`")
     running = Worker(settings, pool, environment=variables, handler_log=log)
     limits = dict(text.split("=", 1) for text in limit or ())
     running.handles(f"job.{name}.*", limits=limits, enforces=enforces or ())(
