@@ -6,7 +6,7 @@ warn, so a policy folder that an earlier version accepted still starts. Document
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from pydantic import BaseModel
@@ -37,9 +37,9 @@ class _Finding(NamedTuple):
     fix: str = "remove it"
 
 
-def check_ineffective_keys(sources: Iterable[Source], models: Mapping[str, BaseModel | None]) -> None:
+def check_ineffective_keys(sources: Sequence[Source], models: Mapping[str, BaseModel | None]) -> None:
     """Record each key without an effect in its source. Does nothing if any document is invalid."""
-    if None in models.values():
+    if None in models.values() or any(fault.severity == "error" for source in sources for fault in source.faults):
         return
     actions = [entry for document in _select(models, docs.ActionsDocument) for entry in document.actions]
     for source in (source for source in sources if source.has_text):
@@ -137,10 +137,12 @@ def _find_in_actions(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:
     with_phrases = [entry for entry in actions if entry.phrases]
     for index, entry in enumerate(actions):
         path: Path = ("actions", index)
+        # A draft sets these three for `job.NAME.*`, as defaults for the tools that the server has now or gets later.
+        is_specific = not any("*" in topic for topic in entry.topics)
         for key in ("known_targets", "request_from"):
-            if getattr(entry, key) and not any(_select_overlapping(entry.topics, readers)):
+            if is_specific and getattr(entry, key) and not any(_select_overlapping(entry.topics, readers)):
                 yield _Finding((*path, key), "without `targets` or `effects`", "say which arguments name a target")
-        if entry.workspace and not any(_select_overlapping(entry.topics, with_paths)):
+        if is_specific and entry.workspace and not any(_select_overlapping(entry.topics, with_paths)):
             yield _Finding((*path, "workspace"), "without `effects` or a fact of kind `path`", "add one, or remove it")
         if entry.retry == "safe" and entry.run_by == "agent":
             yield _Finding((*path, "retry"), "because the gate never repeats a job that its agent has started")

@@ -53,7 +53,8 @@ def test_check_gives_the_same_faults_as_json(tmp_path: Path, capsys: pytest.Capt
     document = json.loads(capsys.readouterr().out)
     assert document["ok"] is False
     assert {fault["line"] for fault in document["faults"]} == {5, 6, 7}
-    assert set(document["faults"][0]) == {"file", "line", "column", "text", "message", "fix", "severity"}
+    fields = {"file", "line", "column", "text", "message", "fix", "severity", "has_no_effect"}
+    assert set(document["faults"][0]) == fields
 
 
 def test_check_of_the_shipped_policies_is_clean(

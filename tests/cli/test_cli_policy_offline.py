@@ -43,7 +43,7 @@ def test_check_takes_the_articles_seven_files(workspace: PolicyWorkspace) -> Non
 
 
 def test_check_lists_every_fault_with_all_its_fields(workspace: PolicyWorkspace) -> None:
-    """`file`, `line`, `column`, `text`, `message`, `fix`, `severity`; exit 1."""
+    """`file`, `line`, `column`, `text`, `message`, `fix`, `severity`, `has_no_effect`; exit 1."""
     workspace.write("p/broken.yaml", BROKEN)
     answer, _ = workspace.json("check", "p", code=1)
     assert answer["ok"] is False
@@ -57,12 +57,13 @@ def test_check_lists_every_fault_with_all_its_fields(workspace: PolicyWorkspace)
         "message": "`denied` is not a known value",
         "fix": "did you mean `deny`?",
         "severity": "error",
+        "has_no_effect": False,
     }
 
 
 def test_a_warning_leaves_exit_0(workspace: PolicyWorkspace) -> None:
     """Warnings are listed among the faults, and the bundle is valid."""
-    workspace.write("p/warned.yaml", WARNED)
+    workspace.write("p/warned.yaml", "rules: [{ match: { confidence_above: 0.9 }, decision: allow }]")
     answer, _ = workspace.json("check", "p")
     assert answer["ok"] is True
     assert [fault["severity"] for fault in answer["faults"]] == ["warning"]

@@ -86,7 +86,7 @@ READ_LATER = [
     ("sluicegate/web/pages/agent_pages.py", "Level", "name"),
     ("sluicegate/web/site/permissions.py", "ReviewerEntry", "login_sha256 name slack_id"),
 ]
-"""The keys that compiling and judging the shipped policies does not read: the file that acts on them, and their model."""
+"""The keys that `use` does not read, with the file that acts on them and their model."""
 ALWAYS_REJECTED = {"ReviewerEntry.email", "DetectorEntry.confidence"}
 
 
@@ -136,6 +136,7 @@ AGENT = "{ id: a, owner: o, version: '1', key: { kind: hmac }"
 LEVELS = "autonomy_levels: { level_0: { name: new, rules: [{ match: { topics: ['*'] }, decision: allow }] } }\n"
 DRIFT = "{ drift: { usual_error_rate: 0.01, feared_error_rate: 0.1 } }"
 CRITERIA = "min_successful_actions: 1, max_error_rate: 0, review_period_days: 1, requires_human_sign_off: true"
+EVIDENCE = "{ levels: [1], error_rate_ruled_out: 0.1, error_rate_expected: 0.1, confidence: 0.9 }"
 RULE = "rules: [{ match: { topics: [job.a] }, decision: "
 ACTION = "actions: [{ topics: [job.a], "
 STEP = "name: w\ntrigger: t\nsteps: { a: { type: action, topic: job.a, "
@@ -167,8 +168,7 @@ INEFFECTIVE = [
     (
         "evidence",
         "a",
-        f"{LEVELS}promotion_criteria: {{ {CRITERIA}, evidence: "
-        "{ levels: [1], error_rate_ruled_out: 0.1, error_rate_expected: 0.1, confidence: 0.9 } }",
+        f"{LEVELS}promotion_criteria: {{ {CRITERIA}, evidence: {EVIDENCE} }}",
         {},
     ),
     ("email", "reviewers", "people: [{ id: ken, name: Ken, email: ken@example.com }]", {}),
