@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from policy_workspace import ACTIONS, AGENTS, BROKEN, FENCE, RULES, WARNED, PolicyWorkspace, make_workspace
+from policy_workspace import ACTIONS, AGENTS, BROKEN, FENCE, RULES, PolicyWorkspace, make_workspace
 from project_sources import CORPUS
 
 from sluicegate.cli.main import run

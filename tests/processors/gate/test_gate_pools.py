@@ -103,7 +103,7 @@ def test_the_open_jobs_of_a_removed_pool_go_on() -> None:
     world.submit("running", "job.wiki.find")
     world.submit("waiting", "job.wiki.edit")
     world.start(grant := world.grants("running", "wiki")[0])
-    world.activate(files(**{"actions.yaml": "actions: []"}))
+    world.activate(files(None, **{"actions.yaml": "actions: []"}))
     world.finish(grant)
     world.decide("waiting", "approve")
     assert (world.last("job.decisions", Closed).outcome, len(world.grants("waiting"))) == ("succeeded", 1)
