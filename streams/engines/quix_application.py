@@ -85,6 +85,7 @@ STATE_BUFFER_BYTES: Final = 96 * 2**20
 """How many bytes of changes the stores of all partitions collect in memory; as many again while those are written."""
 STATE_CACHE_BYTES: Final = 64 * 2**20
 """How many bytes of the state files a process caches. The operating system caches the rest, and can take that back."""
+_ErrorCallback = Callable[[KafkaError], None]
 
 
 class EngineConfig(msgspec.Struct, frozen=True):
@@ -228,9 +229,7 @@ class _TopicAdmin(TopicAdmin):
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
-    def __init__(
-        self, config: EngineConfig, report: Callable[[KafkaError], None], on_abort: Callable[[], bool] = bool
-    ) -> None:
+    def __init__(self, config: EngineConfig, report: _ErrorCallback, on_abort: Callable[[], bool]) -> None:
         self._on_abort = on_abort
         self.group_metadata: Any = None
         """The group metadata at the last assignment. Kafka refuses commits with it after a later rebalance."""
