@@ -175,7 +175,7 @@ def test_a_rollback_restores_the_previous_policy(cli: Cli, up: Tenant) -> None:
     first = cli("control", "show", "--json").json()
     bundle = up.policies / "bundle.yaml"
     before = bundle.read_text()
-    bundle.write_text(before.replace("max_runtime_sec: 300", "max_runtime_sec: 200"))
+    bundle.write_text(before.replace("default: require_approval", "default: deny"))
     second = cli("policy", "publish", "--json").json()["snapshot"]
     bundle.write_text(before)
     back = cli("policy", "publish", "--rollback", "--reason", "oops", "--json").json()
