@@ -64,7 +64,7 @@ from sluicegate.streams.contract.topics import (
 from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.late_timers import LateTimers
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
-from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
+from sluicegate.streams.kafka.client import RETRY_SEC, NotPermitted, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.kafka.messages import produce_output
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
@@ -86,6 +86,7 @@ STATE_BUFFER_BYTES: Final = 96 * 2**20
 """How many bytes of changes the stores of all partitions collect in memory; as many again while those are written."""
 STATE_CACHE_BYTES: Final = 64 * 2**20
 """How many bytes of the state files a process caches. The operating system caches the rest, and can take that back."""
+_ErrorCallback = Callable[[KafkaError], None]
 
 
 class EngineConfig(msgspec.Struct, frozen=True):
@@ -238,7 +239,8 @@ def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
-    def __init__(self, config: EngineConfig, report: Callable[[KafkaError], None]) -> None:
+    def __init__(self, config: EngineConfig, report: _ErrorCallback, on_abort: Callable[[], bool]) -> None:
+        self._on_abort = on_abort
         self.group_metadata: Any = None
         """The group metadata at the last assignment. Kafka refuses commits with it after a later rebalance."""
         self.standby: Standby
@@ -363,7 +365,9 @@ class StepApplication(QuixApplication):
         try:
             self._commit_once(force=True)
             self._failing_since = 0.0
-        except NothingWritten as error:
+        except (NothingWritten, NotPermitted) as error:
+            if not self._on_abort() and isinstance(error, NotPermitted):
+                raise
             self._failing_since = self._failing_since or time.monotonic()
             if self.failing_sec > ABORTING_SEC_MAX:
                 raise
