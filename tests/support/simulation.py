@@ -80,6 +80,7 @@ class Simulation:
         for process in sorted(self.tenant.stopped):
             self.do("restart", process)
         self.do("upgrade")
+        self.do("set_pool_writable", True)  # noqa: FBT003  # the arguments of an action have no names
         for scope in self.tenant.state().pauses:
             self.do("command", "resume", scope)
         for run_id in sorted(self.checks.open_runs):
@@ -243,6 +244,7 @@ class Chooser:
             ("break_glass", self._pick("tom", "rosa"), agent),
             ("delegate", self._pick("rosa", "tom"), self._pick("ken", "rosa")),
             ("report_incident", agent),
+            ("set_pool_writable", bool(self._tenant.missing_topics)),
             ("upgrade",),
         )
 

@@ -308,6 +308,10 @@ class Actors:
     def publish(self, policy: str) -> None:
         self.tenant.activate_policy(policy)
 
+    def set_pool_writable(self, is_writable: bool) -> None:
+        """Kafka's administrator takes away the gate's right to write the workers' grants, or gives it back."""
+        self.tenant.missing_topics = frozenset(() if is_writable else ("job.grants.default",))
+
     def upgrade(self) -> None:
         self.tenant.upgrade()
 

@@ -170,8 +170,9 @@ def test_the_role_without_an_operators_key_gives_neither_publishing_nor_a_report
 ) -> None:
     """The command line refuses both, too."""
     (web_ui.run_dir / "keys" / "operator.rosa.key").unlink()
+    offset = tenant.state().offset
     tab = drafted(web_ui).send("publish", reason="a leak")
-    assert (tab.status, "may not read the payloads" in tab.text, tenant.state().offset) == (409, True, 0)
+    assert (tab.status, "may not read the payloads" in tab.text, tenant.state().offset) == (409, True, offset)
 
 
 def test_an_enrolled_page_signs_nothing_and_gives_the_commands(web_ui: WebUi, tenant: PublishingTenant) -> None:
