@@ -80,7 +80,7 @@ class Simulation:
         for process in sorted(self.tenant.stopped):
             self.do("restart", process)
         self.do("upgrade")
-        self.do("set_pool_writable", True)  # noqa: FBT003  # the arguments of an action have no names
+        self.do("set_pool_writable", True)
         for scope in self.tenant.state().pauses:
             self.do("command", "resume", scope)
         for run_id in sorted(self.checks.open_runs):
