@@ -1,13 +1,14 @@
 """The table of programs, and the match of one command's words against it. Pure.
 
 The table lists what is known to be fine. An option that it does not list makes a command unknown, because lists of bad
-options leak: options can be joined, abbreviated or computed.
+options leak: options can be joined, abbreviated or computed. Where an entry does name bad options (`if_any`), they are
+looked for in every spelling of the words.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -119,6 +120,53 @@ def _parse_options(key: str, text: str) -> dict[str, _Option]:
     return options
 
 
+def _can_join(options: Iterable[str]) -> bool:
+    """Return whether `-ab` means `-a -b`. It does not if an option is a word: `go -exec` is not `-e -x -e -c`."""
+    return not any(len(name) > 2 and name[0] == "-" and name[1] != "-" for name in options)
+
+
+def _split_cluster(text: str, options: Mapping[str, _Option]) -> tuple[list[str], str]:
+    """Split a word such as `-rnA3` into its short options, and the value that is attached to the last one."""
+    names = []
+    for index, letter in enumerate(text[1:], 2):
+        names.append(f"-{letter}")
+        if (option := options.get(names[-1])) is not None and option.mark:
+            return names, text[index:]
+    return names, ""
+
+
+def _list_completions(name: str, options: Mapping[str, _Option]) -> list[str]:
+    """Return the long options that a name abbreviates, as `--forc` does `--force`."""
+    is_abbreviation = name.startswith("--") and len(name) > 2 and name not in options
+    return [full for full in options if full.startswith(name)] if is_abbreviation else []
+
+
+def _list_spellings(words: Sequence[Value], options: Mapping[str, _Option]) -> set[str]:
+    """Return the words, and the words of other ways to write their options.
+
+    For `-qofile` these are `-q`, `-o`, `file` and `-ofile`; for `--out file` also `--out=file` and `--output`.
+    """
+    texts, joins = [word.text for word in words], _can_join(options)
+    spellings, remaining = {*texts}, iter(texts)
+    for text in remaining:
+        if text == "--":
+            break
+        if not text.startswith("-") or text == "-":
+            continue
+        name, _, value = text.partition("=")
+        names = [name, *_list_completions(name, options)]
+        if text[1] != "-" and name not in options and (joins or text[:2] in options):
+            cluster, attached = _split_cluster(text, options)
+            if joins or (len(cluster) == 1 and attached):
+                names, value = cluster, attached
+        if not value and "=" not in text and names[-1] in options and options[names[-1]].mark.startswith("="):
+            value = next(remaining, "")
+        spellings.update(names)
+        if value:
+            spellings.update((value, f"{names[-1]}{'=' * (len(names[-1]) > 2)}{value}"))
+    return spellings
+
+
 class _Usage:
     """One way to call a program, compiled."""
 
@@ -138,14 +186,11 @@ class _Usage:
             role.name in REST_ROLES for role in self.roles[:-1]
         ):
             raise InvalidNotation("arguments", "only one role can take several words", "remove one, or add a variant")
-        # `go -exec` must not be read as `-e -x -e -c`.
-        self.joins = not any(len(name) > 2 and name[1] != "-" for name in self.options)
+        self.joins = _can_join(self.options)
 
-    def applies_to(self, words: Sequence[Value]) -> bool:
-        """Return whether the words have what `if_any` asks for."""
-        return self.if_any is None or any(
-            UNKNOWN in word.text or self.if_any.fullmatch(word.text.encode()) for word in words
-        )
+    def applies_to(self, spellings: Iterable[str]) -> bool:
+        """Return whether one of these spellings of the words is what `if_any` asks for."""
+        return self.if_any is None or any(UNKNOWN in text or self.if_any.fullmatch(text.encode()) for text in spellings)
 
     def parse(self, words: Sequence[Value], inherited: Mapping[str, _Option]) -> _Parse:
         """Sort the words into options and arguments, and give each its role."""
@@ -191,39 +236,49 @@ class _Parse:
     def _read_option(self, word: Value) -> None:
         name, equals, attached = word.text.partition("=")
         if (option := self._options.get(name)) is not None and (option.mark or not equals):
-            self._take(name, option, word._replace(text=attached) if equals and name[2:] else None, word, equals)
+            self._take(name, option, equals + attached, word)
         elif _DIGITS_OPTION in self._options and word.text[1:].replace(SAFE_WORD, "0").isdigit():
             self.given.add(_DIGITS_OPTION)
         elif not self._read_joined(word):
-            if self._usage.other_options is None:
-                self.fault = word
-            elif self._usage.other_options == "plain":
-                self.uses.append(Use("project", word))
+            self._read_unlisted(word)
+
+    def _read_unlisted(self, word: Value) -> None:
+        """Read an option that the table lacks. It may be the abbreviation of one whose value has a role."""
+        if self._usage.other_options is None:
+            self.fault = word
+            return
+        if self._usage.other_options == "plain":
+            self.uses.append(Use("project", word))
+        name, equals, attached = word.text.partition("=")
+        # It may also be another option, and a flag, so the next word is still read by itself.
+        values = [word._replace(text=attached)] if equals else self._words[self._index : self._index + 1]
+        for role in (self._options[full].role for full in _list_completions(name, self._options)):
+            self.uses += [Use(role.name, value) for value in values if role.name != "text"]
 
     def _read_joined(self, word: Value) -> bool:
-        """Read short options such as `-rn` or `-n5`. Return whether all are known."""
-        if not self._usage.joins or word.text[1] == "-":
+        """Read short options such as `-rn` or `-n5`. Return whether the whole word is understood."""
+        if word.text[1] == "-":
             return False
-        for index, letter in enumerate(word.text[1:], 2):
-            if (option := self._options.get(f"-{letter}")) is None:
-                if self._usage.other_options == "harmless":
-                    continue
-                return False
-            if option.mark:
-                attached = word._replace(text=word.text[index:]) if word.text[index:] else None
-                self._take(f"-{letter}", option, attached, word)
-                return True
-            self.given.add(f"-{letter}")
-        return True
+        names, attached = _split_cluster(word.text, self._options)
+        if not self._usage.joins:
+            # `-overlay` may be an option of its own, so it counts as `-o verlay` only if that makes it more serious.
+            is_number = attached.isdigit()
+            if len(names) == 1 and attached and (is_number or self._usage.other_options is not None):
+                self._take(names[0], self._options[names[0]], attached, word)
+            return len(names) == 1 and is_number
+        is_listed = [name in self._options for name in names]
+        # After an unlisted letter, the others may be its value, as in `-I/usr/local`.
+        count = next((at for at, name in enumerate(names) if not is_listed[at] and not name[1].isalnum()), len(names))
+        for name in filter(self._options.__contains__, names[:count]):
+            self._take(name, self._options[name], attached if self._options[name].mark else "", word)
+        return all(is_listed)
 
-    def _take(self, name: str, option: _Option, attached: Value | None, word: Value, equals: str = "") -> None:
-        """Record an option and consume its value."""
+    def _take(self, name: str, option: _Option, attached: str, word: Value) -> None:
+        """Record an option and consume its value. ``attached`` is the rest of the word after the option's name."""
         self.given.add(name)
-        values = [] if attached is None else [attached]
-        if equals and attached is None:  # some programs read `-o=x` as `x`, and some as `=x`
-            values = [word._replace(text=word.text[3:]), word._replace(text=word.text[2:])][
-                : 1 + (option.role.pattern is None)
-            ]
+        values = [word._replace(text=attached.removeprefix("="))] if attached else []
+        if attached.startswith("=") and len(name) == 2:  # some programs read `-o=x` as `x`, and some as `=x`
+            values += [word._replace(text=attached)] * (option.role.pattern is None)
         elif option.mark.startswith("="):
             count = len(option.mark) - len(values)
             following = self._words[self._index : self._index + count]
@@ -288,6 +343,11 @@ class _Usages:
     def compiled(self) -> list[_Usage]:
         return [_Usage(self.entry, variant) for variant in (*self.entry.variants, Variant())]
 
+    @cached_property
+    def options(self) -> dict[str, _Option]:
+        """The options of all usages."""
+        return {name: option for usage in self.compiled for name, option in usage.options.items()}
+
 
 def find_notation_problem(entry: ProgramEntry) -> InvalidNotation | None:
     """Return the first fault in the notation of an entry, or None."""
@@ -350,9 +410,10 @@ def _descend(level: _Level) -> Iterator[_Level]:
     """Yield the level, and each deeper one that a subcommand leads to."""
     while True:
         yield level
-        words, uses, inherited = level.words, level.uses, level.inherited
+        uses, inherited = level.uses, level.inherited
         here = (program.usages for program in level.programs if len(program.words) == level.depth)
         group = next((usages for usages in here if usages.is_group), None)
+        words = _split_module_option(level)
         deeper = [program for program in level.programs if words and program.has_word(level.depth, words[0].text)]
         if not deeper and words and words[0].text.startswith(("-", "+")):
             usage = (group or _PLAIN_GROUP).compiled[-1]
@@ -368,6 +429,16 @@ def _descend(level: _Level) -> Iterator[_Level]:
         level = _Level(deeper, level.depth + 1, f"{level.name} {words[0].text}", words[1:], uses, inherited)
 
 
+def _split_module_option(level: _Level) -> Sequence[Value]:
+    """Return the words of a level, with `-mpytest` as `-m pytest` if an entry such as `python -m` starts a command."""
+    first = level.words[0] if level.words else Value("")
+    name, attached = first.text[:2], first.text[2:]
+    starting = (program for program in level.programs if program.usages.entry.arguments == "command")
+    if name.startswith("-") and attached and any(program.has_word(level.depth, name) for program in starting):
+        return [first._replace(text=name), first._replace(text=attached), *level.words[1:]]
+    return level.words
+
+
 _PLAIN_GROUP: Final = _Usages(ProgramEntry(commands=["any"], arguments="subcommand"))
 
 
@@ -375,8 +446,10 @@ def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation 
     fault = None
     # In `command test -v`, the option belongs to the program that is started.
     starts_another = usages.compiled[-1].rest_role is not None
+    has_patterns = any(usage.if_any is not None for usage in usages.compiled)
+    spellings = _list_spellings(level.words, {**level.inherited, **usages.options}) if has_patterns else ()
     for usage in usages.compiled:
-        if not usage.applies_to(level.words):
+        if not usage.applies_to(spellings):
             continue
         parse = usage.parse(level.words, level.inherited)
         if usage.selecting and usage.selecting.isdisjoint(parse.leading if starts_another else parse.given):

@@ -139,7 +139,9 @@ programs:
     other_options: plain
     arguments: task project...
     variants:
-      - { if_any: "--(script-shell|node-options|userconfig|registry|eval).*|-e", effect: unknown }
+      - if_any: "--(script-shell|node-options|userconfig|registry|eval).*|-e"
+        effect: unknown
+        options: --script-shell= --node-options= --userconfig= --registry=
       # If no script has the name, yarn and bun run the program.
       - if_any: "rm|rimraf|del-cli|shx|mv|cp|dd|cat|curl|wget|git|gh|sh|bash|zsh|node|python3?|env|sudo|ssh|scp|aws|kubectl"
         arguments: command
@@ -167,7 +169,10 @@ programs:
     other_options: plain
     options: -t= -g= --grep= --testNamePattern=
     arguments: source...
-    variants: [{ if_any: "--(script-shell|node-options|userconfig|registry).*", effect: unknown }]
+    variants:
+      - if_any: "--(script-shell|node-options|userconfig|registry).*"
+        effect: unknown
+        options: --script-shell= --node-options= --userconfig= --registry=
     examples: { "CI=1 npm test -- --watch=false cart": [run_code] }
   - commands: ["pnpm|yarn|bun tsc|eslint|prettier|biome|vitest|jest"]
     effect: run_code
@@ -185,7 +190,8 @@ programs:
       --frozen-lockfile --no-frozen-lockfile --immutable --ignore-scripts --no-audit --no-fund --prefer-offline --offline
       --legacy-peer-deps --package-lock-only --lockfile-only --omit= --include= --production --prod --quiet --loglevel=
     variants:
-      - { if_any: "[^-].*|-g|--global", effect: install, options: -g -D -E -S --global --save --save-dev --save-exact, arguments: text... }
+      - { arguments: "" }
+      - { effect: install, options: -g -D -E -S --global --save --save-dev --save-exact, arguments: text... }
     examples: { "npm ci": [run_code], "npm i -D left-pad": [install] }
   - commands: ["npm|pnpm|yarn ls|list|why|explain|root|bin|prefix", "npm pkg get", "bun pm ls"]
     effect: read
@@ -293,18 +299,20 @@ programs:
     variants:
       - if_any: "-I.*|--init.*|-g?s|--(global-)?settings.*|--scan|-D(exec|maven\\.ext|argLine|jvm|org\\.gradle\\.j).*|.*agent.*"
         effect: unknown
+        options: --init-script= --settings= --global-settings=
       - { if_any: "-P.*(prod|release|deploy|publish).*", effect: operate }
     examples: { "mvn -Pprod verify": [operate], "mvn test -Da.b=/etc": [run_code, unknown],
                 "mvn test -Dspring.profiles.active=test": [run_code], "./gradlew :app:test": [run_code], "mvn deploy": [unknown] }
   - commands: ["gcc|g++|cc|c++|clang|clang++|rustc|javac"]
     effect: run_code
     other_options: plain
-    options: -o=write -d=write
+    options: -Wall -o=write -d=write  # one option that is a word says that options cannot be joined
     arguments: source...
-    variants: [{ if_any: "-(wrapper|B|fplugin|specs|Xclang|J).*|.*linker.*", effect: unknown }]
+    variants: [{ if_any: "--?(wrapper|B|fplugin|specs|Xclang|J).*|.*linker.*", effect: unknown }]
   - commands: [cmake]
     effect: run_code
     other_options: plain
+    options: -Wno-dev
     arguments: source...
     variants: [{ if_any: "-[EP].*|--install.*|install", effect: unknown }]
   - commands: [sbt]
@@ -317,7 +325,7 @@ programs:
   - commands: ["jar tf|tvf"]
     arguments: read
   - commands: ["ruby|php|perl"]
-    options: -w -Itest -Ilib
+    options: -w -I=/test|lib/
     arguments: script
     variants: [{ with: "-v", arguments: "" }]
   - commands: ["ruby -c", "php -l"]

@@ -145,9 +145,10 @@ programs:
   - commands: ["git restore"]
     effect: delete
     other_options: harmless
+    options: -s= --source=
     arguments: text...
     variants:
-      - { if_any: "--w.*|-[^-]*W.*|--" }
+      - { if_any: "--w.*|-W|--" }
       - { with: "-S --staged", effect: write }
     examples: { "git restore --staged a.py": [write], "git restore --staged --worktree .": [delete] }
   - commands: ["git restore --staged"]
@@ -242,7 +243,7 @@ programs:
     # Only a remote by its name: `host:path` and a path are other repositories.
     arguments: "/\\w[\\w-]*/ /\\w[\\w./~^-]*(:\\w[\\w./-]*)?/..."
     variants:
-      - if_any: "-[a-z]*[fd][a-z]*|--(force.*|delete|mirror|prune)|[+:].*"
+      - if_any: "-[fd]|--(force.*|delete|mirror|prune)|[+:].*"
         effect: delete
         options: -f -d --force --force-with-lease? --force-if-includes --delete --mirror --prune --all --no-verify
         arguments: text...

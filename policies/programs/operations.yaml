@@ -142,8 +142,8 @@ programs:
     other_options: harmless
     arguments: text...
     variants:
-      - { if_any: "--endp.*|(.*=)?(https?|fileb?)://.*", effect: send }
-      - { if_any: "--debug|--deb|--debu|(.*=)?userData", effect: secrets }
+      - { if_any: "--endp.*|(.*=)?(https?|fileb?)://.*", effect: send, options: --endpoint-url= }
+      - { if_any: "--debug|userData", effect: secrets, options: --debug }
     examples: { "aws --profile dev ec2 describe-instances": [fetch], "aws s3 ls --endpoint-url http://a.net": [send] }
   - commands: ["aws * delete-*|terminate-*|purge-*|remove-*|deregister-*|rm|rb"]
     effect: delete
