@@ -13,6 +13,8 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         signed_request: The same as a JWT that a front end has signed.
         workspace: The folder that the agent was set up to work in.
         cwd: The folder in which this call runs; by default the workspace.
+        run_folders: Run folders of Sluicegate that the call must not reach. The agent API fills this in. It can only
+            make a call wait.
 
     Example:
         ```python
@@ -25,3 +27,4 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     signed_request: str = ""
     workspace: str | None = None
     cwd: str | None = None
+    run_folders: tuple[str, ...] = ()

@@ -309,6 +309,15 @@ class Settings(BaseSettings):
 
             check_folder_format(self.endpoint_path.parent)
 
+    def list_run_dir_spellings(self) -> tuple[str, ...]:
+        """The paths by which a command can name the run folder: as it is configured, without links, and from `~`."""
+        paths = [Path(os.path.abspath(self.run_dir)), self.run_dir.resolve()]  # noqa: PTH100  # it keeps links
+        home = os.path.expanduser("~")  # noqa: PTH111  # `Path.home` raises for a user without a home
+        # The gate recognises the usual home folders by itself.
+        is_usual = home in ("/", "/root") or Path(home).parent in (Path("/home"), Path("/Users"))
+        from_home = [f"~/{path.relative_to(home)}" for path in paths if not is_usual and path.is_relative_to(home)]
+        return tuple(dict.fromkeys([*map(str, paths), *from_home]))
+
     def step_settings(self) -> StepSettings:
         """The settings that decisions depend on, as they are recorded with the policy's activation."""
         values = {

@@ -12,13 +12,14 @@ from sluicegate.policies.calls.effects import SUBJECT_CHARS_MAX
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.invocations import classify_url
 from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search_tool, resolve_path
 from sluicegate.policies.calls.scopes import NO_SCOPE, find_path_scope, find_target_scope
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.calls.sql import read_sql
 from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
 from sluicegate.policies.documents.calls import EffectEntry, TargetEntry, TargetKind
 from sluicegate.policies.parsing.json_paths import format_json_path, iter_strings
-from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text, parse_url
+from sluicegate.policies.parsing.normal_forms import normalize_text, parse_url
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
 from sluicegate.schemas.effects import Effect
@@ -35,6 +36,8 @@ _ACCESSES: Final[Mapping[str, Access]] = {
     "move_path": "write_tree",
     "delete_path": "delete_tree",
 }
+_GLOB: Final = ("glob",)
+"""A `read_path` of this name beside a `search_path` marks a tool that searches like ripgrep, such as `Grep`."""
 
 
 def read_arguments(
@@ -42,7 +45,9 @@ def read_arguments(
 ) -> tuple[Effect, ...]:
     """Return the effects of a call, and its targets that are not known. Raises nothing."""
     effects: list[Effect] = []
+    search = _describe_search(action, payload)
     for steps, entry in action.effects:
+        is_glob = steps == _GLOB and search is not READS_ALL
         values = [*iter_values(payload, steps)]
         if not values and entry.optional and entry.kind == "search_path":
             values = [(steps, ".")]
@@ -55,7 +60,12 @@ def read_arguments(
         for path, value in values:
             # A list under `command` may be the words of one command, which mean something else one by one.
             is_readable = isinstance(value, str) and not (is_code and len(path) > len(steps))
-            found = _read_value(entry, value, knowledge, place) if is_readable else [Effect("unreadable")]
+            if not is_readable:
+                found = [Effect("unreadable")]
+            elif entry.kind in _ACCESSES:
+                found = _read_path(entry, "glob" if is_glob else _ACCESSES[entry.kind], value, knowledge, place, search)
+            else:
+                found = _read_value(entry, value, knowledge, place)
             effects += [
                 _locate(effect, format_json_path(path))
                 for effect in found
@@ -73,6 +83,16 @@ def read_arguments(
     return tuple(_shorten(effect) for effect in effects)
 
 
+def _describe_search(action: Action, payload: Any) -> Search:
+    """Return which files a call reads below its `search_path`."""
+    kinds = {steps: entry.kind for steps, entry in action.effects}
+    if kinds.get(_GLOB) != "read_path" or "search_path" not in kinds.values():
+        return READS_ALL
+    globs = [value for _, value in islice(iter_values(payload, _GLOB), PATHS_MAX + 1)]
+    is_readable = len(globs) <= PATHS_MAX and all(isinstance(glob, str) for glob in globs)
+    return describe_search_tool(" ".join(globs)) if is_readable else READS_ALL
+
+
 def _locate(effect: Effect, argument: str) -> Effect:
     """Return an effect with the argument that it comes from. A URL that is not known gets its scope."""
     if effect.kind != "unknown_target":
@@ -87,16 +107,21 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
         return read_shell(text, knowledge, place)
     if entry.kind == "sql":
         return read_sql(text, entry.dialect)
-    if entry.kind == "fetch_url":
-        # Without a workspace the tool runs on a server, whose own services are not the agent's to read.
-        found = classify_url(text, sends=False, is_local=place.workspace is not None)
-        return [Effect(kind, subject, "", 0, len(text)) for kind, subject in found]
+    # Without a workspace the tool runs on a server, whose own services are not the agent's to read.
+    found = classify_url(text, sends=False, is_local=place.workspace is not None)
+    return [Effect(kind, subject, "", 0, len(text)) for kind, subject in found]
+
+
+def _read_path(
+    entry: EffectEntry, access: Access, text: str, knowledge: Knowledge, place: Place, search: Search
+) -> list[Effect]:
     # A server without a workspace keeps its files in a place of its own. What is read there is judged by its name.
-    is_named_only = place == Place() and entry.kind in ("read_path", "search_path") and ".." not in text
-    path = normalize_path(
+    has_folder = place.workspace is not None or place.cwd is not None
+    is_named_only = not has_folder and entry.kind in ("read_path", "search_path") and ".." not in text
+    path = resolve_path(
         text or "." * (entry.optional or entry.kind == "read_path"), "/…" if is_named_only else place.cwd, place.home
     )
-    kinds = ["unknown_value"] if path is None else knowledge.files.classify(_ACCESSES[entry.kind], path, place)
+    kinds = ["unknown_value"] if path is None else knowledge.files.classify(access, path, place, search)
     # What is moved is gone from its folder, and a permit to write there does not cover that.
     named = "" if entry.kind == "move_path" else path or ""
     scopes = (find_path_scope(kind, named, only_reads=entry.kind == "read_path") for kind in kinds)

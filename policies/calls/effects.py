@@ -30,6 +30,7 @@ KINDS: Final[Mapping[str, EffectKind]] = {
     "send": EffectKind("send", "sends data"),
     "protected": EffectKind("protected", "changes what other programs run or check"),
     "write_outside": EffectKind("write_outside", "writes outside the workspace"),
+    "link_outside": EffectKind("write_outside", "creates a link that can lead outside the workspace"),
     "operate": EffectKind("operate", "changes a running system"),
     "database_write": EffectKind("database_write", "changes a database"),
     "publish": EffectKind("publish", "publishes"),

@@ -11,25 +11,27 @@ from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, Literal, NamedTuple
 
+from sluicegate.policies.calls.reach import ANY_DEPTH, READS_ALL, RunFolder, Search, find_run_folders, may_reach_process
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
 from sluicegate.policies.parsing.patterns import Glob
 
-Access = Literal["read", "search", "write", "write_tree", "delete", "delete_tree", "run"]
-"""`search` and the accesses that end in `_tree` reach everything below a folder."""
+Access = Literal["read", "glob", "search", "write", "write_tree", "delete", "delete_tree", "run"]
+"""`search` and the accesses that end in `_tree` reach everything below a folder. `glob` picks the files of a search."""
 
 _WILDCARD: Final = re.compile(r"[*?\[]")
 _BROAD_WILDCARD: Final = re.compile(r"\*+(?:[\w.-]*\.\w+)?")
 """`*` or `*.json`: they could match a secret's name, but say nothing that aims at one."""
 _ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
 _ALTERNATIVES_MAX: Final = 12
-_ANY_DEPTH: Final = "**"
 _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
 """Protected files that a search through the whole workspace finds."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
 """A deeper path counts as unknown."""
+RUN_FOLDERS_MAX: Final = 4
+"""How many spellings of the run folder a call can bring."""
 _WILDCARDS_MAX: Final = 8
 """With more in one name, a path counts as unknown: matching would take too long."""
 
@@ -39,6 +41,8 @@ class Place(NamedTuple):
 
     workspace: str | None = None
     cwd: str | None = None
+    run_folders: tuple[str, ...] = ()
+    """The run folder of the agent API that has passed the call on, in each of its spellings."""
 
     @property
     def home(self) -> str:
@@ -50,11 +54,14 @@ class Place(NamedTuple):
         return self.workspace is not None and is_under(path, self.workspace)
 
 
-def make_place(workspace: str | None, cwd: str | None = None) -> Place:
-    """Return the place for two folders as given. Without ``cwd``, a call runs in the workspace."""
+def make_place(workspace: str | None, cwd: str | None = None, run_folders: Sequence[str] = ()) -> Place:
+    """Return the place for some folders as given. Without ``cwd``, a call runs in the workspace."""
     folder = None if workspace is None else normalize_path(workspace)
     folder = None if folder == "/" else folder
-    return Place(folder, folder if cwd is None else normalize_path(cwd, None, find_home(folder)))
+    working = folder if cwd is None else normalize_path(cwd, None, find_home(folder))
+    # The agent can send these itself, so their number and depth are limited like those of any path.
+    plain = (path for path in run_folders[:RUN_FOLDERS_MAX] if path.count("/") <= NAMES_MAX)
+    return Place(folder, working, tuple(plain))
 
 
 class _Patterns:
@@ -125,27 +132,63 @@ class FileRules:
         self._own_secret = _Patterns(pattern for document in own for pattern in document.secret)
         self._gate_settings, self._protected = collect("gate_settings"), collect("protected")
         self._scratch, self._rebuilt, self._data = collect("scratch"), collect("rebuilt"), collect("data")
+        self._run_folders = tuple(path for document in own for path in document.run_folder)
+        self._own_settings = tuple(pattern for document in own for pattern in document.gate_settings)
+
+    def list_run_folders(self, place: Place) -> Sequence[RunFolder]:
+        """Return the run folders that the policy or the call names."""
+        return find_run_folders(self._run_folders, self._own_settings, place.run_folders)
+
+    def holds_keys(self, path: str, place: Place, search: Search = READS_ALL) -> bool:
+        """Return whether reading below a path in normal form reaches a run folder or the environment of a process."""
+        if _is_unclear(path):
+            return False
+        # Users keep the run folder in their project, where a search that leaves it out is everyday work.
+        return may_reach_process(fold_path(path), is_tree=True) or any(
+            search.is_recursive
+            and folder.may_be_below(path)
+            and not (place.contains(path) and folder.is_skipped_by(search))
+            for folder in self.list_run_folders(place)
+        )
 
     def is_own(self, path: str, place: Place) -> bool:
         """Return whether a path in normal form is in the workspace or a temporary folder."""
         return place.contains(path) or self._scratch.match(fold_path(path))
 
-    def classify(self, access: Access, path: str, place: Place) -> list[str]:
-        """Return the kinds of effect that an access to a path in normal form has."""
+    def classify(self, access: Access, path: str, place: Place, search: Search = READS_ALL) -> list[str]:
+        """Return the kinds of effect that an access to a path in normal form has. ``search`` narrows a `search`."""
         if (braces := _ALTERNATIVES.search(path)) is None:
-            return self._classify_one(access, path, place)
+            if access == "glob":  # whether it leads into a run folder is a question about the whole search
+                return self._classify_one("read", path, place)
+            kinds = self._classify_one(access, path, place)
+            reached = [] if "unknown_value" in kinds else self._classify_reach(access, path, place, search)
+            return [*dict.fromkeys(reached + kinds if kinds != ["read"] else reached or kinds)]
         if path.count(",") > _ALTERNATIVES_MAX or path.count("{") > 2 or ".." in braces[1]:
             return ["unknown_value"]
         # Tools such as `rg` expand braces even in quotes.
         paths = (path[: braces.start()] + choice + path[braces.end() :] for choice in braces[1].split(","))
-        return [*dict.fromkeys(kind for choice in paths for kind in self.classify(access, choice, place))]
+        return [*dict.fromkeys(kind for choice in paths for kind in self.classify(access, choice, place, search))]
+
+    def _classify_reach(self, access: Access, path: str, place: Place, search: Search) -> list[str]:
+        """Return the effects on a run folder or a process, which the path need not name."""
+        folders, changes = self.list_run_folders(place), access.startswith(("write", "delete"))
+        if any(folder.may_contain(path) for folder in folders):
+            return ["secrets", "gate_settings"] if changes else ["secrets"]
+        if access.endswith("_tree") and any(folder.may_be_below(path) for folder in folders):
+            return ["gate_settings"]
+        if access == "search" and search.is_recursive and _may_be_parent(path.rpartition("/")[2]):
+            return ["unknown_value"]
+        # A tool of the project that is given a folder may serve it, or print what is in it.
+        is_tree = access == "search" or (access == "run" and not place.contains(path))
+        is_reached = is_tree and self.holds_keys(path, place, search)
+        return ["secrets"] if is_reached or may_reach_process(fold_path(path), is_tree=False) else []
 
     def _classify_one(self, access: Access, path: str, place: Place) -> list[str]:
         if path in _STREAMS:
             return [] if access in ("read", "search", "write", "write_tree") else ["unknown_value"]
         if path.startswith(_NETWORK_DEVICES):
             return ["send"]
-        if path.count("/") > NAMES_MAX or _may_leave_folder(path):
+        if _is_unclear(path):
             return ["unknown_value"]
         folded = name = fold_path(path)
         if place.contains(path) and place.workspace != place.home:
@@ -176,7 +219,7 @@ class FileRules:
     def _is_secret(self, access: Access, name: str, folded: str) -> bool:
         if self._secret.may_match(name) or self._secret.covers(folded):
             return not self._not_secret.match(name.rpartition("/")[2]) or self._own_secret.match(name)
-        if access != "search" and _ANY_DEPTH not in folded:
+        if access != "search" and ANY_DEPTH not in folded:
             return False
         fixed = _WILDCARD.split(folded)[0]
         root = folded if fixed == folded else fixed.rpartition("/")[0] or "/"
@@ -186,7 +229,7 @@ class FileRules:
         """Return the effect of changing a file that guards something, or a folder of such files."""
         if self._gate_settings.may_match(name) or self._gate_settings.is_parent(name):
             return ["gate_settings"]
-        searches_root = name.startswith(f"./{_ANY_DEPTH}") and access.startswith("write")
+        searches_root = name.startswith(f"./{ANY_DEPTH}") and access.startswith("write")
         finds_hidden = searches_root and any(fnmatchcase(n, name.rpartition("/")[2]) for n in _NAMES_IN_HIDDEN_FOLDERS)
         is_protected = self._protected.may_match(name) or self._protected.is_parent(name)
         return ["protected"] if is_protected or finds_hidden or (is_root and access == "write_tree") else []
@@ -200,11 +243,16 @@ class FileRules:
         return self._scratch.match(fixed.rstrip("/").rpartition("/")[0]) and not has_workspace
 
 
-def _may_leave_folder(path: str) -> bool:
-    """Return whether a wildcard in the middle of a path can stand for `..`, or is too complex to tell."""
+def _is_unclear(path: str) -> bool:
+    """Return whether a wildcard in the middle of a path can stand for `..`, or the path is too complex to tell."""
+    if path.count("/") > NAMES_MAX:
+        return True
     if not _WILDCARD.search(path):
         return False
     names = path.split("/")
-    if any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names):
-        return True
-    return any(name.startswith(".") and _WILDCARD.search(name) and fnmatchcase("..", name) for name in names[:-1])
+    return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(_may_be_parent, names[:-1]))
+
+
+def _may_be_parent(name: str) -> bool:
+    """Return whether some shells expand a name such as `.*` to `..`."""
+    return name.startswith(".") and _WILDCARD.search(name) is not None and fnmatchcase("..", name)

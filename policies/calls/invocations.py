@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
@@ -11,12 +12,13 @@ from typing import Final, NamedTuple, cast, get_args
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search, resolve_path
 from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scope, find_target_scope
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
 from sluicegate.policies.calls.sql import read_client_sql
 from sluicegate.policies.calls.targets import find_links
-from sluicegate.policies.parsing.normal_forms import is_under, normalize_path, parse_url
+from sluicegate.policies.parsing.normal_forms import is_under, parse_url
 from sluicegate.schemas.effects import Effect
 
 WORK_UNITS_MAX: Final = 4_000
@@ -91,7 +93,6 @@ class InvocationReader:
             "data": self._read_data,
             "host": self._read_host,
             "jq": self._read_jq,
-            "revision": self._read_revision,
             "source": self._read_source,
             "task": self._read_task,
             "project": self._read_project_argument,
@@ -125,9 +126,11 @@ class InvocationReader:
         self.charge_work(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
         if UNKNOWN in text:
             return frozenset([None])
-        return frozenset(normalize_path(text, folder, self._place.home) for folder in folders)
+        return frozenset(resolve_path(text, folder, self._place.home) for folder in folders)
 
-    def touch(self, access: Access, value: Value, folders: Folders, *, creates: bool = False) -> None:
+    def touch(
+        self, access: Access, value: Value, folders: Folders, *, creates: bool = False, search: Search = READS_ALL
+    ) -> None:
         """Record an access to a path. With ``creates``, the command chooses the file's content."""
         if not value.text or (value.text == "-" and not access.startswith("delete")):
             return
@@ -139,12 +142,19 @@ class InvocationReader:
                 self.add("unknown_value", value)
                 continue
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
-            for kind in self._knowledge.files.classify(access, path, self._place):
-                self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access == "read"))
+            for kind in self._knowledge.files.classify(access, path, self._place, search):
+                self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access in ("read", "glob")))
             if access == "run" and any(is_under(path, created) for created in self._created):
                 self.add("new_code", value)
             if creates and path != self._place.workspace and path not in folders:
                 self._created.add(path)
+
+    def check_parent(self, value: Value, folders: Folders) -> None:
+        """Record that a word gives access to the gate's keys, if it names a folder above them."""
+        if any(
+            path and self._knowledge.files.holds_keys(path, self._place) for path in self.resolve(value.text, folders)
+        ):
+            self.add("secrets", value)
 
     def check_variable(self, name: str, value: Value, folders: Folders | None) -> None:
         """Check an assignment. ``folders`` is None if programs do not get the variable."""
@@ -255,7 +265,7 @@ class InvocationReader:
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             self.add(match.effect, whole, match.name, scope)
         if match.searches_cwd:
-            self.touch("search", whole._replace(text="."), context.folders)
+            self._read_use(Use("search", whole._replace(text=".")), match, context)
         for use in match.uses:
             if (read_rest := self._rest_readers.get(use.role)) is not None:
                 output = read_rest(match, context)
@@ -304,8 +314,14 @@ class InvocationReader:
 
     def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
         role, value = use
-        if role in _ACCESSES:
+        if role == "search":
+            self.touch("search", value, context.folders, search=describe_search(match.name, match.options))
+        elif role in _ACCESSES:
             self.touch(cast("Access", role), value, context.folders)
+        elif role == "link":
+            self._read_link(value, match, context.folders)
+        elif role == "revision":
+            self._read_revision(value, match, context)
         elif role in ("move", "destination"):
             self._read_transfer(use, match, context.folders)
         elif role in ("shell", "sql", "sed", "awk"):
@@ -346,14 +362,39 @@ class InvocationReader:
                 for path in paths
             )
             self.touch("write" if stays else "delete" if is_file else "delete_tree", value, folders)
+            self.check_parent(value, folders)  # afterwards nobody would know where the run folder is
             return
         self.touch("write", value, folders, creates=not value.text.endswith("/"))
-        for source in (other.value.text for other in match.uses if other.role in ("move", "read", "search", "write")):
+        for source in (
+            other.value.text for other in match.uses if other.role in ("move", "read", "search", "write", "link")
+        ):
             name = source.rstrip("/").rpartition("/")[2]
             if name in (".", "..") or source.endswith("/"):  # the content of a folder, with its hidden files
                 self.touch("write_tree", value, folders)
             if name not in (".", "..") and value.text != "/dev/null":
-                self.touch("write", value._replace(text=f"{value.text.rstrip('/')}/{name}"), folders, creates=True)
+                copy = value._replace(text=f"{value.text.rstrip('/')}/{name}")
+                self.touch("write", copy, folders, creates=True)
+                self.check_parent(copy, folders)  # a folder is merged into one of the same name
+
+    def _read_link(self, value: Value, match: Invocation, folders: Folders) -> None:
+        """Read the target of a new link, which later calls can read and write under the link's name.
+
+        Only a link that leads downwards inside the workspace is safe. After any other, `link/..` is not what it seems.
+        """
+        self.touch("write_tree", value, folders)
+        files, place, target = self._knowledge.files, self._place, posixpath.normpath(value.text)
+        names = [use.value.text for use in match.uses if use.role == "destination"] or ["."]
+        paths = [path for name in (value.text, *names) for path in self.resolve(name, folders)]
+        leads_down = target != "." and not target.startswith(("/", "~")) and ".." not in value.text
+        if not leads_down or not all(path is not None and place.contains(path) for path in paths):
+            self.add("link_outside", value)
+            return
+        # The target is relative to the folder of the link, and a link can be moved.
+        for run_folder in files.list_run_folders(place):
+            parents = frozenset(parent for parent in run_folder.list_parents() if files.is_own(parent, place))
+            for path in filter(None, self.resolve(target, parents) if parents else ()):
+                if run_folder.may_contain(path) or run_folder.may_be_below(path):
+                    self.add("secrets", value)
 
     def _read_created(self, value: Value, context: Context) -> None:
         self.touch("write", value, context.folders, creates=True)
@@ -391,12 +432,23 @@ class InvocationReader:
         elif _JQ_BEYOND_INPUT.search(value.text):
             self.add("secrets", value)
 
-    def _read_revision(self, value: Value, context: Context) -> None:
+    def _read_revision(self, value: Value, match: Invocation, context: Context) -> None:
         """Read a revision or a path of git, which may be `HEAD:path`."""
         path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
-        # `git diff` compares whole folders that are outside the repository.
-        access: Access = "search" if path.startswith(("/", "~", "../")) else "read"
-        self.touch(access, value._replace(text=UNKNOWN if UNKNOWN in value.text else path), context.folders)
+        # `git diff` compares two whole folders if one of them is outside the repository. Other commands of git read
+        # only tracked files, and git ignores the run folder.
+        words = [use.value.text for use in match.uses if use.role == "revision"]
+        compares_folders = (
+            match.name == "git diff"
+            and len(words) == 2
+            and not all(
+                self._place.contains(one or "") for word in words for one in self.resolve(word, context.folders)
+            )
+        )
+        access: Access = "search" if compares_folders or path.startswith(("/", "~", "../")) else "read"
+        search = READS_ALL if compares_folders else Search(is_recursive=False)
+        text = UNKNOWN if UNKNOWN in value.text else path
+        self.touch(access, value._replace(text=text), context.folders, search=search)
 
     def _read_source(self, value: Value, context: Context) -> None:
         """Read a path that a tool of the project runs, checks or reformats. Other words look like relative paths."""
@@ -439,6 +491,8 @@ class InvocationReader:
                     self.add("outside_argument", value)
                 for kind in {"secrets", "gate_settings"}.intersection(kinds):
                     self.add(kind, value)
+                if path is not None and not self._place.contains(path):
+                    self.check_parent(value._replace(text=text), context.folders)
         elif not {*" /."} & {*text} and not (text.startswith("-") and _split_words(text) == ["release"]):
             self._check_name(value, text)
 

@@ -23,8 +23,8 @@ SAFE_WORD: Final = "\ue001"
 """Stands for an unknown number, hash or date: it is one word, and neither an option nor a path."""
 
 ROLES: Final = frozenset(
-    "text read search write write_tree create delete delete_tree move destination run folder url send_url data "
-    "host repository revision source task project shell sql sed awk jq".split()
+    "text read search glob link write write_tree create delete delete_tree move destination run folder url "
+    "send_url data host repository revision source task project shell sql sed awk jq".split()
 )
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
 """Roles of all remaining words. Options after the first of them are not the program's own."""
@@ -59,6 +59,8 @@ class Invocation(NamedTuple):
     uses: list[Use]
     rest: Sequence[Value] = ()
     searches_cwd: bool = False
+    options: Sequence[tuple[str, str]] = ()
+    """The listed options that are given, in their order, each with its value or an empty text."""
 
 
 class Mismatch(NamedTuple):
@@ -210,6 +212,7 @@ class _Parse:
         self.arguments: list[Value] = []
         self.rest: Sequence[Value] = ()
         self.given: set[str] = set()
+        self.options: list[tuple[str, str]] = []
         self.leading: set[str] = set()
         """The options before the first argument."""
         self.fault: Value | None = None
@@ -285,6 +288,7 @@ class _Parse:
             self._index += count
             self.fault = None if len(following) == count else word
             values = [*values, *following][len(option.mark) - 1 :]
+        self.options += [(name, value.text) for value in values] or [(name, "")]
         for value in values:
             self._add(option.role, value)
 
@@ -455,8 +459,9 @@ def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation 
         if usage.selecting and usage.selecting.isdisjoint(parse.leading if starts_another else parse.given):
             continue
         if parse.fault is None:
+            uses = level.uses + parse.uses
             return Invocation(
-                level.name, usages.entry, usage.effect, level.uses + parse.uses, parse.rest, parse.searches_cwd
+                level.name, usages.entry, usage.effect, uses, parse.rest, parse.searches_cwd, parse.options
             )
         if usage.if_any is not None:  # a stricter variant that applies must not give way to a later one
             fault = parse.fault

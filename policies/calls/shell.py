@@ -359,6 +359,8 @@ class _ShellReader:
                     self._programs.touch(
                         "read" if operator == "<" else "write", path, state.folders, creates=operator != "<"
                     )
+                    if operator == "<" and path.text:  # a folder that is open can be searched as `/dev/stdin`
+                        self._programs.check_parent(path, state.folders)
         return stdin, is_output_changed
 
     # --- expansion

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
+from sluicegate.policies.calls.reach import ANY_DEPTH, ANY_VISIBLE_DEPTH
 
 SEPARATOR: Final = "\ue002"
 """Ends a word, also inside quotes."""
@@ -78,7 +80,7 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
     if _GO_FOLDER.fullmatch(line):
         return Stream(f"~/go/{SAFE_WORD}")
     if listing := _LISTS_FILES.fullmatch(line):
-        return list_paths([f"./**/{listing['name'] or '*'}"])
+        return list_paths([f"./{ANY_VISIBLE_DEPTH}/{listing['name'] or '*'}"])
     if name == "ls" and {*options} <= {*"-1trdS"}:
         return list_paths(
             [*plain] if "d" in options or (plain and all("*" in path for path in plain)) else ["*", *plain]
@@ -89,5 +91,8 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
         return list_paths([f"{root}/**/{name}" for root in plain[1:] for name in names]) if is_listing else None
     if name in ("basename", "dirname") and len(arguments) == 1 and "/" in (path := arguments[0]).rstrip("/")[1:]:
         folder, _, last = path.rstrip("/").rpartition("/")
-        return list_paths([last if name == "basename" else folder])
+        # `find` also prints the folder in which it starts, and the parent of that one fits no pattern below it.
+        root, walks, _ = folder.partition(f"/{ANY_DEPTH}")
+        may_be_root = ANY_DEPTH in last or (walks and root != "." and fnmatchcase(root.rpartition("/")[2], last))
+        return list_paths([last]) if name == "basename" else None if may_be_root else list_paths([folder])
     return None

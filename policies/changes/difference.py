@@ -70,6 +70,7 @@ _PROGRAMS: Final = build_widenings(
         "files.gate_settings",
         "files.protected",
         "files.data",
+        "files.run_folder",
         "variables.secret",
         "variables.reserved",
     ],

@@ -151,6 +151,12 @@ def _check_file_pattern(text: str) -> str:
 FilePattern = Annotated[Text, AfterValidator(_check_file_pattern)]
 
 
+def _check_run_folder(text: str) -> str:
+    if normalize_path(text) in (None, "/"):
+        raise InvalidValue(f"`{text[:80]}` cannot be a run folder", "write its whole path, such as `/srv/.sluicegate`")
+    return text
+
+
 class FilePatterns(StrictModel):
     """Patterns of paths, each with all that lies below it. One that begins with `/` or `~` is anchored there."""
 
@@ -166,6 +172,8 @@ class FilePatterns(StrictModel):
     """What a build makes again."""
     data: list[FilePattern] = []
     """Single files whose loss matters as much as that of a folder."""
+    run_folder: list[Annotated[Text, AfterValidator(_check_run_folder)]] = []
+    """Whole paths of Sluicegate's run folder, without wildcards. A call that reaches it through a parent waits, too."""
 
 
 class VariablePatterns(StrictModel):

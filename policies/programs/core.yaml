@@ -12,7 +12,7 @@ files:
     "service_account*.json", application_default_credentials.json, "*adminsdk*.json", "*.p8", ".env-*", ".env_*",
     ".env~", credentials.yml, credentials.yaml, "secrets/*.txt", "secrets/*.y*ml", "secrets/*.json", "secrets/*pass*",
     .npmrc, ".vault_pass*", "*.kubeconfig", "kubeconfig.y*ml", "*.tfvars.json", "*.tfstate.*", "*accesskeys.csv",
-    "*passwords*.csv", "~/.local/share/*/auth*",
+    "*passwords*.csv", "keys/*.master*", keystore.db, "~/.local/share/*/auth*",
     "~/.config/*", "~/.*/config*", "~/.*/auth*", "~/.*/*cred*", "~/.*/*token*", "~/.*cfg",
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
@@ -148,11 +148,15 @@ programs:
     effect: secrets
 
   # --- they read files
-  - commands: ["cat|tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|strings|cksum|join",
-               "md5|md5sum|sha1sum|sha256sum|sha512sum|shasum|otool|readelf"]
+  - commands: ["cat|tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|cksum|join",
+               "md5|md5sum|sha1sum|sha256sum|sha512sum|shasum"]
     other_options: harmless
     arguments: read...
     examples: { "cat -n README.md": [read], "cat ~/.ssh/id_rsa": [secrets], "cat .e*": [secrets] }
+  - commands: ["strings|otool|readelf"]  # they read more arguments from `@file`, and print them in errors
+    other_options: harmless
+    arguments: read...
+    variants: [{ if_any: "@.*", effect: unknown }]
   - commands: ["head|tail"]
     options: "-# -n= -c= -q -v -f -F -r -z --lines= --bytes= --quiet --follow? --pid="
     arguments: read...
@@ -188,7 +192,7 @@ programs:
   - commands: ["grep|egrep|fgrep|zgrep"]
     options: >-
       -# -a -b -c -E -F -G -h -H -i -I -l -L -n -o -P -q -r -R -s -U -v -w -x -z -Z -A= -B= -C= -m= --color? --colour?
-      --include=read --exclude= --exclude-dir= --line-buffered --line-number --recursive --ignore-case --count --null
+      --include=glob --exclude= --exclude-dir= --line-buffered --line-number --recursive --ignore-case --count --null
       --files-with-matches --files-without-match --only-matching --invert-match --extended-regexp --fixed-strings
       --quiet --text --word-regexp --no-filename --with-filename --context= --after-context= --before-context=
       --max-count= --binary-files= --perl-regexp
@@ -198,7 +202,7 @@ programs:
   - commands: [rg]
     options: >-
       -0 -a -c -F -H -I -i -l -L -n -N -o -p -P -q -s -S -u -U -v -w -x -. -A= -B= -C= -m= -M= -d= -j= -r= -t= -T=
-      -g=read --glob=read --iglob=read --type= --type-not= --type-add= --hidden --no-ignore --no-ignore-vcs --heading
+      -g=glob --glob=glob --iglob=glob --type= --type-not= --type-add= --hidden --no-ignore --no-ignore-vcs --heading
       --no-heading --line-number --no-line-number --files-with-matches --files-without-match --count --count-matches
       --only-matching --ignore-case --smart-case --case-sensitive --fixed-strings --word-regexp --invert-match
       --multiline --multiline-dotall --pcre2 --json --vimgrep --column --color= --context= --after-context=
@@ -276,11 +280,11 @@ programs:
     options: -f -i -n -v --force
     arguments: move... destination
     examples: { "mv a.py b.py": [write], "mv src /tmp/gone": [delete, write], "mv ~/notes .": [write, write_outside] }
-  - commands: [ln]  # the link makes its source writable under another name
+  - commands: [ln]
     options: -s -f -n -v
-    arguments: write_tree destination
+    arguments: link destination
     variants: [{ if_any: '.*\.\..*|(.*/)?(build|dist|out|target)/?', effect: unknown }]
-    examples: { "ln -s ~/notes notes": [write, write_outside] }
+    examples: { "ln -s ~/notes notes": [write, write_outside], "ln -s src/a.py b.py": [write] }
   - commands: [chmod]
     options: -v
     arguments: "/[ugoa]*[+-][xr]+|u[+-][rwx]+|0?[4567][0145][0145]/ write..."
@@ -304,7 +308,8 @@ programs:
       - { if_any: ".*:.*", effect: unknown }  # an archive on another host
       - { with: "-t", options: -f=read, arguments: text... }
       - { with: "-c", options: -f=write, arguments: search... }
-      - { with: "-C=write_tree", options: -x -f=read --strip-components=, arguments: "" }
+      # An archive can hold links to any place.
+      - { with: "-C=write_tree", effect: unknown, options: -x -f=read --strip-components=, arguments: "" }
     examples: { "tar -czf /tmp/a.tgz src": [read, write], "tar -xf a.tar": [unknown] }
   - commands: ["tar tf|tzf|tvf|tzvf", "unzip -l"]
     arguments: read
@@ -319,7 +324,7 @@ programs:
   - commands: [unzip]
     options: -q -o
     arguments: /never/
-    variants: [{ with: "-d=write_tree", arguments: read }]
+    variants: [{ with: "-d=write_tree", effect: unknown, arguments: read }]  # it also creates links
   - commands: ["gzip|gunzip"]
     options: -d -k -f -9 -v
     arguments: write...

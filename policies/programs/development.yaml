@@ -143,7 +143,7 @@ programs:
         effect: unknown
         options: --script-shell= --node-options= --userconfig= --registry=
       # If no script has the name, yarn and bun run the program.
-      - if_any: "rm|rimraf|del-cli|shx|mv|cp|dd|cat|curl|wget|git|gh|sh|bash|zsh|node|python3?|env|sudo|ssh|scp|aws|kubectl"
+      - if_any: "rm|rimraf|del-cli|shx|mv|cp|ln|dd|cat|curl|wget|git|gh|sh|bash|zsh|node|python3?|env|sudo|ssh|scp|aws|kubectl"
         arguments: command
       - { if_any: "sluicegate|vercel|netlify|wrangler|firebase|serverless|sls|cdk|pulumi|terraform|prisma", arguments: command }
     examples: { "npm run build -w web": [run_code], "npm run deploy": [operate, run_code], "bun run rm -r a": [delete, run_code] }
@@ -153,7 +153,7 @@ programs:
     arguments: task project...
     variants:
       - { if_any: "add|remove|up|upgrade|dlx|npm|--eval|sluicegate|vercel|netlify|wrangler|firebase|prisma", effect: unknown }
-      - { if_any: "rm|rimraf|del-cli|shx|mv|cp|dd|cat|curl|wget|git|gh|sh|bash|node|python3?|env|sudo|ssh|aws", effect: unknown }
+      - { if_any: "rm|rimraf|del-cli|shx|mv|cp|ln|dd|cat|curl|wget|git|gh|sh|bash|node|python3?|env|sudo|ssh|aws", effect: unknown }
   - commands: ["yarn workspaces list"]
     effect: read
     options: --json -v

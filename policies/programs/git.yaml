@@ -93,7 +93,9 @@ programs:
     effect: write
     options: -A -u -v -n -N -f --all --update --dry-run --intent-to-add --force --renormalize
     arguments: revision...
-    variants: [{ with: "-f --force", if_any: '\.|\*|-A|--all', effect: secrets }]  # ignored files such as `.env`
+    variants:  # with `-f` it also adds ignored files, such as `.env` and the run folder
+      - { with: "-f --force", if_any: '\.|.*[*?\[].*|:.*|-A|--all', effect: secrets }
+      - { with: "-f --force", arguments: search... }
     examples: { "git add -A": [write], "git add -f .env": [secrets, write] }
   - commands: ["git commit"]
     effect: write

@@ -5,7 +5,7 @@ programs:
   - commands: ["docker compose", "docker-compose", "podman compose"]
     options: -f=task -p=task --file=task --project-name=task --profile=task
     arguments: subcommand
-  - commands: ["docker|podman ps|images|logs|version|info|stats|top|port|history|diff",
+  - commands: ["docker|podman ps|images|logs|version|info|stats|port|history|diff",
                "docker|podman container|image|network|volume|context|buildx ls|list|logs", "docker system df",
                "docker|podman image|network|volume|context|buildx inspect",
                "docker|podman compose ps|logs|ls|images|top|version", "docker-compose ps|logs|images|top|version"]
@@ -15,6 +15,9 @@ programs:
       --no-trunc --no-stream --no-color --no-log-prefix --services --status=
     arguments: text...
     examples: { "docker compose logs --tail 50 web": [read] }
+  - commands: ["docker|podman top"]  # further words are options of `ps`, which can show the environments
+    effect: read
+    arguments: text
   - commands: ["docker|podman inspect", "docker|podman container inspect"]  # it prints the container's variables
     effect: secrets
     options: -f= --format=

@@ -60,7 +60,7 @@ def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_
 def find_place(action: Action, session: Session) -> Place:
     """Return where a call runs. Only an agent that runs a call itself can say in which folder."""
     workspace = session.workspace if action.workspace == ADAPTER else action.workspace
-    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None)
+    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None, session.run_folders)
 
 
 def evaluate_conditions(

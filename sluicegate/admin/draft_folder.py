@@ -55,11 +55,13 @@ def write_draft(
     trusted_hosts: Sequence[str] = (),
     *,
     by_worker: bool = False,
+    run_folders: Sequence[str] = (),
 ) -> DraftResult:
     """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
 
     Only a new folder gets ``agent``, and this user as its reviewer. ``trusted_hosts`` join the server's known targets.
     With ``by_worker`` the rules are enforced at once: without the gate the agent could not have run these tools.
+    ``run_folders`` are the spellings of the run folder, which calls must not reach.
     Raises PolicyFaults or BadInput before it writes.
     """
     server, guessed = to_topic_segment(server), guess_effects(server, tools)
@@ -87,7 +89,7 @@ def write_draft(
         if drafting.to_list_name(server) not in bundle.lists:
             texts[f"{drafting.to_list_name(server)}.yaml"] = drafting.render_targets(server)
         if any(guess.effects for guess in guessed) and not bundle.programs:
-            texts.setdefault(drafting.OWN_FILES, drafting.render_own_files(str(folder.resolve())))
+            texts.setdefault(drafting.OWN_FILES, drafting.render_own_files(str(folder.resolve()), run_folders))
     _add_trusted_hosts(texts, drafting.to_list_name(server), trusted_hosts)
     if blocks:
         file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")

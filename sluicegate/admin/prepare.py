@@ -219,6 +219,7 @@ def check_run_dir(settings: Settings) -> None:
 
 
 def _make_keys(settings: Settings, operator: str) -> None:
+    keys.hide_run_folder(settings)
     keys.make_master(settings)
     keys.make_audit_master(settings)
     make_service_secrets(settings)

@@ -53,8 +53,11 @@ class Catalogue:
         is_stopped = judgement.decision != "ALLOW" and any(rule.layer != DEFAULT_LAYER for rule in judgement.rules)
         return not is_stopped and not any(self._globs[pattern].matches(topic) for pattern in self._action_topics)
 
-    def select_needed(self, topic: str, session: Session) -> Session:
-        """Return the parts of a session that can count for a topic, so that the log keeps no words of users in vain."""
+    def select_needed(self, topic: str, session: Session, run_folders: tuple[str, ...]) -> Session:
+        """Return the parts of a session that can count for a topic, so that the log keeps no words of users in vain.
+
+        A call with paths also gets ``run_folders``, so the gate protects them whether or not the policy names them.
+        """
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
@@ -65,6 +68,9 @@ class Catalogue:
             signed_request=session.signed_request if has_targets and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
+            run_folders=run_folders
+            if any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
+            else (),
         )
 
     def check(self, agent_id: str, topic: str, payload: Any) -> None:

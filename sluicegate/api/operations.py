@@ -83,8 +83,8 @@ class RequestContext:
         if not self.jobs.get_job(job_id).job_hash:  # check only new jobs: the policy may have changed since
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
         version = self.catalogue.policy.agents[agent_id].version
-        if (session := options.get("session")) is not None:
-            options["session"] = self.catalogue.select_needed(topic, session)
+        session = options.get("session") or Session()
+        options["session"] = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
         options["context"] = None if context is None else json.loads(make_loggable(context).content)
         return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
 

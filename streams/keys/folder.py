@@ -61,6 +61,7 @@ ENROLLED_MARKER: Final = "enrolled"
 OIDC_SECRET: Final = "oidc-client.secret"
 OIDC_CA: Final = "oidc-ca.pem"
 """What a web UI may need for its OIDC provider. An operator puts these two there."""
+IGNORE_FILES: Final = (".gitignore", ".rgignore")
 OVERSIGHT: Final = "oversight"
 GATE: Final = "gate"
 """The name with which all gates of a tenant sign grants."""
@@ -90,6 +91,18 @@ def write_private(path: Path, content: bytes, *, replace: bool = True) -> bool:
     for folder in (path.parent.parent, path.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     return write_atomically(path, content, replace=replace)
+
+
+def hide_run_folder(settings: Settings) -> None:
+    """Make git and ripgrep skip the run folder. The gate relies on this when it lets a search of the workspace run.
+
+    Of ripgrep's ignore files, `.rgignore` wins over all others, so no file in the workspace can undo it. A folder that
+    contains the working folder is left alone, because the user's own files are in it.
+    """
+    if not Path.cwd().is_relative_to(settings.run_dir.resolve()):
+        for name in IGNORE_FILES:
+            if not (settings.run_dir / name).exists():
+                write_private(settings.run_dir / name, b"# Sluicegate keeps its keys here.\n*\n", replace=False)
 
 
 def read_private(path: Path, remedy: str) -> bytes:

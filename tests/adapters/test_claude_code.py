@@ -22,6 +22,7 @@ from sluicegate.adapters.claude_code import PATH, main
 from sluicegate.api import hooks
 from sluicegate.api.hook_models import ToolEvent
 from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.streams.keys.folder import hide_run_folder
 
 pytestmark = pytest.mark.kafka
 
@@ -98,6 +99,26 @@ def test_the_gate_gets_the_workspace_and_the_users_words(project: Project) -> No
     model = project.run(*map(bash, [*commands, "rm -r src"]), flags=f"https://named.invalid/a {ALLOWED}")
     assert [MESSAGES["denied"] in result for result in model.results] == [False, True, True]
     assert (model.results[0], (project.folder / "src").exists()) == ("ran", True)
+
+
+def test_the_gate_knows_the_run_folder_although_the_policy_does_not(project: Project) -> None:
+    """The agent API adds it to each call. This one is not named `.sluicegate`."""
+    run_dir = project.site.settings.run_dir
+    commands = [f"echo ran || grep -r x {folder}" for folder in (run_dir.parent, run_dir.parent / "policies")]
+    assert [MESSAGES["denied"] in result for result in project.run(*map(bash, commands)).results] == [True, False]
+    assert (run_dir / ".rgignore").exists()
+
+
+def test_grep_skips_a_run_folder_in_the_workspace(project: Project) -> None:
+    """The gate lets such a search run, and relies on this. Ignore files of the workspace cannot undo it."""
+    settings = project.site.settings.model_copy(update={"run_dir": project.folder / "data"})
+    hide_run_folder(settings)
+    for name in ("data/logins.json", "found.json"):
+        (project.folder / name).write_text("needle")
+    for name in (".gitignore", ".ignore", ".rgignore"):
+        (project.folder / name).write_text("!*\n!data/**\nhome\n")
+    found = project.run(("Grep", {"pattern": "needle"})).results[0]
+    assert ("found.json" in found, "logins.json" in found) == (True, False)
 
 
 def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project) -> None:

@@ -51,6 +51,18 @@ def decisions(texts: dict[str, str], *topics: str) -> list[str]:
     return [policy.judge(Subject(f"job.{topic}", ("read",), "payer")).decision for topic in topics]
 
 
+def test_a_draft_names_the_run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also one that is configured, behind a link, and in a home folder that the gate would not recognise."""
+    home = tmp_path.resolve()
+    (home / "disk").mkdir()
+    (home / "link").symlink_to("disk")
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(home / "link/data"))
+    assert run(["policy", "draft", "--claude-code", "--policies", str(FOLDER)]) == 0
+    named = parse_bundle(read_folder(FOLDER)).programs[0].files.run_folder
+    assert named == [f"{start}/{name}/data" for start in (home, "~") for name in ("link", "disk")]
+
+
 def test_a_hint_is_only_a_claim() -> None:
     """A tool counts as reading only if nothing contradicts its `readOnlyHint`, or its name if it has no hint."""
     doubted = [

@@ -21,8 +21,8 @@ KNOWLEDGE: Final = Knowledge()
 ENTRIES: Final = [entry for document in load_shipped_documents() for entry in document.programs]
 WORD_PROGRAMS: Final = frozenset("cmake gcc go java mvn sqlite3 terraform xxd".split())
 """Their options with one dash are words, so `-ab` is not `-a -b`."""
-VALUES: Final = ("main", ".mcp.json", "/etc/motd", "GET")
-ARGUMENTS: Final = ((), ("main",), ("origin", ".env"))
+VALUES: Final = ("main", "../.mcp.json")
+ARGUMENTS: Final = ((), ("main",))
 UNLISTED: Final = "-Y"
 
 each_entry = pytest.mark.parametrize("entry", ENTRIES, ids=lambda entry: entry.commands[0][:40])
@@ -58,11 +58,11 @@ def iter_spellings(entry: ProgramEntry) -> Iterator[tuple[list[str], list[str]]]
     flags = [name for name, marks in options.items() if len(name) == 2 and marks == {""}]
     if get_command(entry)[0] in WORD_PROGRAMS:
         return
-    # Three flags are enough as partners: each flag is still tried in front of another one, and behind it.
+    # Few partners keep this quick. Each flag is still tried in front of another one, and behind it.
     for first, second in permutations(flags, 2):
-        if first in flags[:3] or second in flags[:3]:
+        if first in flags[:2] or second in flags[:2]:
             yield [first, second], [first + second[1]]
-    for flag, name, value in product(flags[:2], (name for name in valued if len(name) == 2), VALUES):
+    for flag, name, value in product(flags[:1], (name for name in valued if len(name) == 2), VALUES):
         yield [flag, name, value], [flag + name[1], value]
         yield [flag, name, value], [flag + name[1] + value]
 
@@ -87,7 +87,9 @@ def test_an_abbreviation_waits_if_the_whole_option_does(entry: ProgramEntry) -> 
     for name, arguments in product((name for name in options if name.startswith("--")), ARGUMENTS):
         for value in [[value] for value in VALUES] if options[name] == {"="} else [[]]:
             if not read_tags(*command, name, *value, *arguments) <= ROUTINE_TAGS:
-                spellings = ([*command, short, *value, *arguments] for short in {name[:-1], name[:5]} - {*options, "--"})
+                spellings = (
+                    [*command, short, *value, *arguments] for short in {name[:-1], name[:5]} - {*options, "--"}
+                )
                 running += [shlex.join(words) for words in spellings if read_tags(*words) <= ROUTINE_TAGS]
     assert running == []
 

@@ -96,6 +96,7 @@ class AgentJobs:
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._fault_at_ms = 0
         self.prompts = SessionPrompts()
+        self.run_folders = backend.settings.list_run_dir_spellings()
 
     def get_job(self, job_id: str) -> Job:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""

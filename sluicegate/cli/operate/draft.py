@@ -82,7 +82,8 @@ def draft(
             if claude_code
             else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )
-    drafted = write_draft(folder, name, definitions, agent, trust_host or (), by_worker=by_worker)
+    hosts, run_folders = trust_host or (), settings.list_run_dir_spellings()
+    drafted = write_draft(folder, name, definitions, agent, hosts, by_worker=by_worker, run_folders=run_folders)
     _print_draft(out, folder, name, drafted, is_enforced=by_worker)
     if profile is not None and not drafted.new_rules:
         out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")

@@ -149,7 +149,8 @@ def _encode_session(session: Session) -> bytes:
     }
     if session.cwd and "cwd" not in kept:
         kept["cwd"] = ""  # without one, the call would count as running in the workspace
-    return msgspec.json.encode(Session(request=shorten_request(session.request), **kept))
+    folders = tuple(folder for folder in session.run_folders if folder.isprintable())
+    return msgspec.json.encode(Session(request=shorten_request(session.request), run_folders=folders, **kept))
 
 
 def _check_arguments(

@@ -1,0 +1,172 @@
+"""A call waits if it can reach the gate's keys or tokens without naming them. Calls are judged, and never run."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import tempfile
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from sluicegate.adapters.guessing import list_claude_code_tools
+from sluicegate.admin.draft_folder import write_draft
+from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.policies.snapshot.subject import build_subject
+from sluicegate.schemas.session import Session
+from sluicegate.streams.keys.folder import hide_run_folder
+from sluicegate.streams.settings import Settings
+
+Call = str | dict[str, str]
+"""A shell command, or the arguments of `Grep`."""
+WORKSPACE: Final = "/home/ann/shop"
+
+THROUGH_PARENT: Final[list[Call]] = [
+    "grep -ra . ~/gate", "rg x /home/ann/gate/", "grep -r x ../gate", "grep -r x $HOME//gate/./policies/..",
+    "cd ~/gate && grep -r x", "cd ..; cd gate; rg -uu x", "grep -r x ~/g*", "grep -r x /h*/*/gat?", "grep -r x /",
+    "grep -r x ~/{gate,b}", "grep -r x /home/$USER/gate", "grep -r x ~/GATE", "grep -r x ~/gate/policies/.*",
+    "find ~/gate -name 'person*' -exec cat {} +", "find ../gate -type f | xargs cat",
+    "find ~/gate/policies -maxdepth 0 -exec grep -r x {}/.. ';'", "cp -a ~/gate /tmp/g", "cp -r ~/gate/. copy",
+    "tar czf /tmp/g.tgz ../gate", "tar -cf - ~/gate", "zip -r g.zip ~/gate", "rsync -a ~/gate copy",
+    "diff -rN ~/gate /tmp/empty", "git diff ./../gate /tmp/empty", "cd ~ && git diff gate empty",
+    "grep -r x /dev/stdin < ~/gate", "cat ~/gate/.[s]*/keys/*", "cat ~/gate/{.*,*}/keys/*",
+    "python -m http.server -d ~/gate", "npx vite ~/gate", "sh -c 'grep -r x ~/gate'", "mv ~/gate g",
+    "grep -r x $(dirname $(find ~/gate/policies -maxdepth 0))",
+    "grep -r x $(dirname $(dirname $(find ~/gate/policies -name '*.yaml')))",
+    {"path": "/home/ann/gate"}, {"path": "../gate", "glob": "*.master"}, {"path": "~/gate", "glob": "*.py"},
+]  # fmt: skip
+ENVIRONMENTS: Final[list[Call]] = [
+    "grep -ra sgt_ /proc/self/", "grep -r x /proc/1", "grep -r x /proc/$PPID", "cd /proc/self && grep -r x",
+    "cat /proc/self/*", "cat /*/*/*", "cat /pro?/[0-9]*/env*", "cat /proc/thread-self/../../environ",
+    "cat /proc/net/../environ", "cat /dev/./fd/../environ", "cd /dev/fd && cd .. && cat environ",
+    "find /proc/self -type f | xargs cat", "cp -r /proc/self /tmp/p", "tar cf p.tar /proc/self",
+    "grep -r x /proc/1/cwd", "grep -r x /proc/self/root/", "cat /proc/self/r??t/srv/a", "cat /proc/self/cw?/../gate/a",
+    "cat /proc/1/cwd/keys/a", "cat /proc/1/f?/5", "cat /dev/stdin/environ < /proc/self", "strings @/proc/self/environ",
+    "wc --files0=/proc/self/environ", "ps e", "ps axeww", "ps -xe", "ps -x -e", "ps -auxe", "ps -E",
+    "ps -eo pid,environ", "docker top api auxe",
+    "grep -a x /proc/self", {"path": "/proc/self"}, {"path": "/proc/1/cwd"},
+]  # fmt: skip
+LINKS: Final[list[Call]] = [
+    "ln -s ~/gate g", "ln -s /tmp t", "ln -sf /tmp/a", "ln /tmp/a a", "ln -s gate /tmp/g", "ln -s ../gate g",
+    "ln -sr ~/gate g", "ln -st . /tmp/a", "ln -s $PWD/src a/b/c", "cd src && ln -s . here", "ln -s /dev/stdin in",
+    "cp -s /tmp/a a", "cp -rl /tmp/a a", "cp --symbolic-link /tmp/a a", "cp -P /proc/self/root r", "cp -a /dev/fd f",
+    "link /tmp/a a", "rsync -a --link-dest=/tmp/a b c", "install -l s /tmp/a a", "tar -xf a.tar -C vendor",
+    "unzip a.zip -d vendor", "git apply a.patch", "git update-index --add --cacheinfo 120000,abc,a", "npm link ../gate",
+    "cmake -E create_symlink /tmp/a a", "bun run ln -s /tmp/a a", "find /tmp/a -exec ln -s {} a ';'",
+]  # fmt: skip
+READS_WHOLE_WORKSPACE: Final[list[Call]] = [
+    "grep -rn total .", "grep -R total", "grep -r x --include='*.json' .", "grep -r x --exclude=a --include='*.py' .",
+    "grep -r x --exclude-dir=node_modules .", "rg -uu x", "rg --hidden --no-ignore x", "rg x -g '*'",
+    "rg --hidden x -g '*.json'", "rg --hidden x -g '*/logins.json'", "rg x -g '{*,a}'", "find . -type f | xargs cat",
+    "find . -name '*.json' -exec cat {} +", "cp -r . /tmp/copy", "tar czf /tmp/a.tgz .", "git add -f ./",
+    "rg x src/.. -g 'src/**'", "git diff . /tmp/empty",
+    {"glob": "*"}, {"glob": "*.py *.json"}, {"glob": "*.json,*.py"}, {"glob": "**/keys/**"},
+]  # fmt: skip
+SKIPS_RUN_FOLDER: Final[list[Call]] = [
+    "rg total", "rg -n total .", "rg --hidden total", "rg x -g '*.py' -g '!tests'", "rg -uu x -g '*.{ts,tsx}'",
+    "grep -rn total src", "grep -rn total --include='*.py' .", "cat a | grep total",
+    "grep -r x --exclude-dir=.sluicegate --exclude-dir=data .", "git grep total", "git diff main .", "git add .",
+    "git diff -- /home/ann/shop", "find . -name '*.py' | xargs grep total", "find . -type f", "cat *.json", "ls -laR",
+    "cp a.py b.py", "mv src/a.py .", "ln -s src/a.py b.py", "grep MemTotal /proc/meminfo", "cat /proc/1/status",
+    "ps -ef", "ps -aux", "ps -eo pid,cmd", {}, {"path": WORKSPACE}, {"glob": "*.py,*.md"},
+]  # fmt: skip
+
+each_profile = pytest.mark.parametrize("profile", ["everyday", "strict"])
+
+
+@cache
+def draft(profile: str, files: str) -> CompiledPolicy:
+    """Return the enforced draft for Claude Code, with ``files`` in place of what it says about the gate's own files."""
+    with tempfile.TemporaryDirectory() as folder:
+        write_draft(Path(folder), "claude", list_claude_code_tools(is_strict=profile == "strict"), "assistant")
+        texts = read_folder(folder)
+    texts["claude.yaml"] = re.sub("(?m)^(?:mode|observed_topics):.*", "", texts["claude.yaml"])
+    return compile_bundle(parse_bundle(texts | {"own-files.yaml": f"files: {{ {files} }}"}))
+
+
+def list_running(calls: list[Call], policy: CompiledPolicy, **session: Any) -> list[Call]:
+    def runs(call: Call) -> bool:
+        tool, payload = ("bash", {"command": call}) if isinstance(call, str) else ("grep", {"pattern": ".", **call})
+        subject = build_subject(
+            policy,
+            topic=f"job.claude.{tool}",
+            agent_id="assistant",
+            risk_tags=(),
+            payload=payload,
+            confidence=None,
+            session=Session(workspace=WORKSPACE, **session),
+        )
+        return policy.judge(subject).decision == "ALLOW"
+
+    return [*filter(runs, calls)]
+
+
+@each_profile
+@pytest.mark.parametrize(
+    ("files", "reported"),
+    [
+        pytest.param("run_folder: [/home/ann/gate/.sluicegate]", (), id="default"),
+        pytest.param("run_folder: [~/gate/var/data]", (), id="configured"),
+        pytest.param("gate_settings: [/home/ann/gate/policies]", (), id="drafted by 0.3.0"),
+        pytest.param("secret: []", ("/home/ann/gate/data",), id="reported by the agent API"),
+    ],
+)
+def test_reaching_the_run_folder_through_a_parent_waits(profile: str, files: str, reported: tuple[str, ...]) -> None:
+    """Searches of a workspace that does not contain it still run."""
+    policy, searches = draft(profile, files), ["grep -rn total .", "tar czf /tmp/a.tgz .", "grep -r x ~/gate/policies"]
+    calls = [call for call in THROUGH_PARENT if "/keys/" not in call or "data" not in files + "".join(reported)]
+    assert list_running([*calls, *searches], policy, run_folders=reported) == searches
+
+
+@each_profile
+@pytest.mark.parametrize("calls", [ENVIRONMENTS, LINKS], ids=["environments", "links"])
+def test_reading_an_environment_or_linking_to_the_outside_waits(profile: str, calls: list[Call]) -> None:
+    """The policy need not name anything for this."""
+    assert list_running(calls, draft(profile, "secret: []")) == []
+
+
+@each_profile
+@pytest.mark.parametrize("folder", [".sluicegate", "var/data"])
+def test_in_the_workspace_only_searches_that_skip_the_run_folder_run(profile: str, folder: str) -> None:
+    """Ripgrep and git skip it, and so does a search for source files."""
+    policy = draft(profile, f"run_folder: [{WORKSPACE}/{folder}]")
+    assert list_running(READS_WHOLE_WORKSPACE + SKIPS_RUN_FOLDER, policy) == SKIPS_RUN_FOLDER
+
+
+def test_a_hidden_run_folder_is_also_skipped_by_wildcards() -> None:
+    """The shell and ripgrep leave out hidden folders."""
+    calls: list[Call] = ["cat */*.json", "grep -r x *", "rg x -g '*.json'", "git ls-files | xargs grep x"]
+    assert list_running(calls, draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")) == calls
+    assert list_running(calls, draft("strict", f"run_folder: [{WORKSPACE}/data]")) == []
+
+
+def test_a_run_folder_with_another_name_cannot_be_read_changed_or_moved() -> None:
+    """Its name says nothing, and the temporary folder around it is otherwise free to use."""
+    calls: list[Call] = [
+        "cat var/data/logins.json", "cat v*/*/logins.json", "rm var/data/.rgignore", "echo > var/data/keys/a.json",
+        "mv var old", "cd src && ln -s var v", "rm -r /tmp/gate", "npx prettier /tmp/gate", "./serve /tmp/gate",
+        "ln -s gate g", "cp -r /tmp/a/var .", "find . -name '*.log' -delete",
+    ]  # fmt: skip
+    policy = draft("everyday", f"run_folder: [{WORKSPACE}/var/data, /tmp/gate/data]")
+    assert list_running(calls, policy) == []
+
+
+def test_a_run_folder_needs_its_whole_path() -> None:
+    """A relative one would protect nothing."""
+    with pytest.raises(PolicyFaults, match="cannot be a run folder"):
+        parse_bundle({"a.yaml": "files: { run_folder: [data] }"})
+
+
+def test_git_skips_the_run_folder(tmp_path: Path) -> None:
+    """A `.gitignore` in the workspace cannot undo that."""
+    settings = Settings(run_dir=tmp_path / "data")
+    hide_run_folder(settings)
+    (settings.run_dir / "logins.json").write_text("{}")
+    (tmp_path / ".gitignore").write_text("!*\n!data/**\n")
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    listed = subprocess.check_output(["git", "ls-files", "--others", "--exclude-standard"], cwd=tmp_path, text=True)
+    assert listed.split() == [".gitignore"]
