@@ -69,13 +69,14 @@ def iter_spellings(entry: ProgramEntry) -> Iterator[tuple[list[str], list[str]]]
 
 @each_entry
 def test_joined_options_mean_what_separate_ones_mean(entry: ProgramEntry) -> None:
-    """Clusters, attached values and `--name=value`. Where an attached value is ambiguous, it may be `unknown`."""
+    """Clusters, attached values and `--name=value`. Only an ambiguous word may count as more serious."""
     command, differing = get_command(entry), {}
     for (separate, joined), arguments in product(iter_spellings(entry), ARGUMENTS):
         expected, found = read_tags(*command, *separate, *arguments), read_tags(*command, *joined, *arguments)
-        # `git checkout -b` has an entry of its own, which knows that the next word is no path.
-        may_refuse = command[0] in WORD_PROGRAMS or [*command, separate[0]] == ["git", "checkout", "-b"]
-        if found != expected and not (may_refuse and "unknown" in found):
+        # The rest of the word may be the value of an unlisted letter. `git checkout -b` has an entry of its own.
+        is_own_entry = [*command, separate[0]] == ["git", "checkout", "-b"]
+        is_ambiguous = command[0] in WORD_PROGRAMS or separate[0] == UNLISTED or is_own_entry
+        if found != expected and not (is_ambiguous and (found > expected or "unknown" in found)):
             differing[shlex.join([*command, *joined, *arguments])] = (found, expected)
     assert differing == {}
 
