@@ -6,7 +6,7 @@ import posixpath
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final, NamedTuple, cast, get_args
 
 from sluicegate.policies.calls.files import Access, Place
@@ -315,6 +315,7 @@ class InvocationReader:
     def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
         role, value = use
         if role == "search":
+            self.charge_work(len(match.options) // 16)
             self.touch("search", value, context.folders, search=describe_search(match.name, match.options))
         elif role in _ACCESSES:
             self.touch(cast("Access", role), value, context.folders)
@@ -437,7 +438,7 @@ class InvocationReader:
         path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
         # `git diff` compares two whole folders if one of them is outside the repository. Other commands of git read
         # only tracked files, and git ignores the run folder.
-        words = [use.value.text for use in match.uses if use.role == "revision"]
+        words = [*islice((use.value.text for use in match.uses if use.role == "revision"), 3)]
         compares_folders = (
             match.name == "git diff"
             and len(words) == 2
