@@ -93,7 +93,9 @@ programs:
     effect: write
     options: -A -u -v -n -N -f --all --update --dry-run --intent-to-add --force --renormalize
     arguments: revision...
-    variants: [{ with: "-f --force", if_any: '\.|\*|-A|--all', effect: secrets }]  # ignored files such as `.env`
+    variants:  # with `-f` it also adds ignored files, such as `.env` and the run folder
+      - { with: "-f --force", if_any: '\.|.*[*?\[].*|:.*|-A|--all', effect: secrets }
+      - { with: "-f --force", arguments: search... }
     examples: { "git add -A": [write], "git add -f .env": [secrets, write] }
   - commands: ["git commit"]
     effect: write
@@ -145,9 +147,10 @@ programs:
   - commands: ["git restore"]
     effect: delete
     other_options: harmless
+    options: -s= --source=
     arguments: text...
     variants:
-      - { if_any: "--w.*|-[^-]*W.*|--" }
+      - { if_any: "--w.*|-W|--" }
       - { with: "-S --staged", effect: write }
     examples: { "git restore --staged a.py": [write], "git restore --staged --worktree .": [delete] }
   - commands: ["git restore --staged"]
@@ -242,7 +245,7 @@ programs:
     # Only a remote by its name: `host:path` and a path are other repositories.
     arguments: "/\\w[\\w-]*/ /\\w[\\w./~^-]*(:\\w[\\w./-]*)?/..."
     variants:
-      - if_any: "-[a-z]*[fd][a-z]*|--(force.*|delete|mirror|prune)|[+:].*"
+      - if_any: "-[fd]|--(force.*|delete|mirror|prune)|[+:].*"
         effect: delete
         options: -f -d --force --force-with-lease? --force-if-includes --delete --mirror --prune --all --no-verify
         arguments: text...
