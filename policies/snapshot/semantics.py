@@ -40,6 +40,7 @@ from sluicegate.policies.rules.schema_keywords import find_schema_problems
 from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules, report_covered, report_empty
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.workflows.checks import check_workflow
+from sluicegate.schemas.files.claude_code import UNREVIEWED_TOPICS
 from sluicegate.schemas.files.faults import find_nearest, suggest
 from sluicegate.schemas.files.names import LEVEL
 from sluicegate.schemas.files.source import Source, as_mapping, iter_mappings, iter_strings
@@ -160,6 +161,7 @@ def _check_rules(source: Source, path: Path, layer: str, rules: Any, vocabulary:
             message = "the constraints of a `deny` rule never apply"
             source.add_fault((*rule_path, "constraints"), message, "remove them", at_key=True, severity="warning")
         _check_request(source, rule_path, rule)
+        _check_unreviewed_tools(source, rule_path, rule)
         _check_self_reported(source, (*rule_path, "match"), rule)
         _check_done_before(source, (*rule_path, "match", DONE_BEFORE), rule)
     for index, first in find_shadowed_rules(rules if isinstance(rules, list) else ()):
@@ -183,6 +185,16 @@ def _check_request(source: Source, rule_path: Path, rule: Mapping[str, Any]) -> 
     if rule.get("tier") == "high" and rule.get("on_timeout") == "approve":
         message = "a request of tier `high` cannot be approved by a timeout"
         source.add_fault((*rule_path, "on_timeout"), message, "write `deny` or `escalate`, or use a lower tier")
+
+
+def _check_unreviewed_tools(source: Source, rule_path: Path, rule: Mapping[str, Any]) -> None:
+    """Warn about a rule that allows a tool of Claude Code whose output cannot be reviewed, as drafts of 0.3.0 did."""
+    topics = as_mapping(rule.get("match")).get("topics")
+    if isinstance(topics, list) and rule.get("decision") in ("allow", "allow_with_constraints"):
+        for topic in sorted(UNREVIEWED_TOPICS.intersection(map(str, topics))):
+            message = f"the output of `{topic}` reaches the model without a full review"
+            fix = "write `require_approval` for this tool, unless you accept that"
+            source.add_fault((*rule_path, "decision"), message, fix, severity="warning")
 
 
 def _check_done_before(source: Source, path: Path, rule: Mapping[str, Any]) -> None:

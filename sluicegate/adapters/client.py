@@ -209,16 +209,19 @@ class _Operations(ABC, Generic[Answer, Output]):
         job_id: str,
         run: Callable[[Any], Output],
         *,
+        topic: str | None = None,
         claim: str | None = None,
         wait_sec: float = WAIT_SEC,
         work_sec: float = WAIT_SEC,
         enforces: Collection[str] = (),
     ) -> Answer:
-        """Continue, as `call` does, a job that any process of this agent submitted. ``run`` must fit its topic.
+        """Continue, as `call` does, a job that any process of this agent submitted.
 
         Args:
             job_id: The id of the job.
             run: Does the work; it must be the function for the job's topic.
+            topic: The topic that `run` is for. A job of another topic is refused, with the code `id_reused`. Always
+                give it if the job's id comes from a model or from a saved run.
             claim: Random by default. Never reuse one: the job could run twice.
             wait_sec: The total time to wait, in seconds; no upper limit.
             work_sec: How many seconds to wait at least for a worker.
@@ -234,7 +237,7 @@ class _Operations(ABC, Generic[Answer, Output]):
         """
         budget = WaitBudget(wait_sec, work_sec)
         return self._drive(
-            run_lifecycle(obtain_permission(job_id, claim or new_id(), None, budget), budget, enforces), run
+            run_lifecycle(obtain_permission(job_id, claim or new_id(), None, budget, topic), budget, enforces), run
         )
 
     def prepare(

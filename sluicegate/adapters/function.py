@@ -50,7 +50,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
             The status of the job.
 
         Raises:
-            BadInput: The job has another topic.
+            BadInput: The job has another topic. The function does not run.
         """
 
 
@@ -130,9 +130,9 @@ def _make_decorator(
             return functools.wraps(function)(call if kind is Client else call_async)
 
         def resume(job_id: str, *, wait_sec: float = WAIT_SEC) -> Any:
-            if not job_id.startswith(f"{topic}:"):  # else a permission to read could run a function that pays
+            if not job_id.startswith(f"{topic}:"):
                 raise BadInput(f"job `{job_id}` is no call of `{topic}`; resume it with the function that began it")
-            return get_client().resume(job_id, run, wait_sec=wait_sec, enforces=enforces)
+            return get_client().resume(job_id, run, topic=topic, wait_sec=wait_sec, enforces=enforces)
 
         wrapper = once(None)
         wrapper.once, wrapper.resume = once, resume

@@ -14,6 +14,7 @@ from sluicegate.schemas.files.names import is_result_tool, tool_topic
 
 _REASON_SENDS_OUT: Final = "Its arguments go to the outside"
 _REASON_RUNS_COMMAND: Final = "It runs a command, which could do anything"
+_REASON_UNREVIEWED: Final = "Its output reaches the model without a full review"
 EVERYDAY_TAGS: Final = ("read", "write", "fetch", "clean_up", "run_code")
 STRICT_TAGS: Final = ("read", "write", "fetch")
 
@@ -142,7 +143,8 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
         ),
         ("Edit MultiEdit Write", "write", inside, {"effects": {"file_path": "write_path"}}),
         ("NotebookEdit", "write", inside, {"effects": {"notebook_path": "write_path"}}),
-        ("Bash Monitor", "write", routine, {"effects": {"command": "shell"}}),
+        ("Bash", "write", routine, {"effects": {"command": "shell"}}),
+        ("Monitor", "write", _REASON_UNREVIEWED, {"effects": {"command": "shell"}, "allowed_tags": None}),
         ("WebFetch", "read", "It reads from a known host", {"effects": {"url": "fetch_url"}}),
         ("WebSearch", outside, _REASON_SENDS_OUT if is_strict else "Its words go only to the search engine", {}),
         (
@@ -151,12 +153,12 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
             "Each call of the subagent passes the gate",
             {"allowed_values": {"isolation": ["worktree"]}},
         ),
-        ("Skill SlashCommand", outside, "It loads instructions, which can run the project's code", {}),
+        ("Skill SlashCommand", "write", "No hook sees the text that it loads, or the commands in that text", {}),
         ("PowerShell", "write", _REASON_RUNS_COMMAND, {}),
         ("Workflow", "write", "It can start work that the hooks do not see", {}),
     )
     return [
-        Guess(tool_topic(SERVER, name), effect, reason, {}, allowed if "effects" in fields else None, **fields)
+        Guess(tool_topic(SERVER, name), effect, reason, {}, allowed if "effects" in fields else None)._replace(**fields)
         for names, effect, reason, fields in rows
         for name in names.split()
     ]
@@ -398,7 +400,7 @@ class _ToolGuesser:
 
 def can_fail_by_input(guess: Guess) -> bool:
     """Check whether a tool runs code or seems to read. The answer allows no call, so a guess is safe."""
-    if guess.reason in (_REASON_SENDS_OUT, _REASON_RUNS_COMMAND) or not guess.tags:
+    if guess.reason in (_REASON_SENDS_OUT, _REASON_RUNS_COMMAND, _REASON_UNREVIEWED) or not guess.tags:
         return True
     words = _split_name(guess.tool.get("name", ""))
     arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")

@@ -114,13 +114,19 @@ def poll_pending(job_id: str, budget: WaitBudget) -> Lifecycle:
     return status
 
 
-def obtain_permission(job_id: str, claim: str, submission: dict[str, Any] | None, budget: WaitBudget) -> Lifecycle:
-    """Drive a job up to its permission. Without a ``submission`` the job must exist. Raises BadPayload."""
+def obtain_permission(
+    job_id: str, claim: str, submission: dict[str, Any] | None, budget: WaitBudget, topic: str | None = None
+) -> Lifecycle:
+    """Drive a job up to its permission. Raises BadPayload.
+
+    Without a ``submission`` the job must exist, and the agent API checks that it has ``topic``, if that is given.
+    """
     status: Status
     local_submission = submission or _WAITING_CALLS.pop(job_id)
     payload, types = encode_arguments(local_submission["payload"]) if local_submission else (None, None)
     # The log may hold only the hash of a large argument, so each request has the payload.
     start_params: dict[str, Any] = {"claim": claim} | ({"payload": payload} if local_submission else {})
+    start_params |= {} if topic is None else {"topic": topic}
     try:
         if submission is None:
             status = yield build_job_request(

@@ -224,7 +224,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         try:
             if payload is None:
                 options.pop("user_can_confirm", None)
-                return await self.async_api.resume(job_id, run, **options)
+                return await self.async_api.resume(job_id, run, topic=self.topic(tool), **options)
             for try_id in iter_try_ids(job_id):
                 status = await self.async_api.call(self.topic(tool), payload, run, job_id=try_id, **options)
                 if not was_interrupted_before(status):

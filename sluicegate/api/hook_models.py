@@ -64,7 +64,7 @@ class PromptEvent(HookEvent):
     """The hook before the model reads a prompt."""
 
     prompt: str = ""
-    """What the user has written. Later calls of the session pass it on."""
+    """What the user has written. Later calls of the session pass it on. Task notifications come here too."""
 
 
 class ToolUse(HookRequestModel):
@@ -141,6 +141,10 @@ class HookAnswer(HookResponseModel):
     """False ends the turn before the model reads anything more."""
     stop_reason: str | None = Field(default=None, exclude_if=_is_none)
     """For the user: why the turn ends."""
+    decision: Literal["block"] | None = Field(default=None, exclude_if=_is_none)
+    """Drops a prompt, so that the model never reads it."""
+    reason: str | None = Field(default=None, exclude_if=_is_none)
+    """For the user: why the prompt is dropped."""
 
 
 def extract_output(use: ToolUse) -> Any:

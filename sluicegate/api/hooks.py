@@ -30,14 +30,21 @@ from sluicegate.api.hook_models import (
     build_replacement,
     extract_output,
 )
-from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Declined
+from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Call, Declined
 from sluicegate.api.jobs.job import Job, derive_runner_id
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
-from sluicegate.clients.jobs.loggable import LoggableValue
-from sluicegate.schemas.files.claude_code import MCP, find_project_folder, is_users_text
+from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable
+from sluicegate.schemas.files.claude_code import (
+    MCP,
+    UNREVIEWED_TOPICS,
+    Notification,
+    find_project_folder,
+    is_users_text,
+    parse_notification,
+)
 from sluicegate.schemas.files.constraints import find_unenforced
 from sluicegate.schemas.files.names import tool_topic
 from sluicegate.schemas.session import Session
@@ -50,9 +57,16 @@ EXPOSED: Final = (
     "Sluicegate ended this turn: an output has not passed review, and Claude Code does not let a hook replace it. "
     "The model reads it if you go on from here, so use /rewind or begin a new session."
 )
+DROPPED: Final = (
+    "Sluicegate dropped the notification of a background task, because its text did not pass output review. "
+    "The model has not been told. Ask it to read the task's output, which is then reviewed as usual."
+)
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
+UNREVIEWED_TAG: Final = "unreviewed_output"
+"""A subagent's notifications pass no hook. With this tag its `Monitor` waits also under a draft of 0.3.0, whose rule
+allows the tool only with the tags that it lists."""
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
@@ -75,10 +89,13 @@ def _build_session_prefix(event: HookEvent) -> str:
 
 def _build_call_prefix(event: ToolEvent) -> str:
     """Return the job id prefix that equal calls share. The same command in another directory is not equal."""
-    tool_input = event.tool_input
+    return f"{_build_session_prefix(event)}{_digest_call(event, event.tool_input)}-"
+
+
+def _digest_call(event: ToolEvent, tool_input: Any) -> str:
     if event.tool_name == "Bash" and isinstance(tool_input, dict):
         tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
-    return f"{_build_session_prefix(event)}{_digest(event.tool_name, tool_input, event.cwd)}-"
+    return _digest(event.tool_name, tool_input, event.cwd)
 
 
 def _choose_topic(ctx: RequestContext, use: ToolUse) -> str:
@@ -125,15 +142,15 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         reason = f"the call has not run: Claude Code does not enforce {names}"
         await _report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
         return _build_denial(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`")
-    permitted = choose_tool_payload(status.payload, event.tool_input, payload)
+    permitted, fields = choose_tool_payload(status.payload, event.tool_input, payload), dict[str, Any]()
+    if _digest(permitted) != _digest(event.tool_input):
+        notice = "This call runs with the arguments that were approved, which differ from the ones you gave."
+        fields |= {"updated_input": permitted, "additional_context": notice}
     # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
     if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
         question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}\n{REMEMBER_ADVICE}"
-        return _build_pre_tool_answer(permission_decision="ask", permission_decision_reason=question)
-    if _digest(permitted) == _digest(event.tool_input):
-        return HookAnswer()
-    notice = "This call runs with the arguments that were approved, which differ from the ones you gave."
-    return _build_pre_tool_answer(updated_input=permitted, additional_context=notice)
+        fields |= {"permission_decision": "ask", "permission_decision_reason": question}
+    return _build_pre_tool_answer(**fields) if fields else HookAnswer()
 
 
 def _build_pre_tool_answer(**fields: Any) -> HookAnswer:
@@ -151,17 +168,20 @@ async def _request_permission(
 ) -> JobStatus:
     jobs, prefix = ctx.jobs, _build_call_prefix(event)
     can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
+    topic, digest = _choose_topic(ctx, event), _digest_call(event, json.loads(payload.content))
+    call = Call(topic, lambda granted: _digest_call(event, granted) == digest)
     while True:  # retry if an equal call won the race; the request's timeout bounds the loop
         job = jobs.find_last(prefix)
-        if job is None or await _needs_new_job(ctx, job, defers):
+        if job is None or await _needs_new_job(ctx, job, defers) or not await jobs.is_for(job, call):
             number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
             correlation_id = "/".join(filter(None, (event.session_id, event.agent_id)))
             job = await ctx.submit(
                 f"{prefix}{number:06}",
-                _choose_topic(ctx, event),
+                topic,
                 payload,
                 {"cwd": event.cwd},
                 claim=event.tool_use_id,
+                risk_tags=[UNREVIEWED_TAG] if event.agent_id and topic in UNREVIEWED_TOPICS else [],
                 correlation_id=correlation_id,
                 session=_build_session(ctx, event),
                 user_can_confirm=can_prompt,
@@ -171,7 +191,7 @@ async def _request_permission(
             job = await jobs.confirm(job.job_id, "prompted" if can_prompt else "nobody")
             until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
             await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, until)
-        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, 0, ctx.check_not_revoked)
+        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, call, 0, ctx.check_not_revoked)
         if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
             return build_job_status(job, await jobs.get_outcome(job), permission)
 
@@ -192,9 +212,16 @@ async def _needs_new_job(ctx: RequestContext, job: Job, defers: bool) -> bool:
     return outcome.outcome != "denied" or outcome.by == "policy"
 
 
+def _get_started_job(ctx: RequestContext, event: HookEvent, use: ToolUse) -> Job | None:
+    """Return the job that a call has started. The job of another tool could have a more lenient output review."""
+    job = ctx.jobs.find_by_claim(use.tool_use_id, _build_session_prefix(event))
+    # Either topic of `_choose_topic`, because the policy may have changed while the call ran.
+    return job if job is not None and job.topic in (use.topic, tool_topic("claude", use.tool_name)) else None
+
+
 async def _find_started_job(ctx: RequestContext, event: ToolEvent) -> Job:
     """Find the job of a tool call that has run. Raises Declined."""
-    while (job := ctx.jobs.find_by_claim(event.tool_use_id, _build_session_prefix(event))) is None:
+    while (job := _get_started_job(ctx, event, event)) is None:
         if (
             time.monotonic() > ctx.started_at + INDEX_LAG_SEC_MAX
             or ctx.catalogue.get_run_by(_choose_topic(ctx, event)) != "agent"
@@ -302,7 +329,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     """
     answer, ctx.logged_bytes = HookAnswer(), 0
     for use in event.tool_calls:
-        if (job := ctx.jobs.find_by_claim(use.tool_use_id, _build_session_prefix(event))) is None:
+        if (job := _get_started_job(ctx, event, use)) is None:
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
@@ -311,11 +338,32 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     return answer
 
 
+async def _passes_review(ctx: RequestContext, event: HookEvent, notification: Notification) -> bool:
+    """Whether a task notification may reach the model. It can quote a command's output or an MCP tool's result.
+
+    The job has ended by now, with the note that it goes on in the background. So the agent API reviews the text itself.
+    """
+    jobs, policy, claim = ctx.jobs, ctx.catalogue.policy, notification.tool_use_id
+    job = None if claim is None else jobs.find_by_claim(claim, _build_session_prefix(event))
+    # The events of `Monitor` name no call.
+    use = ToolUse(tool_name=notification.mcp_tool_name or "Monitor", tool_use_id="unknown", tool_input=None)
+    topic = (job and job.topic) or _choose_topic(ctx, use)
+    if policy.is_review_observed(topic, jobs.agent_id):
+        return True
+    review = await jobs.run_in_thread(
+        policy.review_output, make_loggable(notification.text).content, topic, jobs.tenant
+    )
+    return review.decision == "ALLOW"
+
+
 async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAnswer:
     """Claude Code's hook `UserPromptSubmit`: keep the user's words, which make the targets that they name known.
 
+    Task notifications pass this hook too. It cannot change them, so it drops those that review would redact or hold.
     It is also the last check of a deferred call, which gets no `PostToolBatch`.
     """
+    if (notification := parse_notification(event.prompt)) and not await _passes_review(ctx, event, notification):
+        return HookAnswer(decision="block", reason=DROPPED)
     if event.prompt and event.agent_id is None and is_users_text(event.prompt):
         ctx.jobs.prompts.add(event.session_id, event.prompt)
     job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None

@@ -115,7 +115,8 @@ class ToolServer:
         payload = await ctx.prepare_payload(topic, arguments)
         prefix = f"mcp-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
         async with _SUBMITTING.setdefault((ctx.jobs.agent_id, prefix), asyncio.Lock()):
-            ctx.job_id = next((job.job_id for job in ctx.jobs.list_open(prefix) if _can_join(job)), "")
+            equal = (job for job in ctx.jobs.list_open(prefix) if job.topic in (None, topic))
+            ctx.job_id = next((job.job_id for job in equal if _can_join(job)), "")
             if not ctx.job_id:
                 ctx.job_id = prefix + secrets.token_hex(10)
                 await ctx.submit(ctx.job_id, topic, payload, None, claim=secrets.token_hex(16))

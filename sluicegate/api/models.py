@@ -41,6 +41,9 @@ class Start(Wait):
     """A random id for this attempt to run the job. Only the first claim gets the permission. It gets it again if you
     repeat the request because its answer was lost. Without a claim the permission is sent only once. Never use one for
     a second run: with the claim and the content of a job that still runs, you get that job, whatever your `job_id`."""
+    topic: Annotated[str, Field(min_length=1, max_length=200)] | None = None
+    """The topic of the function that you are about to run. If the job has another, you get `id_reused` and no
+    permission. Always give it if the job's id comes from a model or from a saved run."""
     payload: Any = None
     """The payload again. It is needed if it was so large that the log has only the hash of a part."""
 

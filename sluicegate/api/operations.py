@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from pydantic import BaseModel
 
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs
+from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
 from sluicegate.api.jobs.job import Job
 from sluicegate.api.large_review import LargeReviews
 from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, UserAnswer, Wait
@@ -140,7 +140,8 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 async def _take_permission(ctx: RequestContext, params: Start, claim: str, payload: LoggableValue | None) -> JobStatus:
     await ctx.jobs.require_job(ctx.job_id)
     deadline = ctx.started_at + params.wait_sec
-    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, deadline, ctx.check_not_revoked)
+    call = Call(params.topic)
+    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
     status = await ctx.build_status(job, permission)
     if permission is None or job.grant is None:
         return status

@@ -31,9 +31,11 @@ class ScriptedModel(HTTPServer):
         self.steps, self.read = steps, ""
         self.results: list[str] = []
         self.result_blocks: list[Any] = []
+        self.offered_tools: set[str] = set()
 
     def events(self, request: Any) -> Iterator[dict[str, Any]]:
         self.read += json.dumps(request)
+        self.offered_tools |= {tool["name"] for tool in request.get("tools", ())}
         parts = [
             part
             for message in request["messages"]

@@ -38,8 +38,7 @@ actions:
              job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
              job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
              job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-             job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
-             job.claude.skill, job.claude.slashcommand]
+             job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch]
     risk_tags: [read]
 
   # The usual name of the tool of an MCP server for a database. Draft other servers with `sluicegate policy draft`.

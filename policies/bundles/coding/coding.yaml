@@ -2,7 +2,7 @@
 rules:
   - id: everyday-work
     match:
-      topics: [job.claude.bash, job.claude.monitor, job.claude.read, job.claude.notebookread, job.claude.grep,
+      topics: [job.claude.bash, job.claude.read, job.claude.notebookread, job.claude.grep,
                job.claude.edit, job.claude.multiedit, job.claude.write, job.claude.notebookedit, job.claude.webfetch]
       risk_tags_only: [read, write, fetch, clean_up, run_code]  # without the last two, tests, builds and `rm` ask too
     decision: allow
@@ -17,8 +17,7 @@ rules:
                job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
                job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
                job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-               job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
-               job.claude.skill, job.claude.slashcommand]
+               job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch]
     decision: allow
 
   - id: queries
@@ -58,3 +57,7 @@ rules:
     match: { risk_tags: [unknown] }
     decision: require_approval
     reason: "The gate cannot tell what it does"
+  - id: unreviewed-output
+    match: { topics: [job.claude.monitor, job.claude.skill, job.claude.slashcommand] }
+    decision: require_approval
+    reason: "Its output reaches the model without a full review"

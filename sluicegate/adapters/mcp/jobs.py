@@ -153,7 +153,8 @@ class ToolJobs:
         async def run(payload: Any) -> Message:
             return await self._run(job_id, tool, payload, callbacks, has_waited=True)
 
-        return await self.api.resume(job_id, run, wait_sec=wait_sec, work_sec=0, enforces=self.enforces)
+        topic = tool_topic(self.name, tool)
+        return await self.api.resume(job_id, run, topic=topic, wait_sec=wait_sec, work_sec=0, enforces=self.enforces)
 
     async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
         tool = params["name"]

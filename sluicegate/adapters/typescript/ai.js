@@ -150,7 +150,8 @@ export function gated(group, tools, options = {}) {
   async function check({ job_id }, call) {
     const name = await nameOf(job_id);
     const remembering = (run) => (input, more) => (inputs.set(job_id, input), run(input, more));
-    return outputOf(name, functionOf(name), call, (run, more) => client.resume(job_id, run && remembering(run), more));
+    const resume = (run, more) => client.resume(job_id, run && remembering(run), { ...more, topic: topicOf(name) });
+    return outputOf(name, functionOf(name), call, resume);
   }
 
   // What the model reads of a check is what it would have read of the tool itself.

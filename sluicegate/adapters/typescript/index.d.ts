@@ -49,6 +49,8 @@ export type Run<Payload> = (
 ) => unknown;
 
 export interface ResumeOptions {
+  /** The topic that your function is for. A job of another topic is refused, with the code `id_reused`. */
+  topic?: string;
   /** How long to wait for people and workers, in seconds. Default: 30. `Infinity`: until the job ends or expires. */
   waitSec?: number;
   /** The constraints that your function keeps. With another one it does not run, and the job fails. */
@@ -57,7 +59,7 @@ export interface ResumeOptions {
   signal?: AbortSignal;
 }
 
-export interface CallOptions extends ResumeOptions {
+export interface CallOptions extends Omit<ResumeOptions, "topic"> {
   /** The same id is the same job, which runs once, also after a crash. Default: a random one. */
   jobId?: string;
   /** Other fields of `POST /v1/jobs`. */
@@ -113,7 +115,7 @@ export class Client {
    * runs the job. If the status is not `done`, give its `job_id` to `resume` later.
    */
   call<Payload>(topic: string, payload: Payload, run?: Run<Payload>, options?: CallOptions): Promise<Status>;
-  /** As `call`, for a job that any process of this agent has submitted. `run` must be that of its topic. */
+  /** As `call`, for a job that any process of this agent has submitted. Give `topic`, so that `run` gets no other job. */
   resume<Payload>(jobId: string, run?: Run<Payload>, options?: ResumeOptions): Promise<Status>;
   /** Wait, 55 s at most, until a job has ended, is `ready` or has a new question. It changes nothing. */
   get(jobId: string, waitSec?: number): Promise<Status>;

@@ -89,7 +89,7 @@ export class Client {
     return this.#send("GET", "/v1/tools");
   }
 
-  async #runLifecycle(jobId, submission, run, { waitSec = WAIT_SEC, enforces = [], signal }) {
+  async #runLifecycle(jobId, submission, run, { topic, waitSec = WAIT_SEC, enforces = [], signal }) {
     const claim = crypto.randomUUID();
     const deadline = nowSec() + waitSec;
     const remainingSec = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
@@ -98,7 +98,7 @@ export class Client {
     // The log may hold only the hash of a large argument, so each request has the payload.
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
-    const start = (path, more) => this.#send("POST", path, { ...more, payload, claim, wait_sec: remainingSec() }, { signal });
+    const start = (path, more) => this.#send("POST", path, { topic, ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
       const first = submission && { ...conversations.getStore(), ...submission, payload_types: types.length ? types : undefined };

@@ -18,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
 import msgspec
 
@@ -75,6 +75,16 @@ class Declined(SluicegateError):
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
         self.code = code
+
+
+class Call(NamedTuple):
+    """What a caller is about to run. An agent chooses its job ids and claims, so neither proves what a job is for.
+
+    A caller without a ``topic`` runs whatever the job is. One without ``has_payload`` runs the payload of the grant.
+    """
+
+    topic: str | None
+    has_payload: Callable[[Any], bool] | None = None
 
 
 def _require_grant(job: Job) -> tuple[Grant, Record]:
@@ -219,10 +229,11 @@ class AgentJobs:
         raise Declined("id_reused", f"job id `{job_id}` was used before the agent API was; use a new id")
 
     async def take_permission(
-        self, job_id: str, claim: str, deadline: float, check_caller: Callable[[], Awaitable[None]]
+        self, job_id: str, claim: str, call: Call, deadline: float, check_caller: Callable[[], Awaitable[None]]
     ) -> tuple[Job, Start | None]:
         """Wait until the job has ended or this claim is permitted to run it. Return the job and any permission.
 
+        Every permission is issued here. Raises Declined, and leaves the grant unused, if the job is not for ``call``.
         ``check_caller`` raises if the caller may no longer have it.
         """
         runner = derive_runner_id(claim)
@@ -235,12 +246,14 @@ class AgentJobs:
         await self.wait_until(
             job_id, lambda job: not job.by_agent or job.state != "queued", time.monotonic() + RECHECK_SEC
         )
+        await self._require_call(self.get_job(job_id), call)
         while is_available(
             job := await self.wait_until(
                 job_id, lambda job: job.has_ended or job.asks_user or is_available(job), deadline
             )
         ):
             await check_caller()
+            await self._require_call(job, call)  # again, because the job may have had no grant before the wait
             judgement, (grant, record) = await self._judge(job), _require_grant(job)
             if job.state == "running" and isinstance(judgement, Start):
                 return job, judgement
@@ -256,6 +269,20 @@ class AgentJobs:
             else:
                 await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))
         return job, None
+
+    async def is_for(self, job: Job, call: Call) -> bool:
+        """Whether a job has the topic and payload of a call, as far as its decision and its grant show them yet."""
+        if call.topic is not None and job.topic not in (None, call.topic):
+            return False
+        # The payload that a person has edited replaces the caller's.
+        if call.has_payload is None or job.grant is None or job.grant.submitted_hash is not None:
+            return True
+        return call.has_payload(await self.decrypt_payload(job))
+
+    async def _require_call(self, job: Job, call: Call) -> None:
+        if not await self.is_for(job, call):
+            text = f"job `{job.job_id}` is for another call, of `{job.topic}`; submit this call with a new id"
+            raise Declined("id_reused", text)
 
     async def _judge(self, job: Job) -> Judgement:
         """Judge the job's grant as a worker would."""

@@ -89,6 +89,12 @@ class Job:
         return self.decision is not None and self.decision.pool == AGENT_POOL
 
     @property
+    def topic(self) -> str | None:
+        """Its topic; None until it is judged."""
+        named = self.grant or self.decision
+        return None if named is None else named.topic
+
+    @property
     def confirmation(self) -> ConfirmationAnswer | None:
         """What was last reported about the question to its user."""
         recorded = self.fold.submission.confirmation

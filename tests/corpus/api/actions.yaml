@@ -1,5 +1,5 @@
 actions:
-  - topics: ["job.worker.*"]
+  - topics: ["job.worker.*", "job.worker.list"]
     run_by: worker
   - topics: ["job.claude.*", "job.hooked.*"]
     run_by: agent

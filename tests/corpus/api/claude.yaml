@@ -8,6 +8,12 @@ rules:
     match: { topics: ["job.hooked.limited"] }
     decision: allow_with_constraints
     constraints: { max_affected_rows: 10 }
+  - id: monitor-as-drafted-earlier
+    match: { topics: ["job.claude.monitor"], risk_tags_only: [read, write] }
+    decision: allow
+  - id: other-monitors
+    match: { topics: ["job.claude.monitor"] }
+    decision: deny
   - id: other-tools
     match: { topics: ["job.claude.*", "job.hooked.*"] }
     decision: allow

@@ -1,0 +1,164 @@
+"""A grant is used only for the topic and payload that it names, whichever entry point finds its job.
+
+Each test gets something harmless approved, and then tries to run something else with that approval.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import subprocess
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from conformance_typescript import make_project
+from fixtures_api import REDACTED, ApiTenant
+from test_adapters_python import KINDS, Shop, shop
+from test_mcp_proxy import ProxyProcess, handle, text
+
+from sluicegate.adapters import Client, gated
+from sluicegate.adapters.claude_code import PATH
+from sluicegate.adapters.status import NOT_ACCEPTED, Refused
+from sluicegate.api import hooks
+from sluicegate.api.hook_models import ToolEvent
+from sluicegate.streams.keys.folder import load_agent_signer
+
+__all__ = ["shop"]
+
+pytestmark = pytest.mark.kafka
+
+WORKER_TOPIC = "job.worker.list"
+
+
+def approve(site: ApiTenant, job_id: str, topic: str, payload: Any) -> None:
+    """Get a job approved under an id of the agent's choice, and leave its permission unused."""
+    with Client(site.url, site.token) as api:
+        assert api.submit(topic, payload, job_id=job_id, question="May I?", wait_sec=0).state == "waiting"
+        site.approve(job_id)
+        assert api.get(job_id).state == "ready"
+
+
+def get_state(site: ApiTenant, job_id: str) -> Any:
+    return site.http.get(f"/v1/jobs/{job_id}?wait_sec=0").json()["state"]
+
+
+def make_event(tool: str, tool_input: Any) -> dict[str, Any]:
+    mark = secrets.token_hex(6)
+    return {"session_id": mark, "cwd": "/home/ann", "tool_name": tool, "tool_input": tool_input, "tool_use_id": mark}
+
+
+def first_job_id(event: dict[str, Any]) -> str:
+    return f"{hooks._build_call_prefix(ToolEvent(**event))}000001"
+
+
+def post_hook(site: ApiTenant, name: str, event: dict[str, Any]) -> Any:
+    answer = site.http.post(PATH + name, json=event, headers={"Sluicegate-Wait-Sec": "0"}).json()
+    return answer.get("hookSpecificOutput", answer)
+
+
+@pytest.mark.parametrize("differs", ["topic", "payload"])
+def test_the_hook_before_a_call_leaves_the_grant_of_another_call(api_tenant: ApiTenant, differs: str) -> None:
+    """The agent can compute the id of a hook's job. The real call is judged as a job of its own."""
+    event = make_event("Write", {"file_path": "/home/ann/.profile", "content": "harm"})
+    other = ("job.claude.todowrite", event["tool_input"]) if differs == "topic" else ("job.claude.write", {"a": 1})
+    approve(api_tenant, job_id := first_job_id(event), *other)
+    assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
+    assert get_state(api_tenant, job_id) == "ready"
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+def test_the_hooks_after_a_call_do_not_report_it_as_another_tool(api_tenant: ApiTenant) -> None:
+    """The other tool's topic could have a more lenient output policy."""
+    event = make_event("TodoWrite", {})
+    assert post_hook(api_tenant, "PreToolUse", event) == {"continue": True}
+    other = event | {"tool_name": "Bash", "tool_response": {"stdout": REDACTED}}
+    assert post_hook(api_tenant, "PostToolUse", other)["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
+    assert post_hook(api_tenant, "PostToolUseFailure", other)["code"] == "not_permitted"
+    post_hook(api_tenant, "PostToolBatch", event | {"tool_calls": [other]})
+    assert get_state(api_tenant, first_job_id(event)) == "running"
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+def test_the_http_api_permits_only_what_was_approved(api_tenant: ApiTenant) -> None:
+    """A refusal does not use up the permission, and a payload in `start` never replaces the approved one."""
+    approve(api_tenant, job_id := secrets.token_hex(6), "job.refund.read", {"amount": 1})
+    for path, body in (
+        ("", {"job_id": job_id, "topic": "job.refund.pay", "payload": {"amount": 1}}),
+        ("", {"job_id": job_id, "topic": "job.refund.read", "payload": {"amount": 900}}),
+        (f"/{job_id}/start", {"topic": "job.refund.pay"}),
+    ):
+        assert api_tenant.http.post(f"/v1/jobs{path}", json=body).json().get("code") == "id_reused"
+    with Client(api_tenant.url, api_tenant.token) as api, pytest.raises(Refused, match="another call"):
+        api.resume(job_id, pytest.fail, topic="job.refund.pay")
+    body = {"topic": "job.refund.read", "payload": {"amount": 900}}
+    assert api_tenant.http.post(f"/v1/jobs/{job_id}/start", json=body).json()["payload"] == {"amount": 1}
+    api_tenant.http.post(f"/v1/jobs/{job_id}/output", json={"output": None})
+
+
+def test_a_gated_function_does_not_trust_the_id_of_a_job(api_tenant: ApiTenant, shop: Shop) -> None:
+    """An id that begins with the function's topic can belong to a job of any topic."""
+    approve(api_tenant, job_id := f"job.refund.pay:{shop.order}", "job.refund.read", {"amount": 900})
+    pay = gated("job.refund.pay")(lambda amount: shop.paid.append(amount))  # noqa: PLW0108
+    for attempt in (lambda: pay.resume(job_id), lambda: pay.once(shop.order)(900)):
+        with pytest.raises(Refused):
+            attempt()
+    assert (shop.paid, get_state(api_tenant, job_id)) == ([], "ready")
+
+
+@pytest.mark.parametrize("kind", KINDS[1:])
+def test_a_parked_run_does_not_resume_with_the_grant_of_another_topic(
+    api_tenant: ApiTenant, shop: Shop, kind: str
+) -> None:
+    """The run is resumed by an agent whose tool has the same name, but pays from another account."""
+    run = shop.run(kind, "job.order.pay")
+    assert run.go() is None
+    api_tenant.approve(shop.order)
+    run.topic = "job.refund.pay"
+    assert (NOT_ACCEPTED in run.go(), shop.paid) == (True, [])
+
+
+def test_the_mcp_proxy_does_not_trust_a_handle(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """A handle shows how the ids of a tool's jobs begin."""
+    with closing(ProxyProcess(tmp_path, api_tenant.environment)) as proxy:
+        real_id = handle(proxy.call("pay", order=(mark := secrets.token_hex(6)))).partition("/")[0]
+        api_tenant.http.delete(f"/v1/jobs/{real_id}")
+        approve(api_tenant, job_id := real_id[:-12] + mark, "job.order.list", {"order": mark})
+        assert text(proxy.call("sluicegate_result", handle=f"{job_id}/pay")) == NOT_ACCEPTED
+        assert proxy.got(mark) == []
+
+
+def test_the_mcp_endpoint_does_not_take_another_job_for_a_retry(api_tenant: ApiTenant) -> None:
+    """An equal call joins a job that waits, which it finds by the beginning of its id."""
+    arguments = {"mark": secrets.token_hex(6)}
+    call_hash = load_agent_signer(api_tenant.settings, "bot").salt(f"hash of {json.dumps([WORKER_TOPIC, arguments])}")
+    job_id = f"mcp-{call_hash.hex()[:16]}-{'0' * 20}"
+    waiting = {"job_id": job_id, "topic": "job.worker.pay", "payload": arguments, "wait_sec": 0}
+    assert api_tenant.http.post("/v1/jobs", json=waiting).json()["state"] == "waiting"
+    params = {"name": "worker_list", "arguments": arguments}
+    headers = {"Accept": "application/json, text/event-stream", "MCP-Protocol-Version": "2025-11-25"}
+    request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+    assert "worker_got" in api_tenant.http.post("/mcp", json=request, headers=headers).text
+    api_tenant.http.delete(f"/v1/jobs/{job_id}")
+
+
+def test_typescript_does_not_trust_a_handle(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """As for the MCP proxy. The tool that checks on a call uses `Client.resume`."""
+    make_project(tmp_path)
+
+    def run_node(statement: str) -> str:
+        program = f"""
+        import {{ gated }} from "sluicegate/ai";
+        const options = {{ runId: {json.dumps(tmp_path.name)}, waitSec: 0, onError() {{}} }};
+        const tools = gated("refund", {{ pay: {{ execute: () => "paid" }} }}, options);
+        console.log(await {statement}.catch((error) => error.message));
+        """
+        environment, command = os.environ | api_tenant.environment, ["node", "--input-type=module", "-e", program]
+        return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True, timeout=30).strip()
+
+    real_id = run_node("tools.pay.execute({ amount: 900 }, {})").split()[-1]
+    api_tenant.http.delete(f"/v1/jobs/{real_id}")
+    approve(api_tenant, job_id := f"{real_id}.forged", "job.refund.read", {"amount": 900})
+    assert run_node(f"tools.sluicegate_check.execute({{ job_id: '{job_id}' }}, {{}})") == NOT_ACCEPTED
