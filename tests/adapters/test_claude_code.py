@@ -79,8 +79,9 @@ def project(api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.chdir(tmp_path)
     for name, value in api_tenant.environment.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(config := tmp_path / "home/.claude"))
     assert main(["install", "--wait=0"]) == 0
-    assert api_tenant.token not in Path(".claude/settings.local.json").read_text()
+    assert api_tenant.token not in "".join(file.read_text() for file in config.rglob("*.*"))
     return Project(api_tenant, tmp_path)
 
 
@@ -181,12 +182,15 @@ def test_an_error_that_review_objects_to_ends_the_turn(project: Project, name: s
     assert project.run(flags="go --continue", SLUICEGATE_DEFER="1").read == ""
 
 
+@pytest.mark.parametrize("options", [[], ["--settings=home/.claude/settings.json"]], ids=["script", "http"])
 @pytest.mark.parametrize("during", [False, True], ids=["before", "during"])
-def test_without_the_api_nothing_runs_or_is_read(project: Project, monkeypatch: Any, during: bool) -> None:
+def test_without_the_api_nothing_runs_or_is_read(
+    project: Project, monkeypatch: Any, during: bool, options: list[str]
+) -> None:
     """The agent API is killed before a call, or while one runs."""
     with project.site.other_api("hooks") as (url, api):
         monkeypatch.setenv("SLUICEGATE_URL", url)
-        assert main(["install"]) == 0
+        assert main(["install", *options]) == 0
         kill: Step = bash(f"kill -9 {api.pid}; cat card") if during else api.kill
         model = project.run(kill, bash(f"touch {project.mark}"))
     assert (project.file.exists(), REDACTED in model.read, len(model.steps)) == (False, False, int(during))

@@ -84,6 +84,7 @@ def cli(site: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys
     monkeypatch.chdir(tmp_path)
     for name, value in (site.environment | site.tenant.environment).items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path / "home/.claude"))
     assert main(["install", "--wait=0"]) == 0
     commit = "git -c user.name=k -c user.email=k@example.com commit -q --allow-empty -m first"
     script = f"git init -q --bare remote.git && git init -q -b main && {commit} && git remote add origin remote.git"
@@ -103,6 +104,7 @@ def test_in_claude_code_one_is_asked_remembers_is_not_asked_revokes_and_is_asked
     site: ApiTenant, cli: Cli, tmp_path: Path
 ) -> None:
     """Claude Code's own rules allow all commands here, so each prompt is ours."""
+    (tmp_path / ".claude").mkdir()
     (tmp_path / ".claude/settings.json").write_text('{"permissions": {"allow": ["Bash"]}}')
     with interactive(tmp_path, site.environment, push("first")) as after:
         after("publishes", "")

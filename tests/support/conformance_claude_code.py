@@ -27,7 +27,8 @@ def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     if gate is not None:
         variables |= {"SLUICEGATE_URL": gate.url, "SLUICEGATE_TOKEN": gate.token}
         install = [str(Path(sys.executable).with_name("sluicegate")), "hooks", "install"]
-        subprocess.run(install, cwd=folder, env=os.environ | variables, check=True, timeout=60)
+        config = {"CLAUDE_CONFIG_DIR": str(folder / "home/.claude")}
+        subprocess.run(install, cwd=folder, env=os.environ | variables | config, check=True, timeout=60)
     uses = [(f"mcp__{group}__{call.tool}", {"value": call.argument}) for call in calls]
     flags = f"go --allowedTools=mcp__{group} --mcp-config=mcp.json"
     model, _ = claude(folder, variables, *uses, flags=flags)
