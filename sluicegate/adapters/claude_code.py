@@ -145,9 +145,11 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
         _write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
     if project is not None:
         write_hooks(settings, _build_script_hooks(script))
-    if not kept and script.exists():
-        write_hooks(settings, {})
-        script.unlink()
+    if not kept:
+        if SCRIPT_NAME in json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks")):
+            write_hooks(settings, {})
+            notes.append(f"removed the hooks from {settings}, because no project is left")
+        script.unlink(missing_ok=True)
     if has_old_hooks:
         write_hooks(local, {})
         notes.append(f"removed the hooks that an earlier version wrote to {local}")

@@ -125,6 +125,12 @@ def test_two_projects_are_installed_and_removed_one_by_one(machine: Machine, mon
     assert (json.loads(machine.settings.read_text()), machine.script.exists()) == (OWN_SETTINGS, False)
 
 
+def test_hooks_without_their_script_can_be_removed(machine: Machine) -> None:
+    """They block every session until then."""
+    machine.script.unlink()
+    assert (main(["remove"]), json.loads(machine.settings.read_text())) == (0, OWN_SETTINGS)
+
+
 def test_the_hooks_of_an_earlier_version_are_moved(machine: Machine) -> None:
     """If an old stash brings them back, the prompt is blocked with advice, because each call would be sent twice."""
     local, own = machine.shop / ".claude/settings.local.json", {"permissions": {"allow": ["Bash"]}}

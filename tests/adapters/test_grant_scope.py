@@ -102,9 +102,10 @@ def test_a_gated_function_does_not_trust_the_id_of_a_job(api_tenant: ApiTenant, 
     """An id that begins with the function's topic can belong to a job of any topic."""
     approve(api_tenant, job_id := f"job.refund.pay:{shop.order}", "job.refund.read", {"amount": 900})
     pay = gated("job.refund.pay")(lambda amount: shop.paid.append(amount))  # noqa: PLW0108
-    for attempt in (lambda: pay.resume(job_id), lambda: pay.once(shop.order)(900)):
-        with pytest.raises(Refused):
-            attempt()
+    with pytest.raises(Refused):
+        pay.resume(job_id)
+    with pytest.raises(Refused):
+        pay.once(shop.order)(900)
     assert (shop.paid, get_state(api_tenant, job_id)) == ([], "ready")
 
 
