@@ -47,3 +47,6 @@ cases:
   - name: an unknown program waits
     intent: { topic: job.claude.bash, payload: { command: shopctl restart web }, session: { workspace: /home/dev/shop } }
     expect: { decision: REQUIRE_APPROVAL, rules: [coding/unknown] }
+  - name: a command whose output cannot be fully reviewed waits
+    intent: { topic: job.claude.monitor, payload: { command: cat build.log }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/unreviewed-output] }
