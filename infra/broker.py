@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import random
 import re
 import shutil
 import signal
@@ -41,6 +40,7 @@ from sluicegate.streams.contract.native_paths import is_plain_path
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password
 from sluicegate.streams.process.idle import IdleTimeout, run_with_idle_timeout
+from sluicegate.streams.process.ports import find_free_port, is_port_free, read_last_port
 
 HOST: Final = "127.0.0.1"
 START_SEC_MAX: Final = 90.0
@@ -49,8 +49,6 @@ STOP_SEC_MAX: Final = guard.GRACE_SEC + 10
 LOCK_SEC_MAX: Final = 25.0
 """How long a start waits for an older broker in the same folder that is still stopping."""
 LOG_BYTES_MAX: Final = 10_000_000
-PORTS: Final = range(20_000, 32_000)
-"""Lower than the ports of outgoing connections, which could otherwise occupy the port of a stopped broker."""
 _POLL_SEC: Final = 0.05
 _FENCING_SEC_MAX: Final = 10.0
 """How long the controller may take to fence a broker that sends no heartbeats."""
@@ -232,14 +230,22 @@ class EmbeddedBroker:
         try:
             ports = json.loads((self.folder / "ports.json").read_bytes())
             return int(ports["client"]), int(ports["controller"])
-        except (OSError, ValueError, KeyError, TypeError):
+        except FileNotFoundError:
             return 0, 0
+        except (OSError, ValueError, KeyError, TypeError):
+            return read_last_port(self.folder / "endpoint"), 0
 
     def _choose_ports(self) -> tuple[int, int]:
-        """Choose the broker's ports: the same as last time if they are free."""
-        ports = self._read_last_ports()
-        if not all(port and _is_free(port) for port in ports):
-            client_port = find_free_port()
+        """Choose the broker's ports. Clients were given its address, so it raises Unavailable if that is taken."""
+        client_port, controller_port = ports = self._read_last_ports()
+        if client_port and not is_port_free(client_port):
+            raise Unavailable(
+                f"the embedded Kafka cannot listen on `{HOST}:{client_port}`, its address so far; stop the program "
+                f"that has the port (`lsof -i :{client_port}` names it), or delete `{self.folder / 'ports.json'}` to "
+                "get another port, and then restart agents and workers"
+            )
+        if not (client_port and controller_port and is_port_free(controller_port)):
+            client_port = client_port or find_free_port()
             ports = client_port, find_free_port(client_port)
             write_private(self.folder / "ports.json", json.dumps({"client": ports[0], "controller": ports[1]}).encode())
         return ports
@@ -413,21 +419,3 @@ def _is_listening(port: int) -> bool:
             return True
     except OSError:
         return False
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError:
-            return False
-        return True
-
-
-def find_free_port(*taken_port: int) -> int:
-    """Pick a free port from `PORTS`. Raises Unavailable."""
-    for port in random.SystemRandom().sample(PORTS, 200):
-        if port not in taken_port and _is_free(port):
-            return port
-    raise Unavailable(f"no free port between {PORTS.start} and {PORTS.stop} on {HOST}")

@@ -22,6 +22,7 @@ import msgspec
 from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.services import SERVICES, get_ready_path
+from sluicegate.streams.process.disk import is_disk_full, is_out_of_space
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
 from sluicegate.streams.settings import Settings, settings_to_env
@@ -101,6 +102,10 @@ class _Child:
     def label(self) -> str:
         return f"{self.name}.{self.instance}"
 
+    def write_log(self, line: str) -> None:
+        with suppress(OSError), self.log.open("a") as file:  # a full disk must not end the supervisor
+            file.write(f"{line}\n")
+
     def is_ready(self) -> bool:
         return all(self.read_report(name).get("ready") for name in self.names)
 
@@ -158,6 +163,7 @@ class Supervisor:
         self._thread: threading.Thread | None = None
         self._children: dict[str, _Child] = {}
         self._later = later
+        self._is_held = False
         counts = {name: (instances or {}).get(name, 1) for name in names}
         guests = {host: [name for name in (shared or {}).get(host, ()) if counts.get(name) == 1] for host in counts}
         port_offsets = {service.name: service.port_offset for service in SERVICES.values()}
@@ -229,6 +235,18 @@ class Supervisor:
             child.process.kill()
             return child.process.pid
 
+    def hold(self) -> None:
+        """Start no process until `resume`, because it could not work. Those that run go on."""
+        self._is_held = True
+
+    def resume(self) -> None:
+        """After `hold`, start the missing processes at once, however often they have failed before."""
+        with self._lock:
+            if self._is_held:
+                self._is_held = False
+                for child in self._children.values():
+                    child.start_at, child.backoff_sec = 0.0, BACKOFF_FIRST_SEC
+
     def remove(self, name: str, instance: str = "0") -> None:
         """Stop a process and do not restart it."""
         with self._lock:
@@ -274,7 +292,7 @@ class Supervisor:
                     later_at = time.monotonic() + LATER_SEC
                 for child in children:
                     self._reap(child)
-                    idle = child.process is None and child.should_run and not child.failed
+                    idle = child.process is None and child.should_run and not child.failed and not self._is_held
                     is_allowed = child.name not in self._later or time.monotonic() >= later_at
                     if idle and is_allowed and time.monotonic() >= child.start_at:
                         self._spawn(child)
@@ -283,7 +301,7 @@ class Supervisor:
                     if is_check_due:
                         _rotate_log(child.log)
                 is_quiet = all(child.process and child.ready_at for child in children if child.should_run)
-            tick_sec = _READY_TICK_SEC if is_quiet else _TICK_SEC
+            tick_sec = _READY_TICK_SEC if is_quiet or self._is_held else _TICK_SEC
 
     def _reap(self, child: _Child) -> None:
         if child.process is None or child.process.exit_code is None:
@@ -291,7 +309,8 @@ class Supervisor:
         child.exit_code = child.process.exit_code
         uptime_sec = time.monotonic() - child.started_at
         child.process = None
-        child.failed = child.exit_code == EXIT_BAD_CONFIG and child.should_run
+        # A file that cannot be written looks like a wrong configuration to the process.
+        child.failed = child.exit_code == EXIT_BAD_CONFIG and child.should_run and not is_disk_full(self._run_dir)
         child.backoff_sec = BACKOFF_FIRST_SEC if uptime_sec > STABLE_SEC else child.backoff_sec
         child.start_at = time.monotonic() + child.backoff_sec
         child.backoff_sec = min(child.backoff_sec * 2, BACKOFF_MAX_SEC)
@@ -304,10 +323,9 @@ class Supervisor:
         if child.is_ready():
             child.ready_at = now
         elif child.ready_at and now - child.ready_at > UNREADY_SEC_MAX:
-            with child.log.open("a") as file:
-                file.write(
-                    f"not ready for {UNREADY_SEC_MAX:g} s; the supervisor ends this process and starts it again\n"
-                )
+            child.write_log(
+                f"not ready for {UNREADY_SEC_MAX:g} s; the supervisor ends this process and starts it again"
+            )
             child.process.kill()
 
     def _spawn(self, child: _Child) -> None:
@@ -318,9 +336,9 @@ class Supervisor:
         try:
             child.process = ForkedProcess(self._module, arguments, environment, child.log)
         except (OSError, EOFError) as error:
-            child.failed = True
-            with child.log.open("a") as file:
-                file.write(f"cannot start: {type(error).__name__} {error}\n")
+            child.failed = not (is_out_of_space(error) or is_disk_full(self._run_dir))
+            child.start_at = time.monotonic() + CHECK_SEC
+            child.write_log(f"cannot start: {type(error).__name__} {error}")
             return
         child.started_at = time.monotonic()
         child.ready_at = 0.0

@@ -61,6 +61,7 @@ from sluicegate.streams.keys.folder import (
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
+from sluicegate.streams.process.derived_state import delete_old_copies
 from sluicegate.streams.process.probe import Probe
 from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 
@@ -105,8 +106,12 @@ class ReadyFile:
         while not self._stop.wait(ANNOUNCE_READY_SEC if known else ANNOUNCE_SEC):
             ready = self._health().is_running
             if ready != known:
-                known = ready
-                self._write(ready=ready)
+                try:
+                    self._write(ready=ready)
+                except OSError:  # the disk may be full
+                    self._stop.wait(ANNOUNCE_READY_SEC)
+                else:
+                    known = ready
 
     def close(self) -> None:
         """Stop, and delete the file."""
@@ -222,6 +227,7 @@ def run_processor(name: str, settings: Settings, instance: str, others: Sequence
         return RunningService(each, settings.model_copy(update={"metrics_port": port}), instance)
 
     def work() -> None:
+        delete_old_copies(settings.run_dir)
         if others:
             run_in_threads([create(each) for each in names])
         else:

@@ -54,6 +54,10 @@ class KeysUnavailable(Unavailable):
     """A key is temporarily unavailable. The envelope may be fine: a step keeps its input and retries."""
 
 
+class DamagedState(Unavailable):
+    """A local index, view or state store is damaged, or is being rebuilt from the log. Nothing is lost; try again."""
+
+
 class StaleControl(SluicegateError):
     """The state of the control topic could not be confirmed in time. The process must stop deciding and end."""
 

@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs
 
@@ -28,7 +29,7 @@ from sluicegate.processors.clickhouse.service import (
     build_failure_reply,
     build_json_reply,
 )
-from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 from sluicegate.streams.log.clickhouse import (
     AuditStore,
     QueryFailed,
@@ -36,6 +37,8 @@ from sluicegate.streams.log.clickhouse import (
 )
 
 JOB_ID_CHARS_MAX: Final = 1_000
+REBUILD_SEC_MAX: Final = 10.0
+"""How long a query waits while ClickHouse is rebuilt."""
 
 _TIMELINE: Final = "SELECT * FROM job_timeline WHERE job_id = {job:String}"
 _TABLES: Final = """SELECT name, engine = 'View' AS is_view, comment FROM system.tables
@@ -46,8 +49,12 @@ WHERE database = currentDatabase() ORDER BY name"""
 class AuditQueries:
     """The operations of the audit service."""
 
-    def __init__(self, store: AuditStore, projector: Projector | None = None) -> None:
-        """``store`` must be prepared. Without a projector, `get_health` and waiting are unavailable."""
+    def __init__(self, store: AuditStore, projector: Projector | None = None, rebuilding: Path | None = None) -> None:
+        """``store`` must be prepared. Without a projector, `get_health` and waiting are unavailable.
+
+        While the file ``rebuilding`` exists, no query is answered. It is deleted when the projector has caught up.
+        """
+        self._rebuilding = rebuilding
         self._store = store
         self._projector = projector
         self._allowlist = FunctionAllowlist.from_rows(
@@ -57,12 +64,22 @@ class AuditQueries:
 
     def answer(self, request: Request) -> Reply:
         """Answer an authorised request, of ClickHouse's clients or of ours."""
+        path = request.target.partition("?")[0]
         try:
-            if request.target.partition("?")[0] in PATHS:
+            if path not in ("/health", "/coverage", "/ping"):
+                self._wait_until_rebuilt()
+            if path in PATHS:
                 return self._answer_client(request)
             return build_json_reply(*_dispatch(self, request.method, request.target, request.body))
         except SluicegateError as error:
             return build_failure_reply(request, error)
+
+    def _wait_until_rebuilt(self) -> None:
+        self._store.raise_if_damaged()
+        if self._rebuilding is not None and self._rebuilding.exists():
+            if not self._require_projector().drain(REBUILD_SEC_MAX):
+                raise DamagedState("ClickHouse is being rebuilt from the log, so rows are missing; try again later")
+            self._rebuilding.unlink(missing_ok=True)
 
     def _answer_client(self, request: Request) -> Reply:
         if request.target.startswith("/ping"):

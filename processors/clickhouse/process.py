@@ -6,6 +6,7 @@ import contextlib
 import logging
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
@@ -17,11 +18,12 @@ from sluicegate.processors.clickhouse.service import (
     AuditService,
 )
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
-from sluicegate.streams.log.clickhouse_embedded import run_embedded
+from sluicegate.streams.log.clickhouse_embedded import find_damage, run_embedded
+from sluicegate.streams.process.derived_state import set_aside
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -29,6 +31,9 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RETRY_SEC: Final = 10.0
+FOLDER: Final = "clickhouse"
+REBUILDING_FILE: Final = "rebuilding"
+"""In the folder of the embedded ClickHouse, from when it was found damaged until it has caught up with the log."""
 
 
 def serve(
@@ -40,18 +45,44 @@ def serve(
 ) -> None:
     """Project and answer until ``stop`` is set; what `sluicegate run projector` does.
 
-    ``on_start`` is called once with the projector, before it reads. On a server that is only once it has the lease.
+    ``on_start`` is called with the projector, before it reads. On a server that is only once it has the lease.
     ``service_settings`` say where to listen, if not ``settings``; ``tree`` answers requests for proofs.
-    Raises what opening the store, the broker or the
-    projection raises; starting again is always safe.
+    A damaged embedded ClickHouse is set aside and rebuilt, with a new projector. Raises what opening the store, the
+    broker or the projection raises; starting again is always safe.
     """
+    folder = settings.run_dir / FOLDER
+    while not stop.is_set():
+        try:
+            _serve_store(settings, stop, on_start, service_settings, tree)
+            return
+        except DamagedState as error:
+            was_rebuilding = (folder / REBUILDING_FILE).exists()
+            set_aside(folder, error)
+            folder.mkdir(mode=0o700)
+            (folder / REBUILDING_FILE).touch()
+            if was_rebuilding:  # the disk may be failing, so the caller decides when to try again
+                raise
+
+
+def _serve_store(
+    settings: Settings,
+    stop: threading.Event,
+    on_start: Callable[[Projector], object],
+    service_settings: Settings | None,
+    tree: AuditBackend | None,
+) -> None:
+    folder, rebuilding = settings.run_dir / FOLDER, None
     database = get_database_name(settings.tenant)
     ddl = build_ddl(
         database, replicated=bool(settings.clickhouse_cluster), retention_days=settings.clickhouse_retention_days
     )
     with contextlib.ExitStack() as stack:
-        dsn = settings.clickhouse_dsn or stack.enter_context(run_embedded(settings.run_dir / "clickhouse", database))
+        dsn = settings.clickhouse_dsn or stack.enter_context(run_embedded(folder, database))
         store = stack.enter_context(contextlib.closing(AuditStore(dsn, database)))
+        if not settings.clickhouse_dsn:
+            if damage := find_damage(folder, dsn, database, reads_all=False):
+                raise DamagedState(damage)
+            store.find_damage, rebuilding = partial(find_damage, folder, dsn, database), folder / REBUILDING_FILE
         stack.enter_context(store.explain_failures())
         store.check_rights()
         store.prepare(ddl)
@@ -63,7 +94,8 @@ def serve(
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
         projector = Projector(connection, settings.tenant, store, codec, lease, settings.archive_path)
-        with AuditService(AuditQueries(store, projector), service_settings or settings, tree) as service:
+        queries = AuditQueries(store, projector, rebuilding)
+        with AuditService(queries, service_settings or settings, tree, keeps_port=service_settings is None) as service:
             service.start()
             on_start(projector)
             projector.run(stop)

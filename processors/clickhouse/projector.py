@@ -201,6 +201,7 @@ class Projector:
 
     def _run_cycle(self) -> None:
         """Run one cycle: discover partitions, poll, and write what is due."""
+        self._store.raise_if_damaged()
         if self._lease is not None:
             self._lease.poll()
         now = time.monotonic()

@@ -18,7 +18,7 @@ from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES
@@ -73,13 +73,20 @@ class RequestIndex:
         """Return the request once it meets a condition; None if it does not at the current end of the log."""
 
         def matching() -> RequestState | None:
-            state = self._view.get(request_id)
+            try:
+                state = None if self._follower.is_rebuilding else self._view.get(request_id)
+            except DamagedState:  # the wait below lasts until the view is rebuilt
+                return None
             return state if state is not None and condition(state) else None
 
         with self._follower.changed:
-            if not self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=matching):
+            if (
+                not self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=matching)
+                or self._follower.is_rebuilding
+            ):
                 raise Unavailable("could not read all approval requests from Kafka in time; try again")
-            return matching()
+            state = self._view.get(request_id)
+            return state if state is not None and condition(state) else None
 
     def check(self) -> None:
         """Raise LoginRefused or NotPermitted, which a retry cannot fix."""

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from sluicegate.processors.telemetry.jobs import Job, Jobs, Stage
-from sluicegate.schemas.codec import get_decoder
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.views.jobs import JobView
-from sluicegate.streams.views.store import SqliteStore
+from sluicegate.streams.views.store import SqliteStore, encode_row
 
 log = logging.getLogger(__name__)
 
@@ -30,19 +26,25 @@ class JobsStore:
         self._folder, self._jobs = folder, jobs
         self._store: SqliteStore | None = None
         self._saved_offsets: Offsets = {}
+        self._source = ""
+        self._has_missed_changes = False
 
     def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
         """Fill the jobs. Arguments as `SqliteStore.resume`; returns the offsets to resume at, if any."""
         layout = (LOGIC_VERSION, *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
+        self._source = source
         try:
             self._store = store = SqliteStore(self._folder, _TABLES, layout)
             offsets = store.resume(source, spans)
+            if store.is_new:
+                return {}
             with store.connection() as db:
-                if db.execute("SELECT 1 FROM offsets").fetchone() is None:
-                    return {}
-                stored = [get_decoder(Job).decode(row[0]) for row in db.execute("SELECT state FROM jobs")]
-        except (OSError, Unavailable, msgspec.DecodeError) as error:
-            self._give_up(error)
+                stored = [store.decode(row[0], Job) for row in db.execute("SELECT state FROM jobs")]
+        except DamagedState:
+            return {}  # `save` makes the store again
+        except (OSError, Unavailable) as error:
+            log.warning("going on without storing the open jobs, so a restart knows only recent ones: %s", error)
+            self.close()
             return {}
         self._jobs.open.update({(job.agent_id, job.job_id): job for job in stored})
         self._saved_offsets = offsets
@@ -53,24 +55,26 @@ class JobsStore:
         changed, self._jobs.changed = self._jobs.changed, set()
         if self._store is None or offsets == self._saved_offsets:
             return
-        rows = [(*key, msgspec.msgpack.encode(job)) for key in changed if (job := self._jobs.open.get(key))]
         try:
+            if self._store.damaged:
+                self._has_missed_changes = True
+                self._store.clear(self._source)
             with self._store.transaction(offsets) as db:
+                if self._has_missed_changes:
+                    db.execute("DELETE FROM jobs")
+                    changed = set(self._jobs.open)
+                rows = [(*key, encode_row(job)) for key in changed if (job := self._jobs.open.get(key))]
                 db.executemany("DELETE FROM jobs WHERE agent = ? AND job_id = ?", changed)
                 db.executemany("INSERT INTO jobs VALUES (?, ?, ?)", rows)
         except Unavailable as error:
-            self._give_up(error)
-        self._saved_offsets = offsets
+            if not self._has_missed_changes:
+                log.warning("the open jobs are not stored for now: %s", error)
+            self._has_missed_changes = True
+        else:
+            self._saved_offsets, self._has_missed_changes = offsets, False
 
     def close(self) -> None:
         """Release the file, so that the next process can continue with it."""
         if self._store is not None:
             self._store.close()
         self._store = None
-
-    def _give_up(self, error: Exception) -> None:
-        log.warning("going on without storing the open jobs, so a restart knows only recent ones: %s", error)
-        if self._store is not None:
-            with suppress(OSError):
-                self._store.path.unlink()
-        self.close()

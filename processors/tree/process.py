@@ -23,7 +23,7 @@ from sluicegate.processors.tree.proof import Proof, build_proof
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
+from sluicegate.schemas.errors import DamagedState, NoSuchJob, SluicegateError, Unavailable
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
@@ -69,6 +69,9 @@ class TreeService:
             raise Unavailable("the projector is still adding the log to its tree; try again later")
         try:
             began = time.monotonic()
+            if self.store.damaged:  # a new writer rebuilds it
+                self.checkpoint = ("", 0)  # so that the witness asks for no node before the tree has it again
+                self._disconnect()
             try:
                 self._access = self._access or KafkaAccess(self._settings, self._codec)
                 parts = (self._codec, self._settings.tenant, self._trusted, self._signer)
@@ -76,7 +79,7 @@ class TreeService:
                 self.has_kafka = True  # a new writer has asked; catching up may take long
                 self._writer.update()
             except BaseException as error:
-                self.has_kafka = not isinstance(error, Unavailable)
+                self.has_kafka = isinstance(error, DamagedState) or not isinstance(error, Unavailable)
                 self._disconnect()
                 raise
             self.checkpoint, self.signed_at = (self._writer.state.checkpoint, self._writer.state.signed_size), began
@@ -168,9 +171,10 @@ def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
 
     def send() -> None:
         began, (checkpoint, size) = time.monotonic(), service.checkpoint
-        if size != witness.size:
+        if checkpoint and size != witness.size:
             witness.send(checkpoint, size, service.store.get_node)
-        service.witnessed_at = began
+        if checkpoint or not witness.size:
+            service.witnessed_at = began
 
     return send
 

@@ -9,14 +9,12 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from sluicegate.processors.tree.index import IndexEntry
 from sluicegate.processors.tree.state import TreeState, iter_leaves, iter_ranges
 from sluicegate.schemas.events import TreeExtended
 from sluicegate.streams.contract.engine import Position
 from sluicegate.streams.log.merkle import HASH_BYTES, hash_children
-from sluicegate.streams.views.store import SqliteStore
+from sluicegate.streams.views.store import SqliteStore, add_checksum, encode_row
 
 TILE_HEIGHT: Final = 8
 """Leaves are stored 256 to a row. The nodes between them and that height are computed when a proof needs them."""
@@ -48,29 +46,29 @@ class TreeStore(SqliteStore):
     def load_state(self) -> TreeState:
         """Return the stored tree; an empty one in a new file."""
         rows = self.rows("SELECT content FROM state")
-        return msgspec.msgpack.decode(rows[0][0], type=TreeState) if rows else TreeState()
+        return self.decode(rows[0][0], TreeState) if rows else TreeState()
 
     @staticmethod
     def save_state(db: sqlite3.Connection, state: TreeState) -> None:
         """Store the tree, in the transaction of ``db``."""
-        db.execute("REPLACE INTO state(rowid, content) VALUES (1, ?)", (msgspec.msgpack.encode(state),))
+        db.execute("REPLACE INTO state(rowid, content) VALUES (1, ?)", (encode_row(state),))
 
-    @staticmethod
-    def extend(db: sqlite3.Connection, state: TreeState, batch: TreeExtended) -> None:
+    def extend(self, db: sqlite3.Connection, state: TreeState, batch: TreeExtended) -> None:
         """Add a batch that ``state`` can take to it, and store its hashes."""
         first_leaf = state.size
         for partition, offsets in iter_ranges(batch):
-            distances = msgspec.msgpack.encode([offset - offsets[0] for offset in offsets])
+            distances = encode_row([offset - offsets[0] for offset in offsets])
             db.execute("INSERT INTO ranges VALUES (?, ?, ?, ?, ?)", (*partition, offsets[0], first_leaf, distances))
             first_leaf += len(offsets)
         first_tile, tile_bytes = state.size // _TILE_LEAVES, _TILE_LEAVES * HASH_BYTES
         begun = db.execute("SELECT hashes FROM tiles WHERE number = ?", (first_tile,)).fetchone()
-        hashes = (begun[0] if begun else b"") + batch.hashes
-        tiles = (hashes[at : at + tile_bytes] for at in range(0, len(hashes), tile_bytes))
+        hashes = (self.check(begun and begun[0]) if state.size % _TILE_LEAVES else b"") + batch.hashes
+        tiles = (add_checksum(hashes[at : at + tile_bytes]) for at in range(0, len(hashes), tile_bytes))
         db.executemany("REPLACE INTO tiles VALUES (?, ?)", enumerate(tiles, first_tile))
         for leaf in iter_leaves(batch):
             for height, node in enumerate(state.append(leaf)[TILE_HEIGHT - 1 :], TILE_HEIGHT):
-                db.execute("INSERT INTO nodes VALUES (?, ?, ?)", (height, (state.size >> height) - 1, node))
+                row = (height, (state.size >> height) - 1, add_checksum(node))
+                db.execute("INSERT INTO nodes VALUES (?, ?, ?)", row)
 
     @staticmethod
     def add_names(db: sqlite3.Connection, entries: Iterable[tuple[IndexEntry, Position]]) -> None:
@@ -81,9 +79,9 @@ class TreeStore(SqliteStore):
     def get_node(self, height: int, number: int) -> bytes:
         """Return the hash of a complete subtree; a `NodeSource`."""
         if height >= TILE_HEIGHT:
-            return bytes(self.rows("SELECT hash FROM nodes WHERE height = ? AND number = ?", (height, number))[0][0])
+            return self._read_hashes("SELECT hash FROM nodes WHERE height = ? AND number = ?", height, number)
         tile, first = divmod(number << height, _TILE_LEAVES)
-        content = self.rows("SELECT hashes FROM tiles WHERE number = ?", (tile,))[0][0]
+        content = self._read_hashes("SELECT hashes FROM tiles WHERE number = ?", tile)
         nodes: Sequence[bytes] = [
             content[at * HASH_BYTES : (at + 1) * HASH_BYTES] for at in range(first, first + (1 << height))
         ]
@@ -91,11 +89,16 @@ class TreeStore(SqliteStore):
             nodes = list(map(hash_children, nodes[::2], nodes[1::2]))
         return nodes[0]
 
+    def _read_hashes(self, sql: str, *values: int) -> bytes:
+        rows = self.rows(sql, values)
+        with self.decoding():
+            return self.check(rows[0][0])
+
     def find_leaf(self, position: Position) -> int | None:
         """Return the index of a record's leaf; None if it has none."""
         sql = "SELECT first, leaf, offsets FROM ranges WHERE topic = ? AND part = ? AND first <= ? ORDER BY first DESC"
         for first, leaf, packed in self.rows(f"{sql} LIMIT 1", position):
-            distances = msgspec.msgpack.decode(packed)
+            distances = self.decode(packed, list[int])
             at = bisect_left(distances, position[2] - first)
             if distances[at : at + 1] == [position[2] - first]:
                 return int(leaf + at)

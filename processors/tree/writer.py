@@ -11,7 +11,7 @@ from sluicegate.processors.tree.index import IndexEntry, Indexer
 from sluicegate.processors.tree.state import Leaf, Partition, build_batch, is_signed_by
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, Unavailable
 from sluicegate.schemas.events import CheckpointSigned, Event, KeysListed, TreeExtended
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TREE
@@ -84,7 +84,10 @@ class TreeWriter:
             {at: (0, end) for at, end in self.access.fetch_ends().items()},
         )
         self._offsets = dict(self.store.resume(source, spans))
-        self.state = self.store.load_state()
+        try:
+            self.state = self.store.load_state()
+        except DamagedState:
+            self._offsets, self.state = dict(self.store.resume(source, spans)), self.store.load_state()
         # Kafka may come from a backup and have grown again since. Then the stored tree is not that of the log.
         last = (*TREE_PARTITION, self._offsets[TREE_PARTITION] - 1)
         record = self.access.get_records([last]).get(last) if self.state.last_record else None

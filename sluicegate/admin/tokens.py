@@ -16,7 +16,8 @@ from sluicegate.admin.reporter import Reporter
 from sluicegate.clients.operator import CommandResult, Operator, read_control_state
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.folder import load_agent_signer, write_private
-from sluicegate.streams.process.listening import check_certificate, is_loopback, listen, read_last_address
+from sluicegate.streams.process.listening import check_certificate, is_loopback, listen
+from sluicegate.streams.process.ports import read_last_address
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -33,11 +34,12 @@ def open_api_socket(settings: Settings, instance: str = "0") -> socket.socket:
     elif cert or key or not is_loopback(host):
         raise BadInput(f"the agent API on `{host}` would get tokens unencrypted; set `api_tls_cert` and `api_tls_key`")
     return listen(
-        _get_endpoint_file(settings, instance), "api_port", settings.api_port, host, "https" if cert else "http"
+        get_api_endpoint_file(settings, instance), "api_port", settings.api_port, host, "https" if cert else "http"
     )
 
 
-def _get_endpoint_file(settings: Settings, instance: str = "0") -> Path:
+def get_api_endpoint_file(settings: Settings, instance: str = "0") -> Path:
+    """Return the file with the last address of an agent API."""
     return settings.run_dir / f"api-{instance}-endpoint"
 
 
@@ -45,9 +47,9 @@ def resolve_api_url(settings: Settings) -> str:
     """The agent API's address. If it has never run here, its port is chosen now."""
     if settings.api_url:
         return settings.api_url
-    if read_last_address(_get_endpoint_file(settings)) is None:
+    if read_last_address(get_api_endpoint_file(settings)) is None:
         open_api_socket(settings).close()
-    return read_last_address(_get_endpoint_file(settings)) or ""
+    return read_last_address(get_api_endpoint_file(settings)) or ""
 
 
 def has_token(settings: Settings, agent: str) -> bool:

@@ -6,6 +6,7 @@ import gc
 import re
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -29,7 +30,8 @@ from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
-from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.streams.process.disk import describe_full_disk, is_disk_full, is_out_of_space
 
 RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
     "Run",
@@ -150,6 +152,15 @@ def _unwrap_help(command: Any) -> None:
         _unwrap_help(subcommand)
 
 
+def _warn_of_full_disk(error: Unavailable) -> None:
+    """Name the likely reason why a service does not answer, unless the error does."""
+    from sluicegate.streams.settings import find_run_dir
+
+    with suppress(SluicegateError):
+        if is_disk_full(run_dir := find_run_dir()) and describe_full_disk(run_dir) not in str(error):
+            output.print_error(Unavailable(describe_full_disk(run_dir)))
+
+
 def run(arguments: Sequence[str] | None = None) -> int:
     """Run one command line and return its exit code. Errors are printed as one line on stderr."""
     args = _translate_old_syntax(sys.argv[1:] if arguments is None else arguments)
@@ -161,7 +172,14 @@ def run(arguments: Sequence[str] | None = None) -> int:
         return exit_request.code if isinstance(exit_request.code, int) else int(exit_request.code is not None)
     except SluicegateError as error:
         output.print_error(error)
+        if isinstance(error, Unavailable):
+            _warn_of_full_disk(error)
         return output.to_exit_code(error)
+    except OSError as error:
+        if not is_out_of_space(error):
+            raise
+        output.print_error(Unavailable(f"the disk is full ({error}); free some space, and run this again"))
+        return output.UNAVAILABLE
     except KeyboardInterrupt:
         return INTERRUPTED
     return output.DONE

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import msgspec
@@ -44,7 +44,12 @@ def to_exit_code(error: SluicegateError) -> int:
 def print_error(error: BaseException) -> None:
     """One line to stderr, or one for each fault of a policy."""
     for line in str(error).splitlines() or [type(error).__name__]:
-        typer.echo(f"error: {escape_line(line, 2000)}", err=True)
+        _print_note(f"error: {escape_line(line, 2000)}")
+
+
+def _print_note(text: str) -> None:
+    with suppress(OSError):  # stderr may be a file on a full disk, which must not end the command
+        typer.echo(text, err=True)
 
 
 class Output(Reporter):
@@ -61,7 +66,7 @@ class Output(Reporter):
 
     def note(self, text: str) -> None:
         """Print progress or a warning to stderr."""
-        typer.echo(text, err=True)
+        _print_note(text)
 
     def print_json(self, value: Any) -> None:
         """With --json, print the value as one line. Most commands call this once; their help says if they do not."""

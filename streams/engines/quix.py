@@ -49,6 +49,10 @@ the oldest record, if only because the marker of the last transaction expired. Q
 or refuse to start. Here the offset moves to the oldest record and the state stays. For topics that are kept forever
 this means that someone deleted records, so the process ends.
 
+*Damaged state files.* A partition that is damaged when it is opened is set aside and read from the changelog. If the
+damage shows later, the open transaction is dropped, all files are set aside, and the process ends. The next process
+reads the changelog before it takes any record.
+
 `quix_application.py` lists the private parts of Quix that this needs.
 """
 
@@ -67,7 +71,14 @@ from quixstreams.exceptions import PartitionAssignmentError
 from quixstreams.models import Topic
 from quixstreams.state import PartitionTransaction
 
-from sluicegate.schemas.errors import IndeterminateCommit, InvariantBroken, LoginRefused, StaleControl
+from sluicegate.schemas.errors import (
+    DamagedState,
+    IndeterminateCommit,
+    InvariantBroken,
+    LoginRefused,
+    StaleControl,
+    Unavailable,
+)
 from sluicegate.streams.contract.engine import (
     ControlSource,
     EngineStatus,
@@ -79,8 +90,10 @@ from sluicegate.streams.contract.engine import (
 )
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.engines.quix_application import EngineConfig, StepApplication
+from sluicegate.streams.engines.state_files import find_damage
 from sluicegate.streams.kafka.connection import await_broker, describe_refused_login, is_login_refused
 from sluicegate.streams.kafka.messages import to_record
+from sluicegate.streams.process.derived_state import set_aside
 
 __all__ = ["EngineConfig", "QuixEngine"]
 
@@ -136,8 +149,8 @@ class QuixEngine(Generic[C]):
         """Process records until `stop`, SIGTERM or SIGINT.
 
         Raises Unavailable, StaleControl or NothingWritten if Kafka is down for long; LoginRefused, NotPermitted,
-        IndeterminateCommit, RecordTooLarge, or an error of the step or of Quix. The caller must end the process, and a
-        supervisor restarts it with the same instance name. Never call `run` twice.
+        IndeterminateCommit, RecordTooLarge, DamagedState, or an error of the step or of Quix. The caller must end the
+        process, and a supervisor restarts it with the same instance name. Never call `run` twice.
         """
         await_broker(self._config.connection)
         app = self._app = StepApplication(self._config, self._on_error)
@@ -148,6 +161,10 @@ class QuixEngine(Generic[C]):
                 return
             app.run()
         except Exception as exc:
+            if (damage := find_damage(exc)) is not None:
+                app.standby.release()
+                set_aside(self._config.state_dir, damage)
+                raise DamagedState(f"the state of `{self._config.member}` is damaged; a restart rebuilds it") from exc
             if self._fatal_error is not None:
                 raise self._fatal_error from exc
             if isinstance(exc, StaleControl) and app.asked_to_stop:
@@ -255,7 +272,13 @@ class _QuixStore:
         self._prefix = len(key).to_bytes(4, "big") + (key if len(key) <= KEY_BYTES_MAX else sha256(key).digest())
 
     def get(self, name: str) -> bytes | None:
-        value = self._state.get_bytes(self._prefix + name.encode(), b"")
+        try:
+            value = self._state.get_bytes(self._prefix + name.encode(), b"")
+        except Exception as error:
+            # A step dead-letters its input after any other error, but nothing is wrong with this input.
+            raise (DamagedState if find_damage(error) else Unavailable)(f"the state cannot be read: {error}") from error
+        if value is not None and value[:1] != _STATE_FORMAT:
+            raise DamagedState("an entry has an unknown format")
         return None if value is None else value[1:]
 
     def set(self, name: str, value: bytes) -> None:

@@ -20,6 +20,7 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._process_message`: holds a record whose key is unavailable, without storing its offset
 - `quixstreams.app.Application._on_revoke`: drops the records that were queued for a retry
 - `quixstreams.app.Application._assign_partitions`: moves past expired records; Quix would delete the partition's state
+- `quixstreams.state.rocksdb.store.RocksDBStore._partitions_dir`: where a partition is that cannot be opened
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ from sluicegate.streams.contract.topics import (
 )
 from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
+from sluicegate.streams.engines.state_files import rebuild_damaged_partitions
 from sluicegate.streams.kafka.client import RETRY_SEC, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.kafka.messages import produce_output
@@ -267,6 +269,7 @@ class StepApplication(QuixApplication):
                 write_buffer_size=STATE_BUFFER_BYTES // config.partitions,
                 max_write_buffer_number=2,
                 block_cache_size=STATE_CACHE_BYTES,
+                on_corrupted_recreate=False,  # `rebuild_damaged_partitions` sets them aside
             ),
             loglevel=None,
             on_processing_error=lambda *_: False,  # Quix would log a traceback for each try of a held record
@@ -308,6 +311,7 @@ class StepApplication(QuixApplication):
         (changelog,) = self._topic_manager.changelog_topics_list
         (store,) = (candidate for stores in self._state_manager.stores.values() for candidate in stores.values())
         assert isinstance(store, RocksDBStore)
+        rebuild_damaged_partitions(store, store._partitions_dir)
         consumer_config = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
         self.standby = Standby(store, changelog.name, consumer_config)
         drop_outdated_state(config.state_dir)

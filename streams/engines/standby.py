@@ -24,7 +24,9 @@ from quixstreams.state.rocksdb import RocksDBStore, RocksDBStorePartition
 from rocksdict import WriteBatch
 
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX
+from sluicegate.streams.engines.state_files import find_damage
 from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.process.derived_state import set_aside
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +73,30 @@ class Standby:
         self._released.wait(OUTAGE_SEC_MAX)
 
     def _copy(self, partitions: Collection[int], stopped: Callable[[], bool], *, once: bool = False) -> None:
+        files: dict[int, RocksDBStorePartition] = {}
+        try:
+            try:
+                self._copy_changes(partitions, files, stopped, once=once)
+            except Exception as error:  # RocksDB raises plain exceptions
+                if (damage := find_damage(error)) is None:
+                    raise
+                for store_partition in files.values():  # the error does not always say which one it is
+                    set_aside(Path(store_partition.path), damage)
+                self._copy_changes(partitions, {}, stopped, once=once)
+        except Exception:
+            log.exception("the standby state is not kept up to date; the next recovery takes longer")
+        finally:
+            self._released.set()
+
+    def _copy_changes(
+        self,
+        partitions: Collection[int],
+        files: dict[int, RocksDBStorePartition],
+        stopped: Callable[[], bool],
+        *,
+        once: bool,
+    ) -> None:
+        """Copy the changelog. The partitions are entered in ``files`` as they are opened, and closed at the end."""
         options = {
             "isolation.level": "read_committed",
             "enable.auto.commit": False,
@@ -80,27 +106,21 @@ class Standby:
             **({"fetch.wait.max.ms": 10} if once else {"fetch.min.bytes": 100_000}),  # latency does not matter
         }
         with closing(Consumer({**self._consumer_config, **options}, logger=LOGGER)) as consumer, ExitStack() as stack:
-            stack.callback(self._released.set)
-            try:
-                files = {
-                    partition: stack.enter_context(closing(self._store.create_new_partition(partition)))
-                    for partition in partitions
-                }
-                consumer.assign(
-                    [
-                        TopicPartition(self._changelog, partition, _get_next_offset(store_partition))
-                        for partition, store_partition in files.items()
-                    ]
-                )
-                remaining, last_message_at = set(partitions), time.monotonic()
-                while (
-                    remaining and not stopped() and not (once and time.monotonic() - last_message_at > OUTAGE_SEC_MAX)
-                ):
-                    if messages := consumer.consume(BATCH_RECORDS, POLL_SEC):
-                        remaining -= self._write(files, messages)
-                        last_message_at = time.monotonic()
-            except Exception:  # RocksDB raises plain exceptions
-                log.exception("the standby state is not kept up to date; the next recovery takes longer")
+            files |= {
+                partition: stack.enter_context(closing(self._store.create_new_partition(partition)))
+                for partition in partitions
+            }
+            consumer.assign(
+                [
+                    TopicPartition(self._changelog, partition, _get_next_offset(store_partition))
+                    for partition, store_partition in files.items()
+                ]
+            )
+            remaining, last_message_at = set(partitions), time.monotonic()
+            while remaining and not stopped() and not (once and time.monotonic() - last_message_at > OUTAGE_SEC_MAX):
+                if messages := consumer.consume(BATCH_RECORDS, POLL_SEC):
+                    remaining -= self._write(files, messages)
+                    last_message_at = time.monotonic()
 
     def _write(self, files: Mapping[int, RocksDBStorePartition], messages: list[Message]) -> set[int]:
         """Store the changes; returns the partitions whose end was reached."""

@@ -10,7 +10,7 @@ import contextlib
 import json
 import re
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from itertools import compress
 from typing import Any, Final, cast
@@ -25,7 +25,7 @@ from clickhouse_connect.driver.exceptions import ClickHouseError
 from clickhouse_connect.driver.httpclient import HttpClient
 from clickhouse_connect.driver.httputil import get_pool_manager
 
-from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.urls import mask_passwords, mask_url
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.log.tables import EVENTS, LOG_ENDS, PERMANENT_TOPICS, get_tables, quote_string, render_column
@@ -82,6 +82,10 @@ _JSON_SETTINGS: Final = {
 }
 ERROR_HEADER: Final = "X-ClickHouse-Exception-Code"
 _LOGIN_ERRORS: Final = ("194", "516")
+_READ_ERRORS: Final = frozenset(
+    map(str, (27, 32, 33, 39, 40, 49, 74, 89, 107, 117, 128, 131, 226, 228, 246, 271, 432, 1001))
+)
+"""The codes that a damaged file can cause. A query can provoke some of them, so they are only a reason to check."""
 PartitionId = tuple[str, int]
 """A logical topic and a partition."""
 
@@ -156,6 +160,33 @@ class AuditStore:
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
         self._readers = threading.Semaphore(READERS)
+        self.find_damage: Callable[[], str] = str
+        """Checks the files after an error, and says what is damaged. A server looks after its own files."""
+        self._damage = ""
+
+    def check_files(self) -> None:
+        """Call `find_damage`, unless damage is known already. Raises DamagedState."""
+        self._damage = self._damage or self.find_damage()
+        self.raise_if_damaged()
+
+    def raise_if_damaged(self) -> None:
+        """Raise DamagedState if any thread has found damage."""
+        if self._damage:
+            raise DamagedState(f"ClickHouse is being rebuilt from the log, because {self._damage}; try again later")
+
+    def list_table_ids(self) -> dict[str, str]:
+        """The UUID of each table with rows of its own, by its name in SQL."""
+        sql = "SELECT database, name, uuid FROM system.tables WHERE engine LIKE '%MergeTree'"
+        return {f"`{database}`.`{name}`": str(uuid) for database, name, uuid in self._writer.query(sql).result_rows}
+
+    def has_broken_parts(self, table: str) -> bool:
+        """Read all of a table, and compare it with its checksums. It needs the right `CHECK`."""
+        try:
+            return not self._writer.command(f"CHECK TABLE {table} SETTINGS check_query_single_value_result = 1")
+        except ClickHouseError as error:
+            if (code := re.search(r"Code: (\d+)", str(error))) and code[1] in _READ_ERRORS:
+                return True
+            raise
 
     def _build_outage_error(self, cause: Exception | str) -> Unavailable:
         address = self.dsn.partition("?proxy_path=")[0]  # the path of the embedded ClickHouse is a secret
@@ -171,6 +202,7 @@ class AuditStore:
         try:
             yield
         except ClickHouseError as error:
+            self.check_files()
             raise self._build_outage_error(error) from None
 
     def check_rights(self) -> None:
@@ -188,6 +220,7 @@ class AuditStore:
             for statement in ddl:
                 self._writer.command(statement)
         except ClickHouseError as error:
+            self.check_files()
             raise Unavailable(
                 f"ClickHouse does not make the tables of `{self.database}` ({_shorten_error(error)}); "
                 "on a server, its administrator first runs what `sluicegate clickhouse plan` prints"
@@ -360,6 +393,8 @@ class AuditStore:
         code = response.headers.get(ERROR_HEADER)
         if code in _LOGIN_ERRORS or (code is None and response.status != HTTPStatus.OK):
             raise self._build_outage_error(f"status {response.status}, error {code}")
+        if code in _READ_ERRORS:
+            self.check_files()
         if len(content) > RESPONSE_BYTES_MAX:
             raise QueryFailed(f"the answer has more than {RESPONSE_BYTES_MAX} bytes; ask for less data")
         return HttpAnswer(response.status, response.headers, content)

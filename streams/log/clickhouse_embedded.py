@@ -8,23 +8,26 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import secrets
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import psutil
 
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.log import clickhouse_listener
+from sluicegate.streams.log.clickhouse import RAW_SUFFIX, AuditStore
 from sluicegate.streams.log.clickhouse_plan import list_projector_grants
+from sluicegate.streams.process.disk import is_disk_full
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK
 
@@ -32,6 +35,12 @@ START_SEC_MAX: Final = 60.0
 """How long a start may make no progress."""
 LOCK_SEC_MAX: Final = 5.0
 _POLL_SEC: Final = 0.02
+_UNREADABLE_FILE: Final = re.compile(r"DB::Exception.*\b(metadata|store)/")
+_NO_RESOURCE: Final = re.compile(
+    "NOT_ENOUGH_SPACE|No space left|quota exceeded|MEMORY|CANNOT_SCHEDULE_TASK|Permission denied|Read-only"
+    "|Too many open"
+)
+"""A start that fails on one of its files has found damage, unless its message has one of these."""
 _PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH")
 _BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
 # Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
@@ -60,10 +69,29 @@ _ACCESS: Final = f"""<http_handlers>
 def run_embedded(folder: Path, database: str) -> Iterator[str]:
     """Run ClickHouse on a data folder, and yield the DSN of a user with a projector's rights. Raises Unavailable."""
     path, password = secrets.token_hex(24), secrets.token_hex(24)
-    grants = "".join(f"<query>GRANT {grant}</query>" for grant in list_projector_grants(database))
+    checks = [f"CHECK ON `{name}`.*" for name in (database, database + RAW_SUFFIX)]
+    grants = "".join(f"<query>GRANT {grant}</query>" for grant in (*list_projector_grants(database), *checks))
     access = _ACCESS.format(path=path, digest=hashlib.sha256(password.encode()).hexdigest(), grants=grants)
     with run_listener(folder, access) as port:
         yield f"http://projector:{password}@{LOOPBACK}:{port}?proxy_path={path}"
+
+
+def find_damage(folder: Path, dsn: str, database: str, *, reads_all: bool = True) -> str:
+    """Say what is damaged in the data of a running ClickHouse; empty if nothing is, or if it does not answer.
+
+    Without ``reads_all`` it finds only what ClickHouse has left out when it started, which queries would not notice.
+    """
+    with suppress(Unavailable), closing(AuditStore(dsn, database)) as store, store.explain_failures():
+        tables = store.list_table_ids()
+        if any(folder.glob("store/*/*/detached/broken*")):
+            return "a part of a table is broken"
+        if any(
+            data.name not in tables.values() and any(data.glob("*/checksums.txt")) for data in folder.glob("store/*/*")
+        ):
+            return "the definition of a table is missing"
+        if reads_all and not is_disk_full(folder):
+            return next((f"the table {name} is damaged" for name in tables if store.has_broken_parts(name)), "")
+    return ""
 
 
 @contextmanager
@@ -106,5 +134,11 @@ def _wait_for_port(process: subprocess.Popen[bytes], log_path: Path) -> int:
                 if connection.status == psutil.CONN_LISTEN:
                     return int(connection.laddr.port)
         time.sleep(_POLL_SEC)
-    reason = " ".join(log_path.read_text(errors="replace").split())[-400:] or "no output"
-    raise Unavailable(f"the embedded ClickHouse did not start ({reason}); see `{log_path}`")
+    output = " ".join(log_path.read_text(errors="replace").split())
+    is_damaged = (
+        _UNREADABLE_FILE.search(output) and not _NO_RESOURCE.search(output) and not is_disk_full(log_path.parent)
+    )
+    reason = output[-400:] or "no output"
+    raise (DamagedState if is_damaged else Unavailable)(
+        f"the embedded ClickHouse did not start ({reason}); see `{log_path}`"
+    )

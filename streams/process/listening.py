@@ -13,6 +13,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.process.ports import (
+    describe_taken_port,
+    find_free_port,
+    read_last_address,
+    read_last_port,
+    remember_address,
+)
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -25,14 +32,6 @@ SHUTDOWN_SEC_MAX: Final = 3
 TICK_SEC: Final = 0.5
 """How often a server checks for a stop request. uvicorn's tenth of a second is much of what an idle server costs."""
 WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104  # only to recognise them
-
-
-def read_last_address(endpoint: Path) -> str | None:
-    """The address in the file that `listen` writes, whether the server runs or not; None if there is none."""
-    try:
-        return endpoint.read_text("utf-8").strip() or None
-    except OSError:
-        return None
 
 
 def read_web_address(run_dir: Path) -> str | None:
@@ -57,25 +56,21 @@ def check_certificate(cert: Path, key: Path) -> None:
 
 
 def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", scheme: str = "http") -> socket.socket:
-    """Listen on ``port``; for 0, on the port used last time, else a free one. Writes the address to ``endpoint``.
+    """Listen on ``port``; for 0, on the port used last time, or the first time on a free one.
 
-    Raises Unavailable, which names the ``setting`` of the port.
+    It writes the address to ``endpoint``. Raises Unavailable, which names the ``setting``, if the port is taken.
     """
-    last_port, reason = (read_last_address(endpoint) or "").rpartition(":")[2], ""
-    for candidate in (port,) if port else (int(last_port) if last_port.isdigit() else 0, 0):
-        try:
-            listener = socket.create_server(
-                (host, candidate), family=socket.AF_INET6 if ":" in host else socket.AF_INET
-            )
-        except OSError as error:
-            reason = str(error.strerror).partition(" (")[0].lower()
-            continue
-        # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host
-        endpoint.write_text(f"{scheme}://{name}:{listener.getsockname()[1]}\n", "utf-8")
-        return listener
-    raise Unavailable(f"cannot listen on `{host}:{port}` ({reason}); set `{setting}` to another port, or to 0 for any")
+    port = port or read_last_port(endpoint) or find_free_port()
+    try:
+        listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    except OSError as error:
+        reason = str(error.strerror).partition(" (")[0].lower()
+        raise Unavailable(describe_taken_port(host, port, reason, setting)) from None
+    # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host
+    remember_address(endpoint, f"{scheme}://{name}:{port}")
+    return listener
 
 
 def open_web_socket(settings: Settings) -> socket.socket:

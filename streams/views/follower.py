@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
@@ -44,7 +44,10 @@ class Source(NamedTuple):
 
 
 class Sink(Protocol):
-    """What a follower keeps current. If a method raises, the follower connects again and calls `resume`."""
+    """What a follower keeps current. If a method raises, the follower connects again and calls `resume`.
+
+    After DamagedState, `resume` may begin again with an empty state; see `Follower.is_rebuilding`.
+    """
 
     @property
     def topics(self) -> tuple[str, ...]:
@@ -99,6 +102,8 @@ class Follower:
         """The sink has all that the log held at this time, in ms since the epoch; 0 until it first reached the end."""
         self.failure: SluicegateError | None = None
         """Why the log cannot be read at the moment. The sink keeps its last state meanwhile."""
+        self.is_rebuilding = False
+        """Whether the sink's store was damaged and the sink has not caught up since. It must not answer meanwhile."""
 
     def __enter__(self) -> Self:
         return self
@@ -196,6 +201,8 @@ class Follower:
                 except Exception as error:  # no event is skipped; meanwhile `failure` says that the sink is behind
                     expected = isinstance(error, SluicegateError)
                     log.warning("cannot follow `%s`, trying again: %s", self._sink.topics, error, exc_info=not expected)
+                    if isinstance(error, DamagedState) and self._begin_rebuild():
+                        continue  # at once, so that those who wait get their answer and no error
                     self._fail(error)
                     self._closing.wait(RETRY_SEC)
         finally:  # nobody must wait for a thread that has ended
@@ -204,6 +211,12 @@ class Follower:
                 self._tail.close()
             with self.changed:
                 self._sink.close()
+
+    def _begin_rebuild(self) -> bool:
+        """Mark the sink as incomplete. Returns False if it already was."""
+        with self.changed:
+            was_rebuilding, self.is_rebuilding, self.caught_up_at_ms = self.is_rebuilding, True, 0
+            return not was_rebuilding
 
     def _fail(self, error: Exception) -> None:
         with self.changed:
@@ -223,6 +236,8 @@ class Follower:
 
     def _catch_up(self, tail: Tail) -> None:
         check, checked_at_ms = self._checks_wanted, wall_clock.now_ms()
+        with self.changed:  # also if nothing is new: a reader may have found damage
+            self._sink.maintain(checked_at_ms, self.caught_up_at_ms)
         end_offsets = tail.ends()
         while not tail.has_reached(end_offsets):
             if self.closed:
@@ -230,6 +245,8 @@ class Follower:
             self._read_batch(tail)
         with self.changed:
             self._checks_done, self.caught_up_at_ms, self.failure = check, checked_at_ms, None
+            self.version += self.is_rebuilding
+            self.is_rebuilding = False
             self.changed.notify_all()
 
     def _read_batch(self, tail: Tail) -> None:

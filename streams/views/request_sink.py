@@ -6,13 +6,14 @@ import logging
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import Codec, get_decoder
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Resolved
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
@@ -23,7 +24,7 @@ from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets, Tail
 from sluicegate.streams.views.follower import Source
 from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_RETENTION_MS, RequestState, RequestsView
 from sluicegate.streams.views.reviewers import ReviewerStats
-from sluicegate.streams.views.store import SqliteStore
+from sluicegate.streams.views.store import SqliteStore, encode_row
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -35,6 +36,8 @@ HOUR_MS: Final = 3_600_000
 SAVE_SEC: Final = 5.0
 UNSAVED_MAX: Final = 500
 """The view is saved after this long, or after this many changed requests. What a crash loses is read again."""
+UNWRITABLE_MAX: Final = 10_000
+"""How many changed requests wait in memory while the store cannot be written. Then the sink gives the store up."""
 BACKLOG_MAX: Final = 10_000
 """With more unread records than this, the sink checks whether rebuilding the view would read less."""
 _VERSION: Final = 2
@@ -86,7 +89,7 @@ class RequestsSink:
     """The `Sink` of a view of requests, stored under `state/requests` in the run folder.
 
     The store is a cache. Without it, or if it fails, the view works from memory: people must be able to decide on a
-    full disk.
+    full disk. A damaged store is rebuilt together with the view, and `RequestsView.get` raises DamagedState until then.
 
     Args:
         settings: Where Kafka and the run folder are.
@@ -110,7 +113,12 @@ class RequestsSink:
 
     def resume(self, source: Source) -> Offsets:
         """As `Sink.resume`."""
+        if self._store is not None and self._store.damaged:
+            self._close_store()
+            self._view.clear()
+            self._offsets, self._last_record, self._expired_at_ms = {}, None, 0
         if not self._offsets:
+            self._close_store()  # an earlier attempt may have opened it
             self._offsets = self._saved_offsets = self._restore(source) or self._find_start(source)
         return self._offsets
 
@@ -124,6 +132,8 @@ class RequestsSink:
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """As `Sink.maintain`."""
+        if self._store is not None:
+            self._store.raise_if_damaged()
         # Use the desk's time: while the desk is stalled or its journal is being read, a request may still be opened.
         at_ms = min(now_ms, self._view.at_ms)
         if caught_up_at_ms and at_ms >= self._expired_at_ms + HOUR_MS:
@@ -135,7 +145,8 @@ class RequestsSink:
 
     def close(self) -> None:
         """As `Sink.close`."""
-        self._save()
+        with suppress(DamagedState):
+            self._save()
         self._close_store()
 
     def _find_start(self, source: Source) -> Offsets:
@@ -152,12 +163,15 @@ class RequestsSink:
         layout = (_VERSION, LOGIC_VERSION, self._view.detail, RequestState.__struct_fields__)
         try:
             self._store = store = SqliteStore(self._settings.run_dir / "state" / "requests" / name, _TABLES, layout)
-            offsets = store.resume(source.name, source.spans)
-            desk, states = self._read_store(store)
-            if desk is not None and not self._is_useful(desk, offsets, source):
+            try:
+                offsets = store.resume(source.name, source.spans)
+                desk, states = self._read_store(store)
+            except DamagedState:
+                offsets, desk, states = {}, None, []
+            if store.damaged or (desk is not None and not self._is_useful(desk, offsets, source)):
                 store.clear(source.name)
                 desk = None
-        except (OSError, Unavailable, msgspec.DecodeError) as error:
+        except (OSError, Unavailable) as error:
             self._give_up_store(error)
             return {}
         self._view.load = self._load
@@ -170,16 +184,17 @@ class RequestsSink:
         return offsets
 
     def _read_store(self, store: SqliteStore) -> tuple[_DeskState | None, list[RequestState]]:
-        decode = get_decoder(RequestState).decode
+        decode = partial(store.decode, cls=RequestState)
         with store.connection() as db:
-            desks = [get_decoder(_DeskState).decode(row[0]) for row in db.execute("SELECT state FROM desk")]
+            desks = [store.decode(row[0], _DeskState) for row in db.execute("SELECT state FROM desk")]
             states = [decode(row[0]) for row in db.execute("SELECT state FROM requests WHERE ended_ms IS NULL")]
             latest, size = "SELECT state FROM requests WHERE ended_ms IS NOT NULL ORDER BY ended_ms DESC LIMIT ?", 0
             with closing(db.execute(latest, (self._view.closed_cached_max,))) as rows:
                 for (encoded,) in rows:
+                    state = decode(encoded)
                     if (size := size + len(encoded)) > CLOSED_BYTES_MAX:
                         break
-                    states.append(decode(encoded))
+                    states.append(state)
         return next(iter(desks), None), states
 
     def _is_useful(self, desk: _DeskState, offsets: Offsets, source: Source) -> bool:
@@ -197,8 +212,10 @@ class RequestsSink:
         try:
             with self._store.connection() as db:
                 rows = db.execute("SELECT state FROM requests WHERE request_id = ?", (request_id,)).fetchall()
-            return get_decoder(RequestState).decode(rows[0][0]) if rows else None
-        except (Unavailable, msgspec.DecodeError) as error:
+            return self._store.decode(rows[0][0], RequestState) if rows else None
+        except DamagedState:
+            raise  # None would say that there is no such request
+        except Unavailable as error:
             self._give_up_store(error)
             return None
 
@@ -211,19 +228,20 @@ class RequestsSink:
         try:
             with self._store.transaction(self._offsets) as db:
                 db.executemany("REPLACE INTO requests VALUES (?, ?, ?, ?)", map(_to_row, view.unsaved.values()))
-                db.execute("REPLACE INTO desk(rowid, state) VALUES (1, ?)", (msgspec.msgpack.encode(desk),))
+                db.execute("REPLACE INTO desk(rowid, state) VALUES (1, ?)", (encode_row(desk),))
                 db.execute("DELETE FROM requests WHERE ended_ms < ?", (before_ms,))
                 db.execute("DELETE FROM requests WHERE unopened_ms < ?", (before_ms,))
+        except DamagedState:
+            raise
         except Unavailable as error:
+            if len(view.unsaved) < UNWRITABLE_MAX:
+                return  # the disk may be full; a later call writes these requests, too
             self._give_up_store(error)
         self._saved_offsets = self._offsets
         view.unsaved.clear()
 
     def _give_up_store(self, error: Exception) -> None:
         log.warning("going on without the stored requests, so older closed ones are unknown until a restart: %s", error)
-        if self._store is not None and (self._store.damaged or isinstance(error, msgspec.DecodeError)):
-            with suppress(OSError):
-                self._store.path.unlink()
         self._close_store()
 
     def _close_store(self) -> None:
@@ -237,7 +255,7 @@ def _to_row(state: RequestState) -> tuple[str, int | None, int | None, bytes]:
     """Convert a request to its row in the store. A row with neither time never expires."""
     ended_ms = None if state.resolved is None or state.is_blind else state.resolved.at_ms
     unopened_ms = state.changed_at_ms if state.opened is None and state.resolved is None else None
-    return state.request_id, ended_ms, unopened_ms, msgspec.msgpack.encode(state)
+    return state.request_id, ended_ms, unopened_ms, encode_row(state)
 
 
 def _journal_order(state: RequestState) -> tuple[int, int]:

@@ -384,6 +384,10 @@ class RequestsView:
 
     def __init__(self, detail: Detail = "texts", closed_cached_max: int = CLOSED_CACHED_MAX) -> None:
         self.detail, self.closed_cached_max = detail, closed_cached_max
+        self.clear()
+
+    def clear(self) -> None:
+        """Forget everything, so that the log can be read again."""
         self.open_requests: dict[str, RequestState] = {}
         """By id, the oldest first."""
         self.closed_requests: OrderedDict[str, RequestState] = OrderedDict()

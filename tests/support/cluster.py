@@ -20,12 +20,13 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from waiting import until
 
-from sluicegate.infra.broker import HOST, EmbeddedBroker, find_free_port
+from sluicegate.infra.broker import HOST, EmbeddedBroker
 from sluicegate.infra.java import Java
 from sluicegate.infra.properties import render_server_properties
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, load_logins, save_logins
+from sluicegate.streams.process.ports import find_free_port
 from sluicegate.streams.settings import PREFIX, Settings
 
 WHOLE_SEC_MAX: Final = 180.0

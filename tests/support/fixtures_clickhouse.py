@@ -57,8 +57,9 @@ def _container() -> Iterator[str]:
     from testcontainers.core.container import DockerContainer
     from testcontainers.core.wait_strategies import HttpWaitStrategy
 
-    from sluicegate.infra.broker import HOST, find_free_port
+    from sluicegate.infra.broker import HOST
     from sluicegate.streams.keys.logins import generate_password
+    from sluicegate.streams.process.ports import find_free_port
 
     port, password = find_free_port(), generate_password()
     release = ".".join(str(chdb.engine_version).split(".")[:2])

@@ -43,7 +43,7 @@ from sluicegate.clients.handler.grant_decision import (
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES
@@ -132,16 +132,18 @@ class AgentJobs:
     async def wait_until(self, job_id: str, condition: Callable[[Job], object], deadline: float) -> Job:
         """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then."""
         with self._backend.subscribe(self.agent_id, job_id) as changed:
-            while (
-                not condition(job := self.get_job(job_id))
-                and time.monotonic() < deadline
-                and not self._backend.stopping
-            ):
+            while True:
+                try:
+                    job = self.get_job(job_id)
+                except DamagedState:
+                    await self.wait_for_index()
+                    job = self.get_job(job_id)
+                if condition(job) or time.monotonic() >= deadline or self._backend.stopping:
+                    return job
                 with suppress(TimeoutError):
                     async with asyncio.timeout(deadline - time.monotonic()):
                         await changed.wait()
                 changed.clear()
-        return job
 
     @contextmanager
     def _recording_faults(self) -> Iterator[None]:
@@ -160,9 +162,17 @@ class AgentJobs:
         return job
 
     async def wait_for_index(self) -> None:
-        """Wait until an agent API that has just started has read the log."""
-        if not self._backend.ready:
-            await self._wait_for_step("", lambda _: self._backend.ready, "the agent API's index")
+        """Wait until the index has the whole log, after a start or after it was found damaged."""
+        if self._backend.ready:
+            return
+        with self._recording_faults(), self._backend.subscribe(self.agent_id, "") as changed:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STEP_SEC_MAX):
+                    while not (self._backend.stopping or self._backend.ready):
+                        await changed.wait()
+                        changed.clear()
+            if not self._backend.ready:
+                raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
 
     async def require_job(self, job_id: str) -> Job:
         """Return a job of this agent. Raises Declined, identically whether or not another agent has this id."""

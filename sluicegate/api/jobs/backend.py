@@ -19,6 +19,7 @@ from sluicegate.api.jobs.job import Entry
 from sluicegate.clients.grants.control import require_trusted_gates
 from sluicegate.processors.base.control import compile_snapshot
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import DamagedState
 from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refused, Repeated, SubmissionEvent
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract import wall_clock
@@ -73,8 +74,8 @@ class Backend:
 
     @property
     def ready(self) -> bool:
-        """Whether the index has all that was in the log when the agent API started."""
-        return self._caught_up or not self._find_first_use_ms()
+        """Whether the index has all that was in the log when the agent API started, or found the index damaged."""
+        return (self._caught_up and not self.index.damaged) or not self._find_first_use_ms()
 
     def _find_first_use_ms(self) -> int:
         """Return since when agents can have called, in ms since the epoch; 0 if no token can be valid yet."""
@@ -151,22 +152,34 @@ class Backend:
         if not first_ms:  # nobody can have called, so there is nothing to index
             time.sleep(POLL_SEC)
             return
+        try:
+            self._read_log(first_ms - self._retention_ms)
+        except DamagedState:
+            # The next poll sets the index aside and reads the log again. Calls wait for that, or are told to retry.
+            self._caught_up, tail, self._tail = False, self._tail, None
+            if tail is not None:
+                tail.close()
+
+    def _read_log(self, since_ms: int) -> None:
         if self._tail is None:
-            self._tail = self._open_tail(first_ms - self._retention_ms)
+            self._tail = Tail(self.settings, API_LOGIN, (), start={}, lasting=True)
+            self._resume(self._tail, since_ms)
         records, positions = self._tail.poll(POLL_SEC), self._tail.positions()
+        self.index.raise_if_damaged()
         if records:
             self._index_records(records, positions)
         if not self._caught_up and self._tail.has_reached(self._startup_end_offsets):
-            self._caught_up = True
+            if self.index.is_rebuilding:
+                self.fault_at_ms = wall_clock.now_ms()  # reports were refused until now
+            self.index.is_rebuilding, self._caught_up = False, True
             self._wake(None)
 
-    def _open_tail(self, since_ms: int) -> Tail:
-        stored_offsets = self.index.positions()
-        tail = Tail(self.settings, API_LOGIN, TOPICS, start=stored_offsets or "end", lasting=True)
-        self._startup_end_offsets = tail.ends()
-        if not stored_offsets:
-            tail.rewind_to(since_ms)
-        return tail
+    def _resume(self, tail: Tail, since_ms: int) -> None:
+        """Continue after what the index has; a new index begins at ``since_ms``."""
+        spans = {place: tail.fetch_offset_range(*place) for place in tail.list_partitions(TOPICS)}
+        self._startup_end_offsets = {place: end for place, (_, end) in spans.items()}
+        offsets = self.index.resume(f"{tail.cluster_id(DECISIONS)} {self.settings.tenant}", spans)
+        tail.assign(self._startup_end_offsets | tail.offsets_at(spans, since_ms) if self.index.is_new else offsets)
 
     def _index_records(self, records: list[Record], positions: dict[tuple[str, int], int]) -> None:
         entries, replies, changed = [], {}, set()

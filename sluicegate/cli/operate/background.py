@@ -19,12 +19,14 @@ from typing import Any, Final
 
 import typer
 
-from sluicegate.cli.light import INTERRUPTED
+from sluicegate.cli.light import INTERRUPTED, format_version
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.files.locks import try_lock
+from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
 
 LOCK_FILE: Final = "run/up.lock"
 START_LOCK_FILE: Final = "run/detach.lock"
@@ -50,10 +52,13 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
     """Mark this process as the `up` of a run folder. Raises BadInput if another one runs there."""
     with os.fdopen(_open_private(run_dir, LOCK_FILE, os.O_RDWR), "r+b", buffering=0) as lock:
         if not try_lock(lock, LOCK_SEC_MAX):
+            document = _read_ready_document(run_dir, find_running_pid(run_dir) or 0)
+            other_version = "" if document is None else _describe_other_version(document)
             raise BadInput(
                 f"Sluicegate is already running in `{run_dir}`; stop it with `sluicegate down`, or choose another "
-                "`run_dir`"
+                f"`run_dir`{other_version and '; '}{other_version}"
             )
+        check_disk(run_dir)
         (run_dir / READY_FILE).unlink(missing_ok=True)
         lock.truncate()
         lock.write(str(os.getpid()).encode())
@@ -62,6 +67,28 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
         finally:
             (run_dir / READY_FILE).unlink(missing_ok=True)
             lock.truncate(0)
+
+
+def check_disk(run_dir: Path) -> None:
+    """Raise Unavailable if the disk of the run folder is full."""
+    if is_disk_full(run_dir):
+        raise Unavailable(describe_full_disk(run_dir))
+
+
+def get_installed_version() -> str:
+    """Return the version that a new process would run."""
+    return format_version().split()[-1]
+
+
+def _describe_other_version(document: dict[str, Any]) -> str:
+    """Say that the `up` which wrote a ready document is not the installed version; empty if it is."""
+    running, installed = str(document.get("version", "0.3.0 or older")), get_installed_version()  # 0.3.0 wrote none
+    if running == installed:
+        return ""
+    return (
+        f"version {escape_line(running, 60)} is still running, but {installed} is installed; "
+        "run `sluicegate down` and start it again to use the installed one"
+    )
 
 
 def write_ready_document(run_dir: Path, document: dict[str, Any]) -> None:
@@ -107,7 +134,11 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
                 raise Unavailable(f"another `sluicegate up` in `{run_dir}` did not get ready; run this again")
         out.print_json(document)
         out.say(f"already running as process {pid}; for changed settings or policies, run `sluicegate down` first")
+        if other_version := _describe_other_version(document):
+            out.note(f"warning: {other_version}")
+        check_disk(run_dir)
         return
+    check_disk(run_dir)  # the new process could not say so in its log
     command = [sys.executable, "-P", "-m", "sluicegate", "up", *options]
     with os.fdopen(_open_private(run_dir, LOG_FILE, os.O_WRONLY | os.O_APPEND), "ab") as log:
         start_offset = os.fstat(log.fileno()).st_size

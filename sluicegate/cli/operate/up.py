@@ -6,19 +6,23 @@ import os
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
 
 from sluicegate.admin.policy_folder import is_built_in, is_gone, resolve_policy_folder
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.operate.background import lock_run_folder, start_detached, write_ready_document
+from sluicegate.cli.operate.background import (
+    get_installed_version,
+    lock_run_folder,
+    start_detached,
+    write_ready_document,
+)
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas import former_names
-from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.services import SHARED_PROCESSES, STARTED_LATER
 from sluicegate.streams.keys.logins import API_LOGIN, OPERATOR
 
@@ -26,12 +30,12 @@ if TYPE_CHECKING:
     from rich.table import Table
 
     from sluicegate.admin.prepare import PolicySource, PreparedTenant
+    from sluicegate.cli.operate.upkeep import Upkeep
     from sluicegate.infra.supervisor import ProcessState, Supervisor
     from sluicegate.streams.settings import Settings
 
 
 POLL_SEC: Final = 1.0
-BROKER_RETRY_SEC: Final = 5.0
 HEALTH_SEC_MAX: Final = 1.0
 LAG_NAMES: Final = ("lag_records", "behind", "waiting_requests")
 """The names under which processors report their consumer lag."""
@@ -72,19 +76,20 @@ def up(
         finally:
             if prepared.broker is not None:
                 prepared.broker.stop()
-    out.say("stopped; the data is kept")
+    with suppress(OSError):  # the disk of the log may be full
+        out.say("stopped; the data is kept")
 
 
 def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int], operator: str) -> None:
     """Run the services until interrupted."""
     from sluicegate.admin.tokens import publish_pending_tokens
+    from sluicegate.cli.operate.upkeep import Upkeep
     from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
-    from sluicegate.streams.process.listening import open_web_socket
     from sluicegate.streams.process.notify_file import is_notify_configured
 
     settings = prepared.settings
     publish_pending_tokens(settings, operator)
-    open_web_socket(settings).close()  # so that its address is known, and a wrong setting found, before `ready`
+    _check_ports(out, settings)
     names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(settings) else []))
     # A projector that copies all the time would delay the key service.
     shared = {
@@ -98,13 +103,35 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
             supervisor.wait_ready(later=False)
             _print_first_ready(out, prepared)
             supervisor.wait_ready()
+        upkeep = Upkeep(out, prepared, supervisor, operator)
         _print_all_ready(out, prepared, supervisor)
-        _monitor(out, prepared, supervisor, operator)
+        _monitor(out, prepared, supervisor, upkeep)
     except KeyboardInterrupt:
-        out.say("stopping")
+        with suppress(OSError):
+            out.say("stopping")
     finally:
         _ignore_signals()
         supervisor.stop()
+
+
+def _check_ports(out: Output, settings: Settings) -> None:
+    """Raise Unavailable if a port is taken, and say if a setting has moved one. Afterwards the addresses are known."""
+    from sluicegate.admin.tokens import get_api_endpoint_file, open_api_socket
+    from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, open_web_socket
+    from sluicegate.streams.process.network import check_service_port
+    from sluicegate.streams.process.ports import read_last_address
+
+    for file, open_socket, name, advice in (
+        (get_api_endpoint_file(settings), open_api_socket, "agent API", "hooks, MCP settings and `SLUICEGATE_URL`"),
+        (settings.run_dir / WEB_ENDPOINT_FILE, open_web_socket, "web UI", "bookmarks and links"),
+    ):
+        before = read_last_address(file)
+        open_socket(settings).close()
+        if before not in (None, now := read_last_address(file)):
+            out.note(f"warning: the {name} has moved from {before} to {now}; update {advice}")
+    check_service_port(settings.run_dir, "audit", settings.audit_host, settings.audit_port)
+    if settings.keys_host:
+        check_service_port(settings.run_dir, "keys", settings.keys_host, settings.keys_port)
 
 
 def _parse_instances(text: str) -> tuple[str, int]:
@@ -182,6 +209,7 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     document = {
         "ready": True,
         "pid": os.getpid(),
+        "version": get_installed_version(),
         "tenant": settings.tenant,
         "bootstrap": settings.servers,
         "run_dir": str(settings.run_dir),
@@ -200,8 +228,8 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     out.print_json(document)
 
 
-def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, operator: str) -> None:
-    """Show state and lag until interrupted, and restart the broker when it ends."""
+def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, upkeep: Upkeep) -> None:
+    """Show state and lag, and keep the tenant running, until interrupted."""
     last_status: dict[str, str] = {}
     if out.on_terminal and not out.as_json:
         from rich.live import Live
@@ -210,11 +238,11 @@ def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, oper
         with Live(_build_status_table(supervisor.status(), host), auto_refresh=False, transient=True) as live:
             while True:
                 time.sleep(POLL_SEC)
-                _keep_broker_running(out, prepared, operator)
+                upkeep.run_once()
                 live.update(_build_status_table(supervisor.status(), host), refresh=True)
     while True:
         time.sleep(POLL_SEC)
-        _keep_broker_running(out, prepared, operator)
+        upkeep.run_once()
         for process in supervisor.status():
             label, status_text = (
                 f"{process.name}.{process.instance}",
@@ -222,20 +250,7 @@ def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, oper
             )
             if last_status.setdefault(label, status_text) != status_text:
                 last_status[label] = status_text
-                out.note(f"{label}: {status_text}, last exit {process.exit_code}")
-
-
-def _keep_broker_running(out: Output, prepared: PreparedTenant, operator: str) -> None:
-    from sluicegate.admin.tokens import publish_pending_tokens
-
-    try:
-        if prepared.broker is not None and not prepared.broker.running:
-            out.note("Kafka stopped; starting it again with its data")
-            prepared.broker.start()
-        publish_pending_tokens(prepared.settings, operator)  # a token may have been revoked while Kafka was down
-    except SluicegateError as error:
-        out.note(f"error: {escape_line(str(error), 600)}; trying again in {BROKER_RETRY_SEC:g} s")
-        time.sleep(BROKER_RETRY_SEC)
+                out.note(f"{label}: {status_text}, last exit {process.exit_code}; its log is {process.log}")
 
 
 def _build_status_table(states: list[ProcessState], host: str) -> Table:

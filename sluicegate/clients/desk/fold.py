@@ -43,8 +43,12 @@ class DeskFold(RequestsView):
         """``decrypt`` is given each encrypted title, and must not wait."""
         super().__init__("texts", closed_cached_max)
         self._decrypt = decrypt
-        self._entries: dict[str, Entry] = {}
         self._answers: OrderedDict[tuple[int, int], VerdictAnswer] = OrderedDict()
+
+    def clear(self) -> None:
+        """As `RequestsView.clear`. The desk's answers stay, because callers may be waiting for them."""
+        super().clear()
+        self._entries: dict[str, Entry] = {}
 
     def apply(self, event: Event, appended_at_ms: int = 0) -> None:
         """Process one event of this desk from `approval.requests` or `approval.events`."""

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.events import Alarmed, Event, Sealed
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, TitleReader
@@ -27,7 +28,11 @@ from sluicegate.streams.views.reviewers import ReviewerRecord
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+T = TypeVar("T")
+
 CLOSED_SHOWN_MAX: Final = 50
+REBUILD_SEC_MAX: Final = 5.0
+"""How long a read waits while the view is rebuilt."""
 Keys = Callable[[str], Keyring]
 """Returns the keyring for a request's encrypted texts."""
 
@@ -36,7 +41,8 @@ class DeskView:
     """A live view of a desk. Thread-safe. Call ``close`` at the end, or use it in a ``with`` block.
 
     The constructor connects to Kafka and raises LoginRefused, NotPermitted or Unavailable. If Kafka fails later, the
-    view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it.
+    view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it. If its store
+    is damaged, the view is rebuilt from the log; a read waits for that, and raises Unavailable after `REBUILD_SEC_MAX`.
 
     Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.create_title_reader`.
 
@@ -99,6 +105,16 @@ class DeskView:
             self._titles_version += 1
             self._changed.notify_all()
 
+    def _read(self, read: Callable[[], T]) -> T:
+        """Call ``read`` with the lock held, and never on a view that is only partly rebuilt."""
+        with self._changed:
+            if not self._follower.is_rebuilding:
+                with suppress(DamagedState):
+                    return read()
+            if not self._follower.wait_until_current(REBUILD_SEC_MAX) or self._follower.is_rebuilding:
+                raise DamagedState("the list of requests is being rebuilt from the log; try again in a moment")
+            return read()
+
     # --- blocking calls
 
     def refresh(self) -> None:
@@ -115,9 +131,8 @@ class DeskView:
 
         Call `refresh` first. Raises the same errors as `refresh`.
         """
-        with self._changed:
-            if self._has_history or self._fold.find(request_id) is not None:
-                return self
+        if self._has_history or self._read(lambda: self._fold.find(request_id)) is not None:
+            return self
         with self._opening_history:
             if self._follower.closed:
                 return self
@@ -151,8 +166,7 @@ class DeskView:
 
     def requests(self, queue: str | None = None, *, reader: str | None = None) -> list[Request]:
         """The open requests without encrypted texts, oldest first, as ``reader`` may see them (None: everything)."""
-        with self._changed:
-            return self._fold.open(queue=queue, now_ms=now_ms(), reader=reader)
+        return self._read(lambda: self._fold.open(queue=queue, now_ms=now_ms(), reader=reader))
 
     def closed(
         self,
@@ -164,19 +178,22 @@ class DeskView:
         count_max: int = CLOSED_SHOWN_MAX,
     ) -> list[Request]:
         """The latest closed requests that match ``predicate``; otherwise like `requests`."""
-        with self._changed:
+
+        def read() -> list[Request]:
             requests = self._fold.closed(topic=topic, voter=voter, now_ms=now_ms(), reader=reader)
             return list(islice(filter(predicate, requests), count_max))
 
+        return self._read(read)
+
     def find(self, request_id: str, keys: Keys | None = None, *, reader: str | None = None) -> Request | None:
         """One request, open or closed; with ``keys``, such as `Reviewer.keys`, also its texts."""
-        with self._changed:
-            from_store = self._fold.get_cached(request_id) is None and self._fold.get(request_id) is not None
+        fold = self._fold
+        from_store = self._read(lambda: fold.get_cached(request_id) is None and fold.get(request_id) is not None)
         if from_store and keys is not None:
             self._titles.wait()
-        with self._changed:
-            view = self._fold.find(request_id, now_ms=now_ms(), reader=reader)
-            texts = self._fold.texts(request_id)
+        view, texts = self._read(
+            lambda: (fold.find(request_id, now_ms=now_ms(), reader=reader), fold.texts(request_id))
+        )
         if view is None or texts is None or keys is None:
             return view
         return add_decrypted_texts(
@@ -185,30 +202,24 @@ class DeskView:
 
     def get_raw_output(self, request_id: str) -> Sealed | None:
         """The encrypted, unmasked output of a request, if it has one."""
-        with self._changed:
-            return self._fold.get_raw_output(request_id)
+        return self._read(lambda: self._fold.get_raw_output(request_id))
 
     def get_payload(self, request_id: str) -> Sealed | None:
         """The encrypted payload of an open request."""
-        with self._changed:
-            return self._fold.get_payload(request_id)
+        return self._read(lambda: self._fold.get_payload(request_id))
 
     def second_reviews(self, reader: str) -> list[Request]:
         """The requests that wait for a second review, as ``reader`` may see them. Fast however long the queue is."""
-        with self._changed:
-            return self._fold.second_reviews(now_ms=now_ms(), reader=reader)
+        return self._read(lambda: self._fold.second_reviews(now_ms=now_ms(), reader=reader))
 
     def alarms(self) -> list[Alarmed]:
         """The latest alarms, oldest first."""
-        with self._changed:
-            return self._fold.alarms()
+        return self._read(self._fold.alarms)
 
     def record(self, person: str) -> ReviewerRecord:
         """The statistics and status of one person."""
-        with self._changed:
-            return self._fold.record(person, now_ms())
+        return self._read(lambda: self._fold.record(person, now_ms()))
 
     def records(self) -> list[ReviewerRecord]:
         """The statistics and status of every person, sorted by name."""
-        with self._changed:
-            return self._fold.records(now_ms())
+        return self._read(lambda: self._fold.records(now_ms()))

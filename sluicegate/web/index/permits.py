@@ -84,9 +84,9 @@ def load_permit_events(index: Index, since_ms: int, permit_id: str = "") -> list
     ORDER BY rowid"""
     if permit_id:
         sql = "SELECT type, body FROM permit_events WHERE permit_id = :id ORDER BY rowid"
-    return [
-        get_decoder(_CLASSES[name]).decode(body) for name, body in index.rows(sql, {"since": since_ms, "id": permit_id})
-    ]
+    rows = index.rows(sql, {"since": since_ms, "id": permit_id})
+    with index.decoding():
+        return [get_decoder(_CLASSES[name]).decode(body) for name, body in rows]
 
 
 def list_question_weeks(index: Index, now_ms: int, count: int) -> list[QuestionWeek]:

@@ -160,7 +160,8 @@ def load_jobs(index: Index, ids: Sequence[int]) -> list[Job]:
         FROM json_each(?) CROSS JOIN jobs ON jobs.id = value ORDER BY key""",
         (msgspec.json.encode(ids).decode(),),
     )
-    return [_row_to_job(dict(row)) for row in rows]
+    with index.decoding():
+        return [_row_to_job(dict(row)) for row in rows]
 
 
 def _row_to_job(row: dict[str, Any]) -> Job:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DAY_MS
@@ -80,8 +79,7 @@ class IndexSink:
         if caught_up_at_ms != self._caught_up_at_ms:
             self._caught_up_at_ms = caught_up_at_ms
             self._index.mark_alive(caught_up_at_ms)
-        if self._index.damaged:
-            raise Unavailable(f"`{self._index.path}` is corrupt and will be rebuilt")
+        self._index.raise_if_damaged()
         if now_ms >= self._expire_at_ms and not delete_expired(self._index, now_ms - self._retention_ms):
             # While the index is rebuilt from an old log, new rows may already be expired.
             self._expire_at_ms = now_ms + (10_000 if self._index.progress.catching_up else EXPIRE_EVERY_MS)
