@@ -12,6 +12,7 @@ from typing import Any
 
 import httpx2
 import pytest
+from damage import damage_sqlite, garbage
 from fixtures_api import HELD, POLICIES, REDACTED, ApiTenant
 from waiting import until
 from world import CODEC
@@ -209,6 +210,25 @@ def test_two_apis_give_one_permission_and_a_killed_one_loses_nothing(api_tenant:
         assert post(second, job, "start", claim=f"{job}{states.index('permitted')}")["state"] == "permitted"
         assert post(second, job, "output", output="paid")["output"] == "paid"
     assert state(api_tenant.http, job) == "succeeded"
+
+
+def test_an_index_that_is_damaged_under_a_running_api_is_rebuilt(api_tenant: ApiTenant, job: str) -> None:
+    """A call that finds the damage waits for the rebuild. The job is never unknown, and is not permitted again."""
+    path = api_tenant.settings.run_dir / "state" / "api" / "third" / f"{api_tenant.settings.tenant}.sqlite"
+    ready(api_tenant, job)
+    assert post(api_tenant.http, job, "start", claim=job)["state"] == "permitted"
+
+    def ask_again(http: httpx2.Client) -> str:
+        answer = post(http, job, "start", wait_sec=0)
+        return "" if answer.get("code") == "unavailable" else str(answer.get("state", answer))
+
+    with api_tenant.other_api("third") as (url, process), api_tenant.client(api_tenant.token, url) as third:
+        damage_sqlite(path, "UPDATE entries SET record = x'c1'")
+        assert (until(lambda: ask_again(third)), process.poll()) == ("running", None)
+    damage_sqlite(path, garbage)
+    with api_tenant.other_api("third") as (url, _), api_tenant.client(api_tenant.token, url) as third:
+        assert ask_again(third) == "running"
+    assert [copy.name for copy in path.parent.glob("*.damaged")] == [f"{path.name}.damaged"]
 
 
 def test_no_agent_reaches_the_job_of_another(api_tenant: ApiTenant, job: str) -> None:

@@ -12,7 +12,13 @@ from pathlib import Path
 import psutil
 import pytest
 
-from sluicegate.cli.operate.background import LOCK_FILE, find_running_pid, lock_run_folder
+from sluicegate.cli.operate.background import (
+    LOCK_FILE,
+    find_running_pid,
+    get_installed_version,
+    lock_run_folder,
+    write_ready_document,
+)
 from sluicegate.infra.admin import TopicDrift, find_drift
 from sluicegate.infra.embedded import ensure_tenant
 from sluicegate.schemas.errors import BadInput
@@ -32,6 +38,16 @@ def test_a_process_id_that_a_crash_left_behind_is_not_signalled(tmp_path: Path) 
             pass
     (tmp_path / ".sluicegate" / LOCK_FILE).write_text(str(os.getpid()))
     assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": False}
+
+
+@pytest.mark.parametrize(("version", "told"), [(None, "0.3.0 or older"), ("9.1", "9.1"), (get_installed_version(), "")])
+def test_up_says_when_another_version_is_running(tmp_path: Path, version: str | None, told: str) -> None:
+    """0.3.0 has the same lock and ready document, but does not record its version."""
+    with lock_run_folder(tmp_path / ".sluicegate"):
+        write_ready_document(tmp_path / ".sluicegate", {"pid": os.getpid()} | ({"version": version} if version else {}))
+        for args, exit_code in ((["--detach"], 0), ([], 2)):
+            done = run(tmp_path, "up", *args)
+            assert (done.returncode, f"{told} is still running" in done.stderr) == (exit_code, bool(told)), done.stderr
 
 
 def test_a_detached_start_that_fails_says_why(tmp_path: Path) -> None:

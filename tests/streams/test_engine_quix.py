@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from itertools import cycle
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from damage import FILE_DAMAGES
 from engine_poison import produce_poison
 from engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
 from engine_worlds import (
@@ -30,9 +34,10 @@ from engine_worlds import (
 )
 from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 from quixstreams.state.recovery import RecoveryPartition
+from rocksdict import Options, Rdict
 from waiting import WAIT_SEC, until
 
-from sluicegate.schemas.errors import IndeterminateCommit, LoginRefused
+from sluicegate.schemas.errors import DamagedState, IndeterminateCommit, LoginRefused
 from sluicegate.streams.contract.changelog import build_changelog_name
 from sluicegate.streams.contract.engine import OutputRecord, Record, Store
 from sluicegate.streams.contract.partitioner import choose_partition
@@ -196,6 +201,53 @@ def test_a_restart_with_current_state_needs_no_recovery(
         kafka_tenant.produce_all(_inputs(7, 7))
         assert_exactly_once(kafka_tenant.read(EVENTS, 14), 14)
     assert recovered == []
+
+
+def test_state_that_is_damaged_between_runs_is_read_from_the_changelog(kafka_tenant: KafkaTenant) -> None:
+    """Each partition is damaged in another way, as the standby copy or the active one."""
+    config, damages = kafka_tenant.config(), cycle(FILE_DAMAGES)
+    for number, pattern in enumerate(("MANIFEST-*", "MANIFEST-*", "*.sst", "*", None)):
+        with _running(QuixEngine(msgspec.structs.replace(config, standby=number != 3), counting_step, NoControl())):
+            kafka_tenant.produce_all(_inputs(number * 7, 7))
+            assert_exactly_once(kafka_tenant.read(EVENTS, number * 7 + 7), number * 7 + 7)
+        for folder in _list_partition_folders(config.state_dir) if pattern else ():
+            damage = next(damages)
+            for path in list(folder.glob(pattern or "")):
+                damage(path)
+    assert 0 < len(list(config.state_dir.rglob("*.damaged"))) <= config.partitions
+
+
+@pytest.mark.parametrize("kind", ["block", "entry"])
+def test_damage_that_shows_at_a_read_changes_no_output(kafka_tenant: KafkaTenant, kind: str) -> None:
+    """The engine sets its files aside and ends. The next one goes on with the right state."""
+
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
+        store.get("filler")
+        store.set("filler", os.urandom(20_000))
+        return counting_step(store, record, control)
+
+    config = kafka_tenant.config()
+    with _running(QuixEngine(config, step, NoControl())):
+        kafka_tenant.produce_all(_inputs(0, 7))
+        kafka_tenant.read(EVENTS, 7)
+    for folder in _list_partition_folders(config.state_dir) if kind == "entry" else ():
+        with closing(Rdict(str(folder), Options(raw_mode=True))) as db:
+            for key in list(db.keys()):
+                db[key] = b"?"
+    for path in config.state_dir.rglob("*.sst") if kind == "block" else ():
+        if path.stat().st_size > 20_000:
+            with path.open("r+b") as file:
+                file.seek(4_096)
+                file.write(b"\xaa" * 100)
+    kafka_tenant.produce_all(_inputs(7, 7))
+    with pytest.raises(DamagedState):
+        QuixEngine(config, step, NoControl()).run()
+    with _running(QuixEngine(config, step, NoControl())):
+        assert_exactly_once(kafka_tenant.read(EVENTS, 14), 14)
+
+
+def _list_partition_folders(state_dir: Path) -> list[Path]:
+    return sorted(file.parent for file in state_dir.rglob("CURRENT") if file.parent.name.isdigit())
 
 
 def test_the_memory_for_state_does_not_grow_with_it(kafka_tenant: KafkaTenant) -> None:

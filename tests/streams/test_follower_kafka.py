@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from typing import Any
 
 import msgspec
 import pytest
 from clients_events import approval_request, journal, request_opened, resolved
 from clients_world import WAIT_SEC, now_ms
+from damage import FILE_DAMAGES, Damage, damage_sqlite
 from fixtures_kafka import TenantFactory
 from waiting import until
 from world import CODEC
 
+from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.processors.keys.process import RequestIndex
 from sluicegate.schemas.errors import Unavailable
@@ -149,6 +152,7 @@ def test_a_full_disk_stops_no_reviewer(log: Log, monkeypatch: pytest.MonkeyPatch
     with monkeypatch.context() as patch:
         patch.setattr(store, "FREE_BYTES_MIN", 2**70)
         patch.setattr(request_sink, "SAVE_SEC", 0)
+        patch.setattr(request_sink, "UNWRITABLE_MAX", 1)
         with following(log) as (view, _, follower):
             until(lambda: view.load is None)
             log.open("r3")
@@ -178,3 +182,47 @@ def test_the_key_service_knows_requests_and_views_after_a_restart(log: Log) -> N
         with closing(RequestIndex(log.settings)) as requests:
             assert (set(requests.get_key_ids("r1")), set(requests.get_key_ids("r2"))) == ({"k1"}, set())
             assert (requests.has_viewed("r1", "a"), requests.has_viewed("r1", "b")) == (True, False)
+
+
+def test_the_store_is_written_again_when_the_disk_has_room(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Meanwhile closed requests stay known."""
+    monkeypatch.setattr(request_sink, "SAVE_SEC", 0)
+    with following(log) as (view, _, follower):
+        with monkeypatch.context() as patch:
+            patch.setattr(store, "FREE_BYTES_MIN", 2**70)
+            log.open("r1")
+            log.journal(resolved("r1"), at_ms=now_ms())
+            assert follower.wait_until_current(WAIT_SEC)
+            assert follower.wait_until_current(WAIT_SEC)  # it has tried to save by now
+            with follower.changed:
+                assert view.get("r1") is not None
+        until(lambda: not view.unsaved)
+    with following(log) as (view, sink, follower), follower.changed:
+        assert (sink.count, view.get("r1") is not None) == (0, True)
+
+
+def test_a_damaged_store_is_rebuilt_and_no_request_seems_unknown(log: Log) -> None:
+    """Whether the damage is there at the start, or shows when an old request is looked up."""
+    for request_id in ("closed", "open"):
+        log.open(request_id)
+    log.journal(resolved("closed"), at_ms=now_ms())
+    path = log.settings.run_dir / "state" / "requests" / f"{log.settings.tenant}.reviewer.history" / "0.sqlite"
+    damages: list[Damage | str] = [*FILE_DAMAGES, "UPDATE requests SET state = x'c1'"]
+    with following(log):
+        pass
+    for damage in damages:
+        damage_sqlite(path, damage)
+        with following(log) as (view, _, follower), follower.changed:
+            assert (list(view.open_requests), view.get("closed") is not None) == (["open"], True)
+    for damage in (*damages[:3], damages[-1]):
+        with DeskView(log.settings) as desk:
+            desk.refresh()
+            sink: Any = desk._follower._sink
+            with desk._changed:
+                sink._save()
+                desk._fold.expire(now_ms() + 1)  # so that it is only in the store
+                damage_sqlite(path, damage)
+                sink._store._db.execute("PRAGMA shrink_memory")
+            assert desk.find("closed") is not None
+            assert [request.request_id for request in desk.requests()] == ["open"]
+    assert [copy.name for copy in path.parent.glob("*.damaged")] == ["0.sqlite.damaged"]

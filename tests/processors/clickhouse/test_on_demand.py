@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
+from damage import Damage, deleted, emptied, garbage
 from fixtures_kafka import TenantFactory
 from waiting import until
 
@@ -15,6 +16,7 @@ from sluicegate.processors.clickhouse import on_demand
 from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.kafka.client import Publisher
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -71,3 +73,34 @@ def test_why_it_cannot_start_is_told_to_whoever_asks(tenant: TenantFactory) -> N
         service.start()
         with pytest.raises(Unavailable, match=r"ClickHouse did not start: .*missing\.json"):
             Auditor(wrong).health()
+
+
+@pytest.mark.timeout(600)
+def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory) -> None:
+    """The damage shows in a query, or at the start, or not at all: ClickHouse leaves a broken part out."""
+    settings = tenant(services=("projector", "gate"))
+    Publisher(settings, "gate").publish("job.decisions", b"key", b"no event", ())
+    folder, auditor = settings.run_dir / "clickhouse", Auditor(settings)
+
+    def read_topics() -> object:
+        with suppress(Unavailable):
+            return [auditor.query("SELECT topic, key FROM events", raw=True).rows]
+        return None
+
+    damages: list[tuple[str, Damage]] = [
+        ("data.bin", garbage),
+        ("data.bin", emptied),
+        ("events.sql", garbage),
+        ("log_ends.sql", deleted),
+    ]
+    with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
+        service.start()
+        expected = until(read_topics)
+        assert expected == [[["job.decisions", "key"]]]
+        for pattern, damage in damages:
+            store._stop()
+            (folder / "mark").touch()
+            for path in list(folder.rglob(pattern)):
+                damage(path)
+            assert until(read_topics, wait_sec=180) == expected, pattern
+            assert [path.parent.name for path in settings.run_dir.glob("*/mark")] == ["clickhouse.damaged"], pattern

@@ -1,0 +1,177 @@
+"""Damaged stores that need no Kafka: each gives the right answer or an error, is set aside, and is built again."""
+
+from __future__ import annotations
+
+import os
+import resource
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+from damage import FILE_DAMAGES, Damage, damage_sqlite
+from tree_world import SignedLog
+from world import CODEC, World
+
+from sluicegate.api.jobs.index import JobIndex
+from sluicegate.api.jobs.job import Entry
+from sluicegate.processors.telemetry.jobs import Job, Jobs
+from sluicegate.processors.telemetry.store import JobsStore
+from sluicegate.schemas.errors import DamagedState, Unavailable
+from sluicegate.streams.contract.topics import DAY_MS, DECISIONS
+from sluicegate.streams.process.derived_state import KEPT_SEC_MAX, delete_old_copies, set_aside
+from sluicegate.streams.views.store import SqliteStore
+from sluicegate.web.index.projections import PROJECTIONS
+from sluicegate.web.index.search import load_jobs
+from sluicegate.web.index.store import Index
+
+PLACE = (DECISIONS, 0)
+SPANS = {PLACE: (0, 9)}
+
+
+@pytest.fixture(scope="module")
+def world() -> World:
+    world = World()
+    world.submit("j", "job.report.read")
+    return world
+
+
+def list_copies(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.rglob("*.damaged"))
+
+
+def test_one_copy_of_a_store_is_kept_and_only_for_a_week(tmp_path: Path) -> None:
+    """However often it is damaged. Nothing else in the run folder is deleted."""
+    (tmp_path / "keystore.db").touch()
+    stores = [tmp_path / "state" / "gate" / "0", tmp_path / "clickhouse", tmp_path / "index" / "0.sqlite"]
+    for store in stores * 2:
+        (store / "data").mkdir(parents=True)
+        set_aside(store, "a test")
+    os.utime(tmp_path / "clickhouse.damaged", (0, time.time() - KEPT_SEC_MAX))
+    delete_old_copies(tmp_path)
+    assert list_copies(tmp_path) == ["0.damaged", "0.sqlite.damaged"]
+    delete_old_copies(tmp_path, 0)
+    assert (list_copies(tmp_path), (tmp_path / "keystore.db").exists()) == ([], True)
+
+
+@contextmanager
+def unwritable_disk() -> Iterator[None]:
+    """No file of this process can grow."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+def test_a_full_disk_is_no_damage(tmp_path: Path) -> None:
+    """Neither at a write nor at opening. When there is room again, the store has what it had."""
+    with closing(SqliteStore(tmp_path, "CREATE TABLE t(x)", 1)) as store:
+        store.resume("log", SPANS)
+        with store.transaction({PLACE: 3}):
+            pass
+        with unwritable_disk(), pytest.raises(Unavailable, match="check the disk"), store.transaction({PLACE: 4}):
+            pass
+    with unwritable_disk(), pytest.raises(Unavailable, match="check the disk"):
+        SqliteStore(tmp_path, "CREATE TABLE t(x)", 1)
+    with closing(SqliteStore(tmp_path, "CREATE TABLE t(x)", 1)) as store:
+        assert (store.resume("log", SPANS), list_copies(tmp_path)) == ({PLACE: 3}, [])
+
+
+@pytest.mark.parametrize(
+    "damage", [*FILE_DAMAGES[:3], "UPDATE entries SET record = x'00c1'", "UPDATE entries SET record = NULL"]
+)
+def test_the_api_index_never_calls_a_job_unknown(world: World, tmp_path: Path, damage: Damage | str) -> None:
+    """Not when it finds the damage, and not while it is filled again."""
+    entries = [Entry(record, CODEC.decode(record.value)) for record in world.log.records(DECISIONS)]
+    with closing(JobIndex(tmp_path / "t.sqlite", CODEC)) as index:
+        index.resume("log", SPANS)
+        index.add([("deployer", "j", entry) for entry in entries], {PLACE: 9}, DAY_MS)
+        damage_sqlite(index.path, damage)
+        with index.connection() as db:
+            db.execute("PRAGMA shrink_memory")  # as for a job that is too old to be cached
+        with pytest.raises(DamagedState):
+            index.get_entries("deployer", "j")
+        assert (index.resume("log", SPANS), list_copies(tmp_path)) == ({PLACE: 0}, ["t.sqlite.damaged"])
+        for lookup in (index.get_entries, index.find_last, index.list_open, index.find_started_by):
+            with pytest.raises(DamagedState):
+                lookup("deployer", "j")
+
+
+@pytest.mark.parametrize("is_open", [True, False])
+@pytest.mark.parametrize("damage", [*FILE_DAMAGES, "UPDATE jobs SET topic = CAST(x'ff' AS TEXT)"])
+def test_the_web_index_begins_again(world: World, tmp_path: Path, damage: Damage | str, *, is_open: bool) -> None:
+    """Whether the damage happens while it runs or between two runs."""
+    events = [CODEC.decode(record.value) for record in world.log.records(DECISIONS)]
+    index = Index(tmp_path, PROJECTIONS, lambda: 0)
+    index.resume("log", SPANS)
+    index.apply(events, {PLACE: 9})
+    if not is_open:
+        index.close()
+    damage_sqlite(index.path, damage)
+    with closing(index if is_open else Index(tmp_path, PROJECTIONS, lambda: 0)) as index:
+        with suppress(DamagedState):
+            assert load_jobs(index, [1]) == []
+            assert not is_open  # a new file says that it is still reading the log
+        assert (index.resume("log", SPANS), index.progress.as_of_ms) == ({PLACE: 0}, 0)
+        index.apply(events, {PLACE: 9})
+        assert [job.job_id for job in load_jobs(index, [1])] == ["j"]
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        *FILE_DAMAGES,
+        "UPDATE state SET content = x'00'",
+        "UPDATE tiles SET hashes = zeroblob(length(hashes))",
+        "DELETE FROM tiles",
+        "UPDATE ranges SET offsets = 7",
+    ],
+)
+def test_a_damaged_tree_signs_nothing_else_and_proves_again(world: World, damage: Damage | str) -> None:
+    """A wrong hash in the store would make a checkpoint or a proof look forged."""
+    with closing(SignedLog(world)) as log:
+        checkpoint, count = log.writer.state.checkpoint, len(log.records)
+        damage_sqlite(log.writer.store.path, damage)
+        with suppress(DamagedState):
+            log.writer.store.load_state()
+            assert log.check("j").faults == []
+        log.close()
+        log.writer = log.start_writer()
+        log.writer.update()
+        assert (log.writer.state.checkpoint, len(log.records), log.check("j").faults) == (checkpoint, count, [])
+
+
+@pytest.mark.parametrize("damage", [*FILE_DAMAGES, "UPDATE jobs SET state = x'c1'"])
+def test_the_store_of_metrics_is_written_again(tmp_path: Path, damage: Damage | str) -> None:
+    """It used to be given up until the next start, or to fail at each start."""
+
+    def run_with_job(job_id: str) -> list[str]:
+        jobs = Jobs()
+        with closing(JobsStore(tmp_path, jobs)) as store:
+            store.restore("log", SPANS)
+            restored = [name for _, name in jobs.open]
+            jobs.open["a", job_id] = Job("a", job_id, "", 0, 0)
+            jobs.changed.add(("a", job_id))
+            store.save({PLACE: int(job_id)})
+        return restored
+
+    run_with_job("1")
+    damage_sqlite(tmp_path / "0.sqlite", damage)
+    assert (run_with_job("2"), run_with_job("3")) == ([], ["2"])
+
+
+def test_the_store_of_metrics_catches_up_after_a_full_disk(tmp_path: Path) -> None:
+    """The changes that could not be written are written with the next ones."""
+    jobs, restored = Jobs(), Jobs()
+    with closing(JobsStore(tmp_path, jobs)) as store:
+        store.restore("log", SPANS)
+        jobs.open["a", "j"] = Job("a", "j", "", 0, 0)
+        jobs.changed.add(("a", "j"))
+        with unwritable_disk():
+            store.save({PLACE: 1})
+        store.save({PLACE: 2})
+    with closing(JobsStore(tmp_path, restored)) as store:
+        assert (store.restore("log", SPANS), list(restored.open)) == ({PLACE: 2}, [("a", "j")])

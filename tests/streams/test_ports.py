@@ -1,0 +1,41 @@
+"""A server keeps the port that it has given out, or refuses to start."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.process.listening import listen
+from sluicegate.streams.process.network import Service, ServiceHandler, check_service_port
+from sluicegate.streams.process.ports import PORTS, read_last_port
+
+
+def test_the_agent_api_and_the_web_ui_do_not_leave_a_taken_port(tmp_path: Path) -> None:
+    """Hooks would send their token to whoever has it. The port is none that an outgoing connection could get."""
+    file = tmp_path / "endpoint"
+    listen(file, "api_port", 0).close()
+    port = read_last_port(file)
+    assert port in PORTS
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(Unavailable, match=f"{port}.*`api_port`"):
+        listen(file, "api_port", 0)
+    with listen(file, "api_port", 0) as listener:
+        assert listener.getsockname()[1] == port
+
+
+def test_a_service_whose_address_is_given_out_keeps_it(tmp_path: Path) -> None:
+    """Such as the audit endpoint. `up` can tell in advance that its port is taken."""
+
+    def start() -> int:
+        with Service(ServiceHandler, "audit", tmp_path / "endpoint", 0, None, keeps_port=True) as service:
+            return service.port
+
+    port = start()
+    with socket.create_server(("127.0.0.1", port)):
+        with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
+            start()
+        with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
+            check_service_port(tmp_path, "audit", "", 0)
+    assert start() == port
