@@ -108,7 +108,7 @@ class Settings(BaseSettings):
     keys_host: str = ""
     """Address on which the key service listens for other hosts, with TLS; empty for this machine only."""
     keys_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the key service; 0 takes a free one."""
+    """Port of the key service; 0 takes a free one, and keeps it if `keys_host` is set."""
     keys_url: str = Field(default="", pattern=_SERVICE_URL)
     """Where the key service is, `https://host:port`; empty for the one that runs in `run_dir`."""
     keys_kms: str = Field(default="", pattern=r"^(aws:\S+|vault:\S+/[^\s/]+)?$")
@@ -118,7 +118,7 @@ class Settings(BaseSettings):
     audit_url: str = Field(default="", pattern=_SERVICE_URL)
     """Where audit queries are answered, `https://host:port`; empty for the projector that runs in `run_dir`."""
     audit_port: int = Field(default=0, ge=0, le=65_535)
-    """Port for audit queries over HTTP; 0 takes a free one."""
+    """Port for audit queries over HTTP; 0 takes a free one and keeps it."""
     web_host: str = "127.0.0.1"
     """Address on which the web UI listens; any but loopback needs the TLS files or an https `web_url`."""
     web_port: int = Field(default=0, ge=0, le=65_535)

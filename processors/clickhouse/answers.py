@@ -133,6 +133,8 @@ class AuditQueries:
                 "behind Kafka; "
                 "wait longer, or try again"
             )
+        if wait_sec > 0 and self._rebuilding is not None:
+            self._rebuilding.unlink(missing_ok=True)
         freshness = self.get_freshness()
         return msgspec.structs.replace(self._store.read("SELECT * FROM coverage", raw=True), **freshness)
 

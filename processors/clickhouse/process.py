@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 RETRY_SEC: Final = 10.0
 FOLDER: Final = "clickhouse"
 REBUILDING_FILE: Final = "rebuilding"
-"""In the folder of the embedded ClickHouse, from when it was found damaged until it has caught up with the log."""
+"""In the folder of the embedded ClickHouse, from when it begins empty until it has caught up with the log."""
 
 
 def serve(
@@ -50,18 +50,16 @@ def serve(
     A damaged embedded ClickHouse is set aside and rebuilt, with a new projector. Raises what opening the store, the
     broker or the projection raises; starting again is always safe.
     """
-    folder = settings.run_dir / FOLDER
+    folder, was_damaged = settings.run_dir / FOLDER, False
     while not stop.is_set():
         try:
             _serve_store(settings, stop, on_start, service_settings, tree)
             return
         except DamagedState as error:
-            was_rebuilding = (folder / REBUILDING_FILE).exists()
             set_aside(folder, error)
-            folder.mkdir(mode=0o700)
-            (folder / REBUILDING_FILE).touch()
-            if was_rebuilding:  # the disk may be failing, so the caller decides when to try again
+            if was_damaged:  # the disk may be failing, so the caller decides when to try again
                 raise
+            was_damaged = True
 
 
 def _serve_store(
@@ -72,6 +70,10 @@ def _serve_store(
     tree: AuditBackend | None,
 ) -> None:
     folder, rebuilding = settings.run_dir / FOLDER, None
+    if not settings.clickhouse_dsn and not (folder / "metadata").exists():
+        settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        folder.mkdir(mode=0o700, exist_ok=True)
+        (folder / REBUILDING_FILE).touch()
     database = get_database_name(settings.tenant)
     ddl = build_ddl(
         database, replicated=bool(settings.clickhouse_cluster), retention_days=settings.clickhouse_retention_days
