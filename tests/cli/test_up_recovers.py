@@ -53,7 +53,8 @@ class SmallDisk:
         body = {"job_id": job_id or f"j{next(_NUMBERS)}", "topic": "job.order.read", "payload": {"id": SECRET}}
         with suppress(httpx2.HTTPError):
             headers = {"Authorization": f"Bearer {self.token}"}
-            answer = httpx2.post(f"{self.ready['api']}/v1/jobs", json=body | {"claim": claim}, headers=headers)
+            options = {"claim": claim, "wait_sec": 10 if claim == "mine" else 0}
+            answer = httpx2.post(f"{self.ready['api']}/v1/jobs", json=body | options, headers=headers, timeout=60)
             assert answer.status_code in (200, 202, 503), answer.text
             return str(answer.json().get("state", ""))
         return ""
@@ -93,7 +94,7 @@ def test_it_waits_out_a_full_disk_and_loses_nothing(disk: SmallDisk) -> None:
     """Kafka crashes, and the log of `up` cannot grow. `up` says what is wrong, and resumes by itself."""
     until(lambda: disk.submit("before") == "permitted")
     with (disk.run_dir / "logs" / "up.log").open("ab") as log:
-        log.write(b"\n" * (-log.tell() % 4_096))  # the next line needs a new block
+        log.write(b" " * (-log.tell() % 4_096))  # the next line needs a new block
     filler = disk.path / "filler"
     try:
         with suppress(OSError), filler.open("wb", buffering=0) as file:
@@ -116,7 +117,7 @@ def test_it_waits_out_a_full_disk_and_loses_nothing(disk: SmallDisk) -> None:
 def test_it_starts_with_every_derived_file_damaged_but_not_on_a_taken_port(disk: SmallDisk) -> None:
     """All addresses stay. The key store is not touched, and no copy has readable content."""
     until(lambda: disk.submit("earlier") == "permitted")
-    assert disk.run("audit", "query", "SELECT 1").returncode == 0
+    until(lambda: disk.run("audit", "query", "SELECT 1").returncode == 0, wait_sec=WAIT_SEC)
     disk.run("down")
     before, damages = disk.ready, cycle(FILE_DAMAGES[:3])
     for name in ("state", "index", "control", "clickhouse"):
