@@ -23,7 +23,8 @@ log = logging.getLogger(__name__)
 SUFFIX: Final = ".damaged"
 KEPT_SEC_MAX: Final = 7 * 86_400
 """How long a copy is kept for somebody who wants to find out what damaged it."""
-_COPY_PATTERNS: Final = (f"*{SUFFIX}", f"index/*{SUFFIX}", f"state/**/*{SUFFIX}")
+_COPY_PATTERNS: Final = (f"clickhouse{SUFFIX}", f"index/*{SUFFIX}", f"state/**/*{SUFFIX}")
+"""Only where derived state is: somebody may have given a damaged key store such a name by hand."""
 
 
 def set_aside(path: Path, reason: object, companions: Iterable[Path] = ()) -> None:

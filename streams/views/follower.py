@@ -41,6 +41,8 @@ class Source(NamedTuple):
     """The first offset and the end of each partition."""
     offsets_at: Callable[[int], Offsets]
     """The first offsets at or after a time in ms since the epoch; the ends if there is nothing that new."""
+    is_rebuilding: bool = False
+    """Whether readers know that the sink is incomplete, so that it may drop its state."""
 
 
 class Sink(Protocol):
@@ -183,7 +185,7 @@ class Follower:
             end_offsets = {topic_partition: end for topic_partition, (_, end) in spans.items()}
             with self.changed:
                 offsets = self._sink.resume(
-                    Source(name, spans, lambda at_ms: end_offsets | tail.offsets_at(spans, at_ms))
+                    Source(name, spans, lambda at_ms: end_offsets | tail.offsets_at(spans, at_ms), self.is_rebuilding)
                 )
             tail.assign(offsets)
         except BaseException:

@@ -113,7 +113,7 @@ class RequestsSink:
 
     def resume(self, source: Source) -> Offsets:
         """As `Sink.resume`."""
-        if self._store is not None and self._store.damaged:
+        if source.is_rebuilding and self._store is not None and self._store.damaged:
             self._close_store()
             self._view.clear()
             self._offsets, self._last_record, self._expired_at_ms = {}, None, 0

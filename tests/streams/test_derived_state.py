@@ -43,16 +43,16 @@ def list_copies(folder: Path) -> list[str]:
 
 def test_one_copy_of_a_store_is_kept_and_only_for_a_week(tmp_path: Path) -> None:
     """However often it is damaged. Nothing else in the run folder is deleted."""
-    (tmp_path / "keystore.db").touch()
+    (tmp_path / "keystore.db.damaged").touch()
     stores = [tmp_path / "state" / "gate" / "0", tmp_path / "clickhouse", tmp_path / "index" / "0.sqlite"]
     for store in stores * 2:
         (store / "data").mkdir(parents=True)
         set_aside(store, "a test")
     os.utime(tmp_path / "clickhouse.damaged", (0, time.time() - KEPT_SEC_MAX))
     delete_old_copies(tmp_path)
-    assert list_copies(tmp_path) == ["0.damaged", "0.sqlite.damaged"]
+    assert list_copies(tmp_path) == ["0.damaged", "0.sqlite.damaged", "keystore.db.damaged"]
     delete_old_copies(tmp_path, 0)
-    assert (list_copies(tmp_path), (tmp_path / "keystore.db").exists()) == ([], True)
+    assert list_copies(tmp_path) == ["keystore.db.damaged"]
 
 
 @contextmanager
