@@ -62,6 +62,7 @@ from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
 from sluicegate.streams.process.derived_state import delete_old_copies
+from sluicegate.streams.process.ports import keep_port
 from sluicegate.streams.process.probe import Probe
 from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 
@@ -336,7 +337,8 @@ def start_projector(service: RunningService) -> None:
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
-    settings = service.settings
+    audit_port = keep_port(service.settings.run_dir, "audit", service.settings.audit_port)
+    settings = service.settings.model_copy(update={"audit_port": audit_port})
     check_log_format(settings, service.name)  # the steps get the format from their control state
     service.stack.enter_context(archiving_on_schedule(settings, service.name))
     service.stack.enter_context(run_telemetry(settings))
@@ -377,7 +379,10 @@ def start_keys(service: RunningService) -> None:
 
     stop, control = service.listen_for_stop(), _start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
-    key_process.serve(service.settings, control.codec, control.key, stop, announce, control.current().state.renewals_ms)
+    settings = service.settings
+    if settings.keys_host:  # programs on this host read the port from the run folder before each request
+        settings = settings.model_copy(update={"keys_port": keep_port(settings.run_dir, "keys", settings.keys_port)})
+    key_process.serve(settings, control.codec, control.key, stop, announce, control.current().state.renewals_ms)
 
 
 def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:

@@ -97,7 +97,7 @@ def _serve_store(
         codec = Codec(get_registry(settings.registry_url))
         projector = Projector(connection, settings.tenant, store, codec, lease, settings.archive_path)
         queries = AuditQueries(store, projector, rebuilding)
-        with AuditService(queries, service_settings or settings, tree, keeps_port=service_settings is None) as service:
+        with AuditService(queries, service_settings or settings, tree) as service:
             service.start()
             on_start(projector)
             projector.run(stop)

@@ -69,13 +69,8 @@ class AuditBackend(Protocol):
 class AuditService(Service):
     """The HTTP server that checks tokens, in front of an `AuditBackend`."""
 
-    def __init__(
-        self, audit: AuditBackend, settings: Settings, tree: AuditBackend | None = None, *, keeps_port: bool = True
-    ) -> None:
-        """With ``keeps_port`` it listens where it did last time, unless `audit_port` is set.
-
-        Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing.
-        """
+    def __init__(self, audit: AuditBackend, settings: Settings, tree: AuditBackend | None = None) -> None:
+        """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
         run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
         network = (
@@ -83,12 +78,7 @@ class AuditService(Service):
         )
         tokens = [token] if network is None else [token, read_audit_token(settings)]
         super().__init__(
-            _make_handler(audit, tree or audit, tokens),
-            "audit",
-            run_dir / ENDPOINT_FILE,
-            settings.audit_port,
-            network,
-            keeps_port=keeps_port,
+            _make_handler(audit, tree or audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network
         )
         write_private(run_dir / TOKEN_FILE, token.encode() + b"\n", replace=True)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)

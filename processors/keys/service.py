@@ -249,10 +249,7 @@ class KeyService(Service):
 
     def __init__(self, responder: KeyResponder, run_dir: Path, port: int = 0, network: Network | None = None) -> None:
         """``port`` 0 picks a free one. Raises Unavailable when the port is taken."""
-        # Only other hosts are given the port. Programs on this one read it from the file before each request.
-        super().__init__(
-            _make_handler(responder), "keys", run_dir / ENDPOINT_FILE, port, network, keeps_port=network is not None
-        )
+        super().__init__(_make_handler(responder), "keys", run_dir / ENDPOINT_FILE, port, network)
         write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.ports import (
-    describe_taken_port,
+    advise_on_taken_port,
     find_free_port,
     read_last_address,
     read_last_port,
@@ -65,7 +65,9 @@ def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", sch
         listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except OSError as error:
         reason = str(error.strerror).partition(" (")[0].lower()
-        raise Unavailable(describe_taken_port(host, port, reason, setting)) from None
+        raise Unavailable(
+            f"cannot listen on `{host}:{port}` ({reason}); {advise_on_taken_port(port, setting)}"
+        ) from None
     # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host

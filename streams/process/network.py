@@ -18,15 +18,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.process.loopback import LOOPBACK, Handler, LoopbackServer
-from sluicegate.streams.process.ports import (
-    describe_taken_port,
-    find_free_port,
-    is_port_free,
-    read_last_port,
-    remember_address,
-)
+from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.streams.process.ports import advise_on_taken_port
 
 ANONYMOUS_MAX: Final = 256
 """Maximum number of open connections that are not authenticated yet."""
@@ -138,48 +131,21 @@ class Network(NamedTuple):
     tls: ssl.SSLContext
 
 
-def get_address_file(run_dir: Path, name: str) -> Path:
-    """Return the file in which the `Service` of this name keeps its address between starts."""
-    return run_dir / f"{name}-address"
-
-
-def check_service_port(run_dir: Path, name: str, host: str, port: int) -> None:
-    """Raise Unavailable if a `Service` could not have ``port``, or for 0 the port that it had last time."""
-    host, port = host or LOOPBACK, port or read_last_port(get_address_file(run_dir, name))
-    if port and not is_port_free(port, host):
-        raise Unavailable(describe_taken_port(host, port, f"it is in use, or `{name}_host` is wrong", f"{name}_port"))
-
-
 class Service(_Listener):
     """Serves plain HTTP on loopback at `endpoint`, and with a `Network` also TLS at ``network_port``."""
 
     def __init__(
-        self,
-        handler: type[ServiceHandler],
-        name: str,
-        endpoint_file: Path,
-        port: int,
-        network: Network | None,
-        *,
-        keeps_port: bool,
+        self, handler: type[ServiceHandler], name: str, endpoint_file: Path, port: int, network: Network | None
     ) -> None:
-        """``port`` is that of the network, if there is one. Raises Unavailable if it is taken.
-
-        For 0 it picks a free one; with ``keeps_port`` only the first time, and later the same one again.
-        """
-        address_file = get_address_file(endpoint_file.parent, name)
-        if keeps_port:
-            port = port or read_last_port(address_file) or find_free_port()
-        host = LOOPBACK if network is None else network.host
-        port_error = f"{describe_taken_port(host, port, '{reason}', f'{name}_port')}; or change `{name}_host`"
+        """``port`` is that of the network, if there is one; 0 picks a free one. Raises Unavailable if it is taken."""
+        advice = advise_on_taken_port(port, f"{name}_port")
+        port_error = f"cannot use port {{port}} on `{{host}}` ({{reason}}); {advice}; or change `{name}_host`"
         self._network_listener: _Listener | None = None
         self.network_port = 0
         if network is not None:
             self._network_listener = _Listener(handler, port, port_error, host=network.host)
             self._network_listener.tls, self.network_port = network.tls, self._network_listener.port
         super().__init__(handler, port if network is None else 0, port_error, endpoint_file)
-        if keeps_port:
-            remember_address(address_file, f"{host}:{port}")
 
     def start(self) -> None:
         super().start()

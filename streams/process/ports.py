@@ -60,10 +60,29 @@ def remember_address(file: Path, address: str) -> None:
         write_atomically(file, f"{address}\n".encode(), mode=None)
 
 
-def describe_taken_port(host: str, port: int, reason: str, setting: str) -> str:
-    """Say that a server cannot have its port, and what to do. ``setting`` is the one that names the port."""
+def keep_port(run_dir: Path, name: str, port: int) -> int:
+    """Return the port for the service whose setting is `<name>_port`, and remember it. Raises OSError.
+
+    That is ``port``; for 0 the one from last time, or the first time a free one.
+    """
+    file = run_dir / f"{name}-port"
+    port = port or read_last_port(file) or find_free_port()
+    remember_address(file, str(port))
+    return port
+
+
+def check_kept_port(run_dir: Path, name: str, host: str, port: int) -> None:
+    """Raise Unavailable if the service could not listen on the port that `keep_port` gives it."""
+    host, port = host or LOOPBACK, port or keep_port(run_dir, name, 0)
+    if not is_port_free(port, host):
+        advice = advise_on_taken_port(port, f"{name}_port")
+        raise Unavailable(f"cannot listen on `{host}:{port}`; {advice}; or change `{name}_host`")
+
+
+def advise_on_taken_port(port: int, setting: str) -> str:
+    """Say why a server does not take another port, and what to do. ``setting`` is the one that names the port."""
     return (
-        f"cannot listen on `{host}:{port}` ({reason}); whatever was given this address, such as hooks or a browser, "
-        f"sends its token to the program that has the port; stop that program (`lsof -i :{port}` names it), or set "
-        f"`{setting}` to another port and update everything that names the old one"
+        "whatever was given this address, such as hooks or a browser, sends its token to the program that has the "
+        f"port; stop that program (`lsof -i :{port}` names it), or set `{setting}` to another port and update "
+        "everything that names the old one"
     )

@@ -9,8 +9,8 @@ import pytest
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.process.listening import listen
-from sluicegate.streams.process.network import Service, ServiceHandler, check_service_port
-from sluicegate.streams.process.ports import PORTS, read_last_port
+from sluicegate.streams.process.network import Service, ServiceHandler
+from sluicegate.streams.process.ports import PORTS, check_kept_port, keep_port, read_last_port
 
 
 def test_the_agent_api_and_the_web_ui_do_not_leave_a_taken_port(tmp_path: Path) -> None:
@@ -29,7 +29,7 @@ def test_a_service_whose_address_is_given_out_keeps_it(tmp_path: Path) -> None:
     """Such as the audit endpoint. `up` can tell in advance that its port is taken."""
 
     def start() -> int:
-        with Service(ServiceHandler, "audit", tmp_path / "endpoint", 0, None, keeps_port=True) as service:
+        with Service(ServiceHandler, "audit", tmp_path / "endpoint", keep_port(tmp_path, "audit", 0), None) as service:
             return service.port
 
     port = start()
@@ -37,5 +37,5 @@ def test_a_service_whose_address_is_given_out_keeps_it(tmp_path: Path) -> None:
         with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
             start()
         with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
-            check_service_port(tmp_path, "audit", "", 0)
+            check_kept_port(tmp_path, "audit", "", 0)
     assert start() == port

@@ -118,8 +118,7 @@ def _check_ports(out: Output, settings: Settings) -> None:
     """Raise Unavailable if a port is taken, and say if a setting has moved one. Afterwards the addresses are known."""
     from sluicegate.admin.tokens import get_api_endpoint_file, open_api_socket
     from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, open_web_socket
-    from sluicegate.streams.process.network import check_service_port
-    from sluicegate.streams.process.ports import read_last_address
+    from sluicegate.streams.process.ports import check_kept_port, read_last_address
 
     for file, open_socket, name, advice in (
         (get_api_endpoint_file(settings), open_api_socket, "agent API", "hooks, MCP settings and `SLUICEGATE_URL`"),
@@ -129,9 +128,9 @@ def _check_ports(out: Output, settings: Settings) -> None:
         open_socket(settings).close()
         if before not in (None, now := read_last_address(file)):
             out.note(f"warning: the {name} has moved from {before} to {now}; update {advice}")
-    check_service_port(settings.run_dir, "audit", settings.audit_host, settings.audit_port)
+    check_kept_port(settings.run_dir, "audit", settings.audit_host, settings.audit_port)
     if settings.keys_host:
-        check_service_port(settings.run_dir, "keys", settings.keys_host, settings.keys_port)
+        check_kept_port(settings.run_dir, "keys", settings.keys_host, settings.keys_port)
 
 
 def _parse_instances(text: str) -> tuple[str, int]:

@@ -103,7 +103,7 @@ def test_the_token_is_for_its_owner_only(service: AuditService, settings: Settin
     assert stat.S_IMODE(settings.run_dir.stat().st_mode) == 0o700
     first = token.read_text()
     assert len(first.strip()) >= 40
-    other = AuditService(service.audit, settings, keeps_port=False)
+    other = AuditService(service.audit, settings)
     other.stop()
     assert token.read_text() != first
 
