@@ -1,4 +1,4 @@
-"""Quix's application and producer with our settings: the only module that uses private parts of Quix Streams.
+"""Quix's application and producer with our settings: only this and `state_files` use private parts of Quix Streams.
 
 `sluicegate.streams.engines.quix` explains the design. These parts may change with any release of Quix, so its version
 is pinned, and `tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
@@ -20,7 +20,6 @@ is pinned, and `tests/streams/test_engine_private.py` fails with the text below 
 - `quixstreams.app.Application._process_message`: holds a record whose key is unavailable, without storing its offset
 - `quixstreams.app.Application._on_revoke`: drops the records that were queued for a retry
 - `quixstreams.app.Application._assign_partitions`: moves past expired records; Quix would delete the partition's state
-- `quixstreams.state.rocksdb.store.RocksDBStore._partitions_dir`: where a partition is that cannot be opened
 """
 
 from __future__ import annotations
@@ -311,7 +310,7 @@ class StepApplication(QuixApplication):
         (changelog,) = self._topic_manager.changelog_topics_list
         (store,) = (candidate for stores in self._state_manager.stores.values() for candidate in stores.values())
         assert isinstance(store, RocksDBStore)
-        rebuild_damaged_partitions(store, store._partitions_dir)
+        rebuild_damaged_partitions(store)
         consumer_config = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
         self.standby = Standby(store, changelog.name, consumer_config)
         drop_outdated_state(config.state_dir)

@@ -1,19 +1,32 @@
-"""Recognises damage in the RocksDB files of a step. The changelog in Kafka has all that they hold."""
+"""Recognises damage in the RocksDB files of a step. The changelog in Kafka has all that they hold.
+
+RocksDB has checksums, but it takes a shortened journal or manifest for the result of a crash, and opens without the
+lost writes. Quix keeps the changelog offset in another column family, which may survive. The step would then go on
+without some of its state. So each write also replaces a marker among the entries: it adds one for its offset, and
+deletes the one before. If any writes are lost, a marker is missing or left over.
+
+This needs two private parts of Quix Streams:
+
+- `quixstreams.state.rocksdb.store.RocksDBStore._partitions_dir`: where a partition is that cannot be opened
+- `quixstreams.state.rocksdb.partition.RocksDBStorePartition._update_changelog_offset`: adds the marker to each write
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from pathlib import Path
+from itertools import islice
 from typing import Final
 
 import msgspec
 from quixstreams.state.rocksdb import RocksDBStore, RocksDBStorePartition
-from rocksdict import Rdict
+from rocksdict import Rdict, WriteBatch
 
 from sluicegate.schemas.errors import DamagedState
 from sluicegate.streams.process.derived_state import set_aside
 
 _CAUSES_MAX: Final = 10
+_MARKER: Final = b"\xff\xff\xff\xff"
+"""The key of the first write's marker, which stays, and the prefix of the others. It sorts after all entries."""
 
 
 def find_damage(error: BaseException | None) -> BaseException | None:
@@ -31,20 +44,44 @@ def _is_rocksdb_damage(error: BaseException) -> bool:
     return text.startswith("Corruption") or (text.startswith("IO error") and "No such file" in text)
 
 
-def rebuild_damaged_partitions(store: RocksDBStore, partitions_dir: Path) -> None:
+def _check_and_mark(files: RocksDBStorePartition) -> RocksDBStorePartition:
+    """Raise DamagedState if writes were lost; otherwise make each further write leave its marker."""
+    try:
+        offset = files.get_changelog_offset()
+        marker = None if offset is None else b"%b%d" % (_MARKER, offset)
+        found = list(islice(files.get_or_create_column_family("default").keys(from_key=_MARKER), 3))
+        if found != ([] if marker is None else [_MARKER, marker]):
+            raise DamagedState("it has lost writes, or is from version 0.3.0")  # noqa: TRY301  # closed below
+    except Exception:
+        files.close()
+        raise
+    store_offset = files._update_changelog_offset
+
+    def store_offset_and_marker(batch: WriteBatch, offset: int) -> None:
+        nonlocal marker
+        batch.put(_MARKER, b"") if marker is None else batch.delete(marker)
+        marker = b"%b%d" % (_MARKER, offset)
+        batch.put(marker, b"")
+        store_offset(batch=batch, offset=offset)
+
+    files._update_changelog_offset = store_offset_and_marker  # type: ignore[method-assign]  # Quix has no hook for this
+    return files
+
+
+def rebuild_damaged_partitions(store: RocksDBStore) -> None:
     """Make the store set a partition aside if it is damaged when it is opened, and begin it again."""
     open_partition: Callable[[int], RocksDBStorePartition] = store.create_new_partition
 
     def open_or_rebuild(partition: int) -> RocksDBStorePartition:
-        folder = partitions_dir / str(partition)
+        folder = store._partitions_dir / str(partition)
         try:
             if (folder / "CURRENT").exists():
                 Rdict.list_cf(str(folder))  # Quix would take a missing manifest for a held lock, and wait
-            return open_partition(partition)
+            return _check_and_mark(open_partition(partition))
         except Exception as error:
             if (damage := find_damage(error)) is None:
                 raise
             set_aside(folder, damage)
-        return open_partition(partition)
+        return _check_and_mark(open_partition(partition))
 
     store.create_new_partition = open_or_rebuild  # type: ignore[method-assign]  # Quix has no hook for this

@@ -48,12 +48,12 @@ class SmallDisk:
         assert done.returncode == 0, done.stderr
         self.ready = json.loads(done.stdout)
 
-    def submit(self, job_id: str = "", claim: str = "mine") -> str:
+    def submit(self, job_id: str = "", claim: str = "") -> str:
         """Return the state of a job that the agent runs itself; empty if the agent API cannot say."""
         body = {"job_id": job_id or f"j{next(_NUMBERS)}", "topic": "job.order.read", "payload": {"id": SECRET}}
         with suppress(httpx2.HTTPError):
             headers = {"Authorization": f"Bearer {self.token}"}
-            options = {"claim": claim, "wait_sec": 10 if claim == "mine" else 0}
+            options = {"claim": claim or body["job_id"], "wait_sec": 0 if claim else 10}
             answer = httpx2.post(f"{self.ready['api']}/v1/jobs", json=body | options, headers=headers, timeout=60)
             assert answer.status_code in (200, 202, 503), answer.text
             return str(answer.json().get("state", ""))

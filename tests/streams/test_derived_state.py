@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import os
 import resource
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from damage import FILE_DAMAGES, Damage, damage_sqlite
+from quixstreams.state.base import PartitionTransactionCache
+from quixstreams.state.rocksdb import RocksDBOptions, RocksDBStore
+from rocksdict import WriteBatch
 from tree_world import SignedLog
 from world import CODEC, World
 
@@ -20,6 +26,7 @@ from sluicegate.processors.telemetry.jobs import Job, Jobs
 from sluicegate.processors.telemetry.store import JobsStore
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.topics import DAY_MS, DECISIONS
+from sluicegate.streams.engines.state_files import rebuild_damaged_partitions
 from sluicegate.streams.process.derived_state import KEPT_SEC_MAX, delete_old_copies, set_aside
 from sluicegate.streams.views.store import SqliteStore
 from sluicegate.web.index.projections import PROJECTIONS
@@ -161,6 +168,34 @@ def test_the_store_of_metrics_is_written_again(tmp_path: Path, damage: Damage | 
     run_with_job("1")
     damage_sqlite(tmp_path / "0.sqlite", damage)
     assert (run_with_job("2"), run_with_job("3")) == ([], ["2"])
+
+
+@pytest.mark.parametrize("damage", FILE_DAMAGES)
+def test_a_state_store_never_claims_an_offset_whose_writes_it_has_lost(tmp_path: Path, damage: Damage) -> None:
+    """RocksDB opens without a word if its journal is emptied. The gate would forget jobs, and grant them again."""
+
+    def open_store(name: str) -> Any:
+        options = RocksDBOptions(on_corrupted_recreate=False, open_max_retries=0)
+        store = RocksDBStore("s", None, str(tmp_path / name), Mock(), options)
+        rebuild_damaged_partitions(store)
+        return closing(store.create_new_partition(0))
+
+    for offset in range(3):
+        with open_store("closed") as files:
+            assert files.get_changelog_offset() == (offset - 1 if offset else None)
+            batch = WriteBatch(raw_mode=True)
+            batch.put(b"%d" % offset, b"\xfe")
+            files.write(PartitionTransactionCache(), offset, batch)
+            if offset == 2:
+                shutil.copytree(tmp_path / "closed", tmp_path / "killed")
+    for source in (tmp_path / "closed", tmp_path / "killed"):
+        for path in [path for path in source.rglob("*") if path.is_file() and not path.name.startswith(("LO", "OPT"))]:
+            shutil.copytree(source, tmp_path / "copy")
+            damage(tmp_path / "copy" / path.relative_to(source))
+            with open_store("copy") as files:
+                last = files.get_changelog_offset()
+                assert all(files.exists(b"%d" % at) for at in range(0 if last is None else last + 1)), path.name
+            shutil.rmtree(tmp_path / "copy")
 
 
 def test_the_store_of_metrics_catches_up_after_a_full_disk(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 import pytest
 from rocksdict import Rdict
 
-from sluicegate.streams.engines import faust_app, quix_application
+from sluicegate.streams.engines import faust_app, quix_application, state_files
 from sluicegate.streams.engines.quix_application import compute_linger_sec
 from sluicegate.streams.engines.standby import drop_outdated_state
 
@@ -24,7 +24,7 @@ MODULES: Final = (quix_application, faust_app)
 ENTRY: Final = re.compile(r"^- `([\w.]+)\.(\w+)`: (.*(?:\n  .*)*)", re.MULTILINE)
 LISTED: Final = [
     pytest.param(owner, name, " ".join(use.split()), id=f"{owner.rpartition('.')[2]}.{name}")
-    for module in MODULES
+    for module in (*MODULES, state_files)
     for owner, name, use in ENTRY.findall(module.__doc__ or "")
 ]
 
