@@ -174,10 +174,10 @@ class AuditStore:
         if self._damage:
             raise DamagedState(f"ClickHouse is being rebuilt from the log, because {self._damage}; try again later")
 
-    def list_table_ids(self) -> dict[str, str]:
-        """The UUID of each table with rows of its own, by its name in SQL."""
-        sql = "SELECT database, name, uuid FROM system.tables WHERE engine LIKE '%MergeTree'"
-        return {f"`{database}`.`{name}`": str(uuid) for database, name, uuid in self._writer.query(sql).result_rows}
+    def list_data_tables(self) -> list[str]:
+        """The tables with rows of their own, as they are written in SQL."""
+        sql = "SELECT database, name FROM system.tables WHERE engine LIKE '%MergeTree'"
+        return [f"`{database}`.`{name}`" for database, name in self._writer.query(sql).result_rows]
 
     def has_broken_parts(self, table: str) -> bool:
         """Read all of a table, and compare it with its checksums. It needs the right `CHECK`."""

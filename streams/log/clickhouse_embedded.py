@@ -81,15 +81,15 @@ def find_damage(folder: Path, dsn: str, database: str, *, reads_all: bool = True
 
     Without ``reads_all`` it finds only what ClickHouse has left out when it started, which queries would not notice.
     """
-    with suppress(Unavailable), closing(AuditStore(dsn, database)) as store, store.explain_failures():
-        tables = store.list_table_ids()
-        if any(folder.glob("store/*/*/detached/broken*")):
-            return "a part of a table is broken"
-        if any(
-            data.name not in tables.values() and any(data.glob("*/checksums.txt")) for data in folder.glob("store/*/*")
-        ):
-            return "the definition of a table is missing"
-        if reads_all and not is_disk_full(folder):
+    if any(folder.glob("store/*/*/detached/broken*")):
+        return "a part of a table is broken"
+    definitions = "".join(path.read_text(errors="replace") for path in folder.glob("store/*/*/*.sql"))
+    # The folder of a table is named after the UUID in its definition.
+    if any(data.name not in definitions and any(data.glob("*/checksums.txt")) for data in folder.glob("store/*/*")):
+        return "the definition of a table is missing"
+    if reads_all and not is_disk_full(folder):
+        with suppress(Unavailable), closing(AuditStore(dsn, database)) as store, store.explain_failures():
+            tables = store.list_data_tables()
             return next((f"the table {name} is damaged" for name in tables if store.has_broken_parts(name)), "")
     return ""
 

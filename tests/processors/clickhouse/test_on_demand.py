@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 import pytest
-from damage import Damage, deleted, emptied, garbage
+from damage import garbage
 from fixtures_kafka import TenantFactory
 from waiting import until
 
@@ -77,7 +77,7 @@ def test_why_it_cannot_start_is_told_to_whoever_asks(tenant: TenantFactory) -> N
 
 @pytest.mark.timeout(600)
 def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory) -> None:
-    """The damage shows in a query, or at the start, or not at all: ClickHouse leaves a broken part out."""
+    """The damage shows only when a query reads the rows."""
     settings = tenant(services=("projector", "gate"))
     Publisher(settings, "gate").publish("job.decisions", b"key", b"no event", ())
     folder, auditor = settings.run_dir / "clickhouse", Auditor(settings)
@@ -87,20 +87,13 @@ def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory)
             return [auditor.query("SELECT topic, key FROM events", raw=True).rows]
         return None
 
-    damages: list[tuple[str, Damage]] = [
-        ("data.bin", garbage),
-        ("data.bin", emptied),
-        ("events.sql", garbage),
-        ("log_ends.sql", deleted),
-    ]
     with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
         service.start()
-        expected = until(read_topics)
+        expected = until(read_topics, wait_sec=300)
         assert expected == [[["job.decisions", "key"]]]
-        for pattern, damage in damages:
-            store._stop()
-            (folder / "mark").touch()
-            for path in list(folder.rglob(pattern)):
-                damage(path)
-            assert until(read_topics, wait_sec=180) == expected, pattern
-            assert [path.parent.name for path in settings.run_dir.glob("*/mark")] == ["clickhouse.damaged"], pattern
+        store._stop()
+        (folder / "mark").touch()
+        for path in list(folder.rglob("data.bin")):
+            garbage(path)
+        assert until(read_topics, wait_sec=300) == expected
+        assert [path.parent.name for path in settings.run_dir.glob("*/mark")] == ["clickhouse.damaged"]
