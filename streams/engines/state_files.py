@@ -53,7 +53,7 @@ def _check_and_mark(files: RocksDBStorePartition) -> RocksDBStorePartition:
         if found != ([] if marker is None else [_MARKER, marker]):
             raise DamagedState("it has lost writes, or is from version 0.3.0")  # noqa: TRY301  # closed below
     except Exception:
-        files.close()
+        files.close()  # type: ignore[no-untyped-call]
         raise
     store_offset = files._update_changelog_offset
 
