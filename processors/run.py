@@ -63,6 +63,8 @@ from sluicegate.streams.keys.folder import (
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
+from sluicegate.streams.process.derived_state import delete_old_copies
+from sluicegate.streams.process.ports import keep_port
 from sluicegate.streams.process.probe import Probe
 from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 
@@ -107,8 +109,12 @@ class ReadyFile:
         while not self._stop.wait(ANNOUNCE_READY_SEC if known else ANNOUNCE_SEC):
             ready = self._health().is_running
             if ready != known:
-                known = ready
-                self._write(ready=ready)
+                try:
+                    self._write(ready=ready)
+                except OSError:  # the disk may be full
+                    self._stop.wait(ANNOUNCE_READY_SEC)
+                else:
+                    known = ready
 
     def close(self) -> None:
         """Stop, and delete the file."""
@@ -224,6 +230,7 @@ def run_processor(name: str, settings: Settings, instance: str, others: Sequence
         return RunningService(each, settings.model_copy(update={"metrics_port": port}), instance)
 
     def work() -> None:
+        delete_old_copies(settings.run_dir)
         if others:
             run_in_threads([create(each) for each in names])
         else:
@@ -332,7 +339,8 @@ def start_projector(service: RunningService) -> None:
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
 
-    settings = service.settings
+    audit_port = keep_port(service.settings.run_dir, "audit", service.settings.audit_port)
+    settings = service.settings.model_copy(update={"audit_port": audit_port})
     check_log_format(settings, service.name)  # the steps get the format from their control state
     service.stack.enter_context(archiving_on_schedule(settings, service.name))
     service.stack.enter_context(run_telemetry(settings))
@@ -373,7 +381,10 @@ def start_keys(service: RunningService) -> None:
 
     stop, control = service.listen_for_stop(), _start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
-    key_process.serve(service.settings, control.codec, control.key, stop, announce, control.reader.current)
+    settings = service.settings
+    if settings.keys_host:  # programs on this host read the port from the run folder before each request
+        settings = settings.model_copy(update={"keys_port": keep_port(settings.run_dir, "keys", settings.keys_port)})
+    key_process.serve(settings, control.codec, control.key, stop, announce, control.reader.current)
 
 
 def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:

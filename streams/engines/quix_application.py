@@ -1,4 +1,4 @@
-"""Quix's application and producer with our settings: the only module that uses private parts of Quix Streams.
+"""Quix's application and producer with our settings: only this and `state_files` use private parts of Quix Streams.
 
 `sluicegate.streams.engines.quix` explains the design. These parts may change with any release of Quix, so its version
 is pinned, and `tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
@@ -64,6 +64,7 @@ from sluicegate.streams.contract.topics import (
 from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.late_timers import LateTimers
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
+from sluicegate.streams.engines.state_files import rebuild_damaged_partitions
 from sluicegate.streams.kafka.client import RETRY_SEC, NotPermitted, count_partitions, fetch_watermarks
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.kafka.messages import produce_output
@@ -233,6 +234,7 @@ def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
         write_buffer_size=STATE_BUFFER_BYTES // partitions,
         max_write_buffer_number=2,
         block_cache_size=STATE_CACHE_BYTES,
+        on_corrupted_recreate=False,  # `rebuild_damaged_partitions` sets them aside
     )
 
 
@@ -319,6 +321,7 @@ class StepApplication(QuixApplication):
         (changelog,) = self._topic_manager.changelog_topics_list
         (store,) = (candidate for stores in self._state_manager.stores.values() for candidate in stores.values())
         assert isinstance(store, RocksDBStore)
+        rebuild_damaged_partitions(store)
         consumer_config = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
         self.standby = Standby(store, changelog.name, consumer_config)
         drop_outdated_state(config.state_dir)

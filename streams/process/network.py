@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from sluicegate.streams.process.ports import advise_on_taken_port
 
 ANONYMOUS_MAX: Final = 256
 """Maximum number of open connections that are not authenticated yet."""
@@ -137,7 +138,8 @@ class Service(_Listener):
         self, handler: type[ServiceHandler], name: str, endpoint_file: Path, port: int, network: Network | None
     ) -> None:
         """``port`` is that of the network, if there is one; 0 picks a free one. Raises Unavailable if it is taken."""
-        port_error = f"cannot use port {{port}} on `{{host}}` ({{reason}}); change `{name}_port` or `{name}_host`"
+        advice = advise_on_taken_port(port, f"{name}_port")
+        port_error = f"cannot use port {{port}} on `{{host}}` ({{reason}}); {advice}; or change `{name}_host`"
         self._network_listener: _Listener | None = None
         self.network_port = 0
         if network is not None:

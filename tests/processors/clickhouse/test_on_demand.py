@@ -10,6 +10,7 @@ from typing import Any, cast
 
 import psutil
 import pytest
+from damage import garbage
 from fixtures_kafka import TenantFactory
 from waiting import WAIT_SEC, until
 
@@ -18,6 +19,7 @@ from sluicegate.processors.clickhouse import on_demand, process
 from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.log import clickhouse, clickhouse_embedded
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -117,3 +119,27 @@ def test_a_clickhouse_that_takes_too_much_memory_is_stopped(tmp_path: Path, monk
         assert len(list_clickhouse_processes(tmp_path)) == 1
         monkeypatch.setattr(clickhouse_embedded, "MEMORY_BYTES_MAX", 1_000_000)
         until(lambda: not list_clickhouse_processes(tmp_path))
+
+
+@pytest.mark.timeout(600)
+def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory) -> None:
+    """The damage shows only when a query reads the rows."""
+    settings = tenant(services=("projector", "gate"))
+    Publisher(settings, "gate").publish("job.decisions", b"key", b"no event", ())
+    folder, auditor = settings.run_dir / "clickhouse", Auditor(settings)
+
+    def read_topics() -> object:
+        with suppress(Unavailable):
+            return [auditor.query("SELECT topic, key FROM events", raw=True).rows]
+        return None
+
+    with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:
+        service.start()
+        expected = until(read_topics, wait_sec=300)
+        assert expected == [[["job.decisions", "key"]]]
+        store._stop()
+        (folder / "mark").touch()
+        for path in list(folder.rglob("data.bin")):
+            garbage(path)
+        assert until(read_topics, wait_sec=300) == expected
+        assert [path.parent.name for path in settings.run_dir.glob("*/mark")] == ["clickhouse.damaged"]

@@ -1,0 +1,88 @@
+"""Ports that stay the same between starts.
+
+Hooks, browsers and scripts keep the address that they were given, and send their tokens to whoever listens there. So
+a server whose port is taken refuses to start. It never moves to another port by itself.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+from pathlib import Path
+from typing import Final
+
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.files.atomic import write_atomically
+from sluicegate.streams.process.loopback import LOOPBACK
+
+PORTS: Final = range(20_000, 32_000)
+"""Lower than the ports of outgoing connections, which could otherwise occupy the port of a stopped server."""
+_TRIES_MAX: Final = 200
+
+
+def is_port_free(port: int, host: str = LOOPBACK) -> bool:
+    """Whether a server could listen on this port now."""
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except OSError:
+            return False
+        return True
+
+
+def find_free_port(*taken_port: int) -> int:
+    """Pick a port from `PORTS` that is free on loopback. Raises Unavailable."""
+    for port in random.SystemRandom().sample(PORTS, _TRIES_MAX):
+        if port not in taken_port and is_port_free(port):
+            return port
+    raise Unavailable(f"no free port between {PORTS.start} and {PORTS.stop} on {LOOPBACK}")
+
+
+def read_last_address(file: Path) -> str | None:
+    """The address that `remember_address` wrote, whether the server runs or not; None if there is none."""
+    try:
+        return file.read_text("utf-8", "replace").strip() or None
+    except OSError:
+        return None
+
+
+def read_last_port(file: Path) -> int:
+    """The port of `read_last_address`; 0 if there is none."""
+    text = (read_last_address(file) or "").rpartition(":")[2]
+    return int(text) if text.isdecimal() and int(text) < 2**16 else 0
+
+
+def remember_address(file: Path, address: str) -> None:
+    """Store a server's address. An unchanged one is not written, so a full disk cannot lose it. Raises OSError."""
+    if read_last_address(file) != address:
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_atomically(file, f"{address}\n".encode(), mode=None)
+
+
+def keep_port(run_dir: Path, name: str, port: int) -> int:
+    """Return the port for the service whose setting is `<name>_port`, and remember it. Raises OSError.
+
+    That is ``port``; for 0 the one from last time, or the first time a free one.
+    """
+    file = run_dir / f"{name}-port"
+    port = port or read_last_port(file) or find_free_port()
+    remember_address(file, str(port))
+    return port
+
+
+def check_kept_port(run_dir: Path, name: str, host: str, port: int) -> None:
+    """Raise Unavailable if the service could not listen on the port that `keep_port` gives it."""
+    host, port = host or LOOPBACK, port or keep_port(run_dir, name, 0)
+    if not is_port_free(port, host):
+        advice = advise_on_taken_port(port, f"{name}_port")
+        raise Unavailable(f"cannot listen on `{host}:{port}`; {advice}; or change `{name}_host`")
+
+
+def advise_on_taken_port(port: int, setting: str) -> str:
+    """Say why a server does not take another port, and what to do. ``setting`` is the one that names the port."""
+    return (
+        "whatever was given this address, such as hooks or a browser, sends its token to the program that has the "
+        f"port; stop that program (`lsof -i :{port}` names it), or set `{setting}` to another port and update "
+        "everything that names the old one"
+    )
