@@ -19,6 +19,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.policy import SMTP
+from email.utils import parsedate_to_datetime
 from typing import Any, Final, Protocol
 
 import aiohttp
@@ -42,26 +43,35 @@ SEND_SEC_MAX: Final = 8.0
 """How long an answer may take; less than the 10 s that a process has to stop."""
 ANSWER_BYTES_MAX: Final = 65_536
 DETAIL_CHARS_MAX: Final = 300
-RETRY_SEC_MAX: Final = 600.0
+RETRY_SEC_MAX: Final = 3_600.0
+"""The longest `Retry-After` that is honoured."""
 AMBIGUOUS_SLACK_ERRORS: Final = frozenset(("fatal_error", "internal_error"))
 """Errors after which Slack may still have done part of the work."""
 _CLEAR_REFUSALS: Final = frozenset((429, 503))
 """Status codes from 500 on that are a clear refusal, like all from 400 to 499."""
+_TRY_LATER: Final = frozenset((408, 425, 429))
+"""Status codes below 500 that say nothing against the message itself."""
 
 
 class SendResult(msgspec.Struct, frozen=True):
-    """The outcome of one send. ``ref`` is the id of the message there, ``retry_sec`` the pause that it asked for."""
+    """The outcome of one send. ``ref`` is the id of the message there, ``retry_sec`` the pause that it asked for.
+
+    ``is_outage`` says that a webhook's receiver is unavailable for now, as opposed to rejecting the message.
+    """
 
     status: NoticeStatus
     detail: str | None = None
     ref: str | None = None
     retry_sec: float = 0.0
+    is_outage: bool = False
 
 
 class Channel(Protocol):
     """A way to notify people."""
 
     changes_messages: bool
+    is_repeatable: bool
+    """Whether the receiver can recognise a repeat, so that a message that may have arrived can be sent again."""
 
     async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
         """Send a message, or update the message ``ref``. Errors of the other side are returned, not raised."""
@@ -108,7 +118,13 @@ async def post(url: str, body: bytes, headers: Mapping[str, str]) -> HttpResult:
 
 
 def _parse_retry_after(text: str) -> float:
-    return min(float(text), RETRY_SEC_MAX) if text.isascii() and text.isdigit() else 0.0
+    """Return the seconds that a `Retry-After` header asks for, as a number or as a date; 0 if it is unreadable."""
+    try:
+        is_number = text.isascii() and text.isdigit()
+        seconds = float(text) if is_number else parsedate_to_datetime(text).timestamp() - time.time()
+    except (ValueError, OverflowError):
+        return 0.0
+    return max(0.0, min(seconds, RETRY_SEC_MAX))
 
 
 def classify_response(response: HttpResult) -> SendResult:
@@ -126,6 +142,7 @@ class SlackChannel:
     """A Slack channel, with a bot token."""
 
     changes_messages = True
+    is_repeatable = False
 
     def __init__(self, entry: SlackEntry, channel: str) -> None:
         self._url, self._channel = entry.url.rstrip("/"), channel
@@ -159,23 +176,27 @@ def _parse_slack_response(body: bytes, ref: str | None) -> SendResult:
 
 
 class WebhookChannel:
-    """A webhook that gets JSON, signed by the Standard Webhooks specification."""
+    """A webhook that gets JSON, signed by the Standard Webhooks specification.
+
+    Every attempt has the same `webhook-id` and the event's own time in the body. Only the header
+    `webhook-timestamp` and the signature are new, because receivers reject old ones as replays.
+    """
 
     changes_messages = False
+    is_repeatable = True
 
     def __init__(self, entry: WebhookEntry, name: str) -> None:
         description = f"the secret of the webhook `{name}`"
         self._url, self._key = entry.url, parse_webhook_key(entry.secret.read(description), description)
 
     async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
-        now = time.time()
         event_type = "alarm" if notification.subject == "alarm" else f"request.{notification.subject}"
         payload = {
             "type": event_type,
-            "timestamp": datetime.fromtimestamp(now, UTC).isoformat(),
+            "timestamp": datetime.fromtimestamp(notification.at_ms / 1000, UTC).isoformat(),
             "data": _to_webhook_data(notification),
         }
-        body, timestamp = json.dumps(payload, ensure_ascii=False).encode(), str(int(now))
+        body, timestamp = json.dumps(payload, ensure_ascii=False).encode(), str(int(time.time()))
         signature = hmac.digest(self._key, f"{notice_id}.{timestamp}.".encode() + body, "sha256")
         headers = {
             "Content-Type": "application/json",
@@ -183,18 +204,21 @@ class WebhookChannel:
             "webhook-timestamp": timestamp,
             "webhook-signature": f"v1,{base64.b64encode(signature).decode()}",
         }
-        return classify_response(await post(self._url, body, headers))
+        response = await post(self._url, body, headers)
+        is_outage = response.status == 0 or response.status >= 500 or response.status in _TRY_LATER
+        return msgspec.structs.replace(classify_response(response), is_outage=is_outage)
 
 
 def _to_webhook_data(notification: Notification) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(notification)
-    return {name: value for name, value in fields.items() if value is not None and name != "subject"}
+    return {name: value for name, value in fields.items() if value is not None and name not in ("subject", "at_ms")}
 
 
 class MailChannel:
     """Mail to some addresses through one server."""
 
     changes_messages = False
+    is_repeatable = False
 
     def __init__(self, entry: MailEntry, to: list[str]) -> None:
         self._entry, self._to = entry, to

@@ -21,6 +21,8 @@ CHANNEL: Final = "channel"
 """The subject of a notice about a channel itself: it fails (`refused`), or works again (`sent`)."""
 WARNING: Final = "warning"
 """The subject of a notice that reports the failure of another channel."""
+GIVEN_UP: Final = "given_up"
+"""The subject of a notice that says that the message with the same id will not be tried again."""
 RESOLVED: Final = "resolved"
 
 
@@ -30,10 +32,16 @@ def derive_notice_id(channel: str, cause: Cause, subject: str = "") -> str:
 
 
 class DeliveryState:
-    """The state of all notices. ``attempts_max`` is how often a refused notice is tried."""
+    """The state of all notices.
 
-    def __init__(self, attempts_max: int) -> None:
-        self._attempts_max = attempts_max
+    Args:
+        attempts_max: How often a refused notice is tried.
+        repeatable: The channels whose receivers recognise a repeat. Their notices stay open, also after an
+            unknown outcome, until they are sent or given up.
+    """
+
+    def __init__(self, attempts_max: int, repeatable: frozenset[str] = frozenset()) -> None:
+        self._attempts_max, self._repeatable = attempts_max, repeatable
         self._start_offsets: dict[tuple[str, int], int] = {}
         self._last_offsets: dict[tuple[str, int], int] = {}
         self._last_notices: dict[tuple[str, int], dict[str, Notice]] = {}
@@ -45,6 +53,11 @@ class DeliveryState:
         key = (notice.channel, notice.cause.partition)
         if notice.subject == BEGIN:
             self._start_offsets[key] = max(notice.cause.offset, self._start_offsets.get(key, 0))
+            return
+        if notice.subject == GIVEN_UP:
+            # A message that a full queue has dropped is ahead of the one being sent, so it must not move the position.
+            if notice.notice_id in self._last_notices.get(key, {}):
+                self._last_notices[key][notice.notice_id] = notice
             return
         if notice.status == "intended":
             self._in_flight[notice.notice_id] = notice
@@ -72,6 +85,10 @@ class DeliveryState:
             del self._message_refs[notice.channel, notice.request_id]
 
     def _should_retry(self, notice: Notice) -> bool:
+        if notice.subject == GIVEN_UP:
+            return False
+        if notice.channel in self._repeatable:
+            return notice.status in ("refused", "unknown")
         return notice.status == "refused" and notice.attempt < self._attempts_max
 
     def list_interrupted(self) -> list[Notice]:

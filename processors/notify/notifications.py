@@ -23,7 +23,7 @@ from sluicegate.schemas.events import (
     Sealed,
     SecondReviewDrawn,
 )
-from sluicegate.schemas.records import RequestKind, RiskTier
+from sluicegate.schemas.records import Journal, RequestKind, RiskTier
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.notify_file import NotificationKind
 from sluicegate.streams.views.requests import RequestsView
@@ -64,6 +64,8 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
     outcome: str | None = None
     by: str | None = None
     url: str | None = None
+    at_ms: int = 0
+    """When the event happened, in ms since the epoch."""
 
     @property
     def heading(self) -> str:
@@ -121,6 +123,12 @@ class NotificationBuilder:
     def build(self, event: Event, cause: Cause) -> Notification | None:
         """Build the notification for an event; None for most events. ``cause`` is the offset of the event."""
         self.remember(event)
+        notification = self._describe(event, cause)
+        if notification is None or not isinstance(event, Journal):
+            return notification
+        return msgspec.structs.replace(notification, at_ms=event.at_ms)
+
+    def _describe(self, event: Event, cause: Cause) -> Notification | None:
         match event:
             case RequestOpened():
                 return self._build_for_request(

@@ -1,8 +1,9 @@
-"""Notify: sends notifications about requests to Slack, mail and webhooks, each at most once.
+"""Notify: sends notifications about requests to Slack, mail and webhooks.
 
 Nobody can know for sure whether another system got a message. So notify writes a record to the log before each
-send, and the outcome after it. If it crashes in between, the outcome is recorded as `unknown` at the next start, and
-the message is not sent again.
+send, and the outcome after it. If it crashes in between, the outcome is recorded as `unknown` at the next start.
+Slack messages and mails with an unknown outcome are never sent again. Webhooks are, because they carry an id by which
+the receiver recognises a repeat.
 
 1. Each channel has an outbox that sends one event at a time. A channel that fails backs off exponentially, and does
    not block the others.
@@ -18,7 +19,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import faust
 import msgspec
@@ -26,7 +27,14 @@ from faust.types import EventT
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.notify.channels import Channel, SendResult, build_channels
-from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, WARNING, DeliveryState, derive_notice_id
+from sluicegate.processors.notify.delivery_state import (
+    BEGIN,
+    CHANNEL,
+    GIVEN_UP,
+    WARNING,
+    DeliveryState,
+    derive_notice_id,
+)
 from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
 from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.codec import Codec
@@ -67,7 +75,9 @@ log = logging.getLogger(__name__)
 
 EVENTS: Final = APPROVAL_EVENTS
 WAITING_MAX: Final = 20_000
-"""How many events can wait for one channel before reading stops for all channels."""
+"""How many events can wait for one channel; see `ChannelOutbox.add`."""
+STALL_SEC_MAX: Final = 60.0
+"""A channel whose next attempt is further away than this does not hold up the other channels."""
 INBOX_MAX: Final = 1_000
 FAILURES_MAX: Final = 3
 """After this many failed sends in a row there is an alarm for the channel."""
@@ -93,6 +103,7 @@ class NotifyStatus(msgspec.Struct, frozen=True):
     sent_total: int
     refused_total: int
     unknown_total: int
+    given_up_total: int
 
 
 class PendingAck:
@@ -110,12 +121,20 @@ class PendingAck:
             self._event.ack()
 
 
+class WaitingEvent(NamedTuple):
+    """An event in the queue of one channel. ``subject`` is that of its notices."""
+
+    notification: Notification
+    subject: str
+    pending_ack: PendingAck | None
+
+
 class ChannelOutbox:
     """One channel, its waiting events, and its failures."""
 
     def __init__(self, name: str, channel: Channel, entry: ChannelEntry, retry: RetryEntry) -> None:
         self.name, self.channel, self._entry, self._retry = name, channel, entry, retry
-        self.queue: asyncio.Queue[tuple[Notification, str, PendingAck | None]] = asyncio.Queue(WAITING_MAX)
+        self.queue: asyncio.Queue[WaitingEvent] = asyncio.Queue(WAITING_MAX)
         self.send_lock = asyncio.Lock()
         """Held from logging the start of a send until its outcome is logged."""
         self.wants_titles = entry.titles
@@ -133,6 +152,20 @@ class ChannelOutbox:
         return self.is_subscribed(notification) or (
             notification.subject == "resolved" and self.channel.changes_messages
         )
+
+    async def add(self, event: WaitingEvent) -> WaitingEvent | None:
+        """Queue an event; return the oldest waiting event if that had to be dropped to make room.
+
+        All channels share one reader. It waits for a full channel that works, but not for one that fails.
+        """
+        while self.queue.full() and not self._is_stalled():  # noqa: ASYNC110  # either condition ends the wait
+            await asyncio.sleep(_TICK_SEC)
+        dropped = self.queue.get_nowait() if self.queue.full() else None
+        self.queue.put_nowait(event)
+        return dropped
+
+    def _is_stalled(self) -> bool:
+        return self.failures >= FAILURES_MAX or self._next_at - time.monotonic() > STALL_SEC_MAX
 
     async def wait_for_backoff(self) -> None:
         """Wait until the channel may be tried again."""
@@ -170,13 +203,15 @@ class NotifyService:
         self.app, self._titles = app, titles
         self.ready = asyncio.Event()
         self._codec, self._tenant, self._builder, self._restore = codec, tenant, builder, restore
-        self._attempts_max = document.retry.attempts_max
-        self._deliveries = DeliveryState(self._attempts_max)
+        self._retry = document.retry
+        self._repeatable = frozenset(name for name, channel in channels.items() if channel.is_repeatable)
+        self._deliveries = DeliveryState(self._retry.attempts_max, self._repeatable)
         self._outboxes = {
             name: ChannelOutbox(name, channel, document.channels[name], document.retry)
             for name, channel in channels.items()
         }
         self._counts: dict[NoticeStatus, int] = {"intended": 0, "sent": 0, "refused": 0, "unknown": 0}
+        self._given_up_count = 0
         self._inbox: asyncio.Queue[EventT[Any]] = asyncio.Queue(INBOX_MAX)
         self._assigned, self._revoked = asyncio.Event(), asyncio.Event()
         self._ticked_at = time.monotonic()
@@ -198,6 +233,7 @@ class NotifyService:
             sent_total=counts["sent"],
             refused_total=counts["refused"],
             unknown_total=counts["unknown"],
+            given_up_total=self._given_up_count,
         )
 
     async def run(self) -> None:
@@ -272,7 +308,9 @@ class NotifyService:
         """Record what a crash interrupted, and start new channels at the end: they get no old events."""
         self._ticked_at = time.monotonic()
         for notice in self._deliveries.list_interrupted():
-            detail = "notify stopped while sending; it is unknown whether this arrived, and it is not sent again"
+            detail = "notify stopped while sending; it is unknown whether this arrived"
+            if notice.channel not in self._repeatable or notice.subject == WARNING:
+                detail += ", and it is not sent again"
             await self._write(msgspec.structs.replace(notice, status="unknown", detail=detail))
         self._ends = end_offsets
         await self._write_positions()
@@ -309,7 +347,18 @@ class NotifyService:
             pending_ack = PendingAck(event, len(outboxes))
             for outbox in outboxes:
                 if notification is not None:
-                    await outbox.queue.put((notification, notification.subject, pending_ack))
+                    dropped = await outbox.add(WaitingEvent(notification, notification.subject, pending_ack))
+                    if dropped is not None:
+                        await self._record_dropped(outbox, dropped)
+
+    async def _record_dropped(self, outbox: ChannelOutbox, event: WaitingEvent) -> None:
+        notification = event.notification
+        for delivery_id, _ in self._plan_notices(outbox, notification, event.subject):
+            if self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id) is not None:
+                detail = f"the channel fails, and {WAITING_MAX} newer events wait for it"
+                await self._give_up(outbox, notification, delivery_id, 0, SendResult("refused", detail))
+        if event.pending_ack is not None:
+            event.pending_ack.count_down()
 
     async def _serve_channel(self, outbox: ChannelOutbox) -> None:
         """Send events in order, even if retries delay them: an outcome must not arrive before its request."""
@@ -343,7 +392,13 @@ class NotifyService:
         attempt = (
             0 if subject == WARNING else self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id)
         )
-        while attempt is not None and attempt < self._attempts_max:
+        if attempt is None:
+            return
+        is_repeatable = outbox.channel.is_repeatable
+        attempts_max = self._retry.outage_attempts_max if is_repeatable else self._retry.attempts_max
+        # Rejections have the lower limit, so that one bad message does not hold up its channel as long as an outage.
+        rejections, result = 0, SendResult("unknown", "notify stopped during or after the last attempt")
+        while attempt < attempts_max and rejections < self._retry.attempts_max:
             attempt += 1
             await outbox.wait_for_backoff()
             outgoing = await self._titles.add_title(notification) if outbox.wants_titles else notification
@@ -359,8 +414,23 @@ class NotifyService:
                 await self._write(outcome)
             outbox.update_backoff(result)
             await self._update_channel_health(outbox, result, notification.cause)
-            if result.status != "refused":
+            if result.status == "sent" or (result.status == "unknown" and not is_repeatable):
                 return
+            rejections += not result.is_outage
+        await self._give_up(outbox, notification, delivery_id, attempt, result)
+
+    async def _give_up(
+        self, outbox: ChannelOutbox, notification: Notification, delivery_id: str, attempts: int, last: SendResult
+    ) -> None:
+        """Record that a message is not tried again: in the log, in the process's own log, and in its metrics."""
+        log.error(
+            "channel `%s` gave up the message `%s` about request `%s` after %d attempts: %s",
+            *(outbox.name, delivery_id, notification.request_id or "none", attempts, last.detail),
+        )
+        notice = self._build_notice(
+            outbox, delivery_id, GIVEN_UP, last.status, attempts, notification.cause, last.detail
+        )
+        await self._write(msgspec.structs.replace(notice, request_id=notification.request_id))
 
     async def _update_channel_health(self, outbox: ChannelOutbox, result: SendResult, cause: Cause) -> None:
         """Raise an alarm if a channel fails: in the log, on the health endpoint, and through the other channels."""
@@ -380,10 +450,10 @@ class NotifyService:
             )
             title = f"Channel {outbox.name} fails"
             reason = f"Its people get no notifications about requests: {result.detail}"
-            warning = Notification(subject="alarm", cause=cause, title=title, reason=reason)
+            warning = Notification(subject="alarm", cause=cause, title=title, reason=reason, at_ms=wall_clock.now_ms())
             for other in self._outboxes.values():
                 if other is not outbox and other.is_subscribed(warning) and not other.queue.full():
-                    other.queue.put_nowait((warning, WARNING, None))
+                    other.queue.put_nowait(WaitingEvent(warning, WARNING, None))
 
     @staticmethod
     def _build_notice(
@@ -407,7 +477,7 @@ class NotifyService:
 
     async def _write(self, notice: Notice) -> None:
         """Write a notice, wait for Kafka, and update the state."""
-        record_id = f"{notice.notice_id}/{notice.attempt}/{notice.status}"
+        record_id = f"{notice.notice_id}/{notice.attempt}/{GIVEN_UP if notice.subject == GIVEN_UP else notice.status}"
         headers = dict(build_event_headers(notice, f"sluicegate/{self._tenant}/notify", record_id))
         try:
             async with asyncio.timeout(SEND_SEC_MAX):
@@ -418,7 +488,9 @@ class NotifyService:
                 f"Kafka did not answer within {SEND_SEC_MAX:g} s; check that `sluicegate up` is running"
             ) from None
         self._deliveries.fold(notice)
-        if notice.subject not in (BEGIN, CHANNEL):
+        if notice.subject == GIVEN_UP:
+            self._given_up_count += 1
+        elif notice.subject not in (BEGIN, CHANNEL):
             self._counts[notice.status] += 1
 
 

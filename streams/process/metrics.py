@@ -51,6 +51,7 @@ HEALTH_METRICS: Final = {
     "channels": MetricSpec("channel_up", "1 while a channel of notifications works.", ("channel",)),
     "waiting": MetricSpec("waiting_notifications", "Notifications that are still to be sent.", ("channel",)),
     "sent_total": MetricSpec("notifications_total", "Notifications that were sent."),
+    "given_up_total": MetricSpec("notifications_given_up_total", "Notifications that are no longer tried."),
     "waiting_calls": MetricSpec("waiting_calls", "Calls that wait at the agent API."),
     "running_jobs": MetricSpec("running_jobs", "Jobs that this worker runs now."),
     "jobs_max": MetricSpec("job_slots", "Jobs that this worker can run at once."),

@@ -25,6 +25,8 @@ FILE: Final = "notify.yaml"
 CHANNELS_MAX: Final = 50
 WEBHOOK_SECRET: Final = "whsec_"
 WEBHOOK_SECRET_BYTES_MIN: Final = 24
+OUTAGE_ATTEMPTS_MAX: Final = 100
+"""With the default delays, these attempts take about 95 minutes."""
 SLACK_URL: Final = "https://slack.com/api"
 
 NotificationKind = Literal["opened", "escalated", "alarm", "resolved"]
@@ -141,11 +143,16 @@ class ChannelEntry(StrictModel):
 
 
 class RetryEntry(StrictModel):
-    """How often a refused message is retried. The delay doubles after each refusal."""
+    """How often a message is tried. The delay doubles after each failure."""
 
     attempts_max: Annotated[int, Field(ge=1, le=100)] = 6
     first_sec: Annotated[float, Field(gt=0, le=3_600)] = 2.0
     rest_sec_max: Annotated[float, Field(gt=0, le=3_600)] = 60.0
+
+    @property
+    def outage_attempts_max(self) -> int:
+        """How often a webhook is tried while its receiver is unavailable. An explicit `attempts_max` limits it, too."""
+        return self.attempts_max if "attempts_max" in self.model_fields_set else OUTAGE_ATTEMPTS_MAX
 
 
 class NotifyDocument(StrictModel):

@@ -23,6 +23,9 @@ SIGNING_SECRET: Final = "signing-secret-of-the-test"
 CHANNEL: Final = "C0TEST"
 WEBHOOK_KEY: Final = b"k" * 32
 WEBHOOK_SECRET: Final = f"whsec_{base64.b64encode(WEBHOOK_KEY).decode()}"
+CLOSE: Final = 0
+HANG: Final = 1
+"""In place of a webhook's status: the receiver closes the connection, or does not answer until the test ends."""
 TEXT_MAX: Final = {"header": 150, "section": 3_000, "fields": 2_000, "button": 75, "context": 3_000, "label": 2_000}
 HIDDEN: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u200b-\u200f\u202a-\u202e\u2060-\u2069\ufeff]")
 _MARKS: Final = re.compile(r"<!date\^\d+\^[^|<>]+\|[^<>]+>")
@@ -214,25 +217,33 @@ def _marked(text: str) -> Iterator[str]:
 
 
 class FakeReceiver:
-    """Takes webhooks whose signature is right, as a receiver of Standard Webhooks does."""
+    """Takes webhooks whose signature is right, as a receiver of Standard Webhooks does.
+
+    ``statuses`` are its next answers, which have ``headers``. ``attempts`` has the id and body of every call.
+    """
 
     def __init__(self) -> None:
         self.taken: list[tuple[str, dict[str, Any]]] = []
+        self.attempts: list[tuple[str, bytes]] = []
         self.statuses: list[int] = []
+        self.headers: dict[str, str] = {}
         self._changed = threading.Condition()
         self.server = FakeHttpServer(self._answer)
 
-    def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any]:
+    def _answer(self, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], Any] | None:
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
         expected = f"v1,{base64.b64encode(hmac.digest(WEBHOOK_KEY, signed, 'sha256')).decode()}"
         if headers["webhook-signature"] != expected:
             return 401, {}, {}
         with self._changed:
             status = self.statuses.pop(0) if self.statuses else 200
-            if status < 300:
+            self.attempts.append((headers["webhook-id"], body))
+            if 200 <= status < 300:
                 self.taken.append((headers["webhook-id"], json.loads(body)))
             self._changed.notify_all()
-        return status, {}, {}
+        if status == HANG:
+            self.server.released.wait()
+        return None if status in (CLOSE, HANG) else (status, self.headers, {})
 
     def wait(self, count: int, wait_sec: float = 30.0) -> None:
         """Wait until `count` webhooks have arrived. Fail after ``wait_sec``."""
@@ -299,6 +310,7 @@ class World:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.retry: dict[str, float] = {"attempts_max": 4, "first_sec": 0.05, "rest_sec_max": 0.2}
         self.slack, self.receiver, self.mail = FakeSlack(), FakeReceiver(), FakeMailServer()
 
     def secret(self, name: str, content: str) -> dict[str, str]:
@@ -316,7 +328,7 @@ class World:
             "slack": {"token": token, "signing_secret": signing, **urls},
             "mail": server,
             "channels": channels,
-            "retry": {"attempts_max": 4, "first_sec": 0.05, "rest_sec_max": 0.2},
+            "retry": self.retry,
         }
 
     def write(self, **channels: Any) -> Path:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections.abc import Iterator
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
@@ -14,15 +16,16 @@ from clients_events import journal
 from notify_process import opened, resolved
 from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
 
-from sluicegate.processors.notify.channels import Channel, MailChannel, SendResult, build_channels
+from sluicegate.processors.notify.channels import RETRY_SEC_MAX, Channel, MailChannel, SendResult, build_channels
 from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
+from sluicegate.processors.notify.process import FAILURES_MAX, WAITING_MAX, ChannelOutbox, WaitingEvent
 from sluicegate.processors.notify.slack import build_message
 from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.events import Cause, Handled, SecondReviewDrawn
 from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitlePart, seal_title
-from sluicegate.streams.process.notify_file import NotifyDocument
+from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry
 from sluicegate.streams.process.slack import OPEN, REVIEW
 
 CAUSE = Cause(topic="approval.events", partition=0, offset=7)
@@ -160,6 +163,42 @@ def test_a_webhooks_status_determines_the_send_result(receivers: World, status: 
     """Redirects are not followed. After a 500 the receiver may have processed the call."""
     receivers.receiver.statuses = [status]
     assert send(channels(receivers)["hook"]).status == word
+
+
+def test_retry_after_is_read_as_seconds_or_as_a_date(receivers: World) -> None:
+    """It is limited, and an unreadable value asks for no pause."""
+    hook, tomorrow = channels(receivers)["hook"], formatdate(time.time() + 86_400, usegmt=True)
+    for header, seconds in (("1800", 1_800), (tomorrow, RETRY_SEC_MAX), (formatdate(0), 0), ("soon", 0), ("-1", 0)):
+        receivers.receiver.statuses, receivers.receiver.headers = [429], {"Retry-After": header}
+        assert send(hook).retry_sec == seconds, header
+
+
+def test_an_explicit_limit_of_attempts_holds_during_an_outage_too() -> None:
+    """Only the default differs between an outage and a rejection."""
+    assert (RetryEntry().outage_attempts_max, RetryEntry(attempts_max=6).outage_attempts_max) == (100, 6)
+
+
+@pytest.mark.parametrize("failures", [[SendResult("unknown")] * FAILURES_MAX, [SendResult("refused", retry_sec=3_600)]])
+def test_a_full_channel_holds_up_the_others_only_while_it_works(receivers: World, failures: list[SendResult]) -> None:
+    """Once it fails or asks for a long pause, its oldest event makes room."""
+
+    async def overfill() -> WaitingEvent | None:
+        entry = ChannelEntry.model_validate({"slack": CHANNEL, "tell": TELL})
+        outbox, notification = (
+            ChannelOutbox("ops", channels(receivers)["slack"], entry, RetryEntry()),
+            make_notification(),
+        )
+        for number in range(WAITING_MAX):
+            assert await outbox.add(WaitingEvent(notification, str(number), None)) is None
+        adding = asyncio.create_task(outbox.add(WaitingEvent(notification, "one more", None)))
+        assert not (await asyncio.wait([adding], timeout=0))[0]
+        for failure in failures:
+            outbox.update_backoff(failure)
+        return await asyncio.wait_for(adding, 30)
+
+    dropped = asyncio.run(overfill())
+    assert dropped is not None
+    assert dropped.subject == "0"
 
 
 def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from fixtures_kafka import TenantFactory
 from notify_process import Desk, running_notify
-from notify_world import CHANNEL, WEBHOOK_SECRET, World, world
+from notify_world import CHANNEL, CLOSE, HANG, WEBHOOK_SECRET, World, world
 from waiting import until
 
 from sluicegate.streams.settings import Settings
@@ -94,6 +94,56 @@ def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World,
         ("told", "intended", 2),
         ("told", "sent", 2),
     ]
+
+
+def write_webhook(receivers: World) -> None:
+    webhook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
+    tell = [{"kinds": ["opened"]}]
+    receivers.write(hook={"webhook": webhook, "tell": tell}, ops={"slack": CHANNEL, "tell": tell})
+
+
+def test_a_webhook_is_repeated_until_it_arrives_or_is_given_up(
+    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
+) -> None:
+    """An outage gets 100 attempts and a rejection gets 6. The order is kept, and Slack is still told only once."""
+    receivers.retry = {"first_sec": 0.001, "rest_sec_max": 0.001}
+    write_webhook(receivers)
+    short_outage = [502, CLOSE, 500, 429, 504, 503, 408, 502, 404, 200]
+    receivers.receiver.statuses = [*short_outage, *[400] * 6, *[502] * 100]
+    receivers.slack.behaviours = ["close"]
+    with running_notify(settings, tmp_path) as process:
+        for request_id in ("late", "rejected", "lost", "last"):
+            desk.open(request_id)
+        notices = desk.notices(
+            lambda found: sum((item.request_id, item.status) == ("last", "sent") for item in found) == 2
+        )
+        assert process.health()["given_up_total"] == 2
+        assert "about request `lost` after 100 attempts: HTTP 502" in process.log.read_text()
+    assert [body["data"]["request_id"] for _, body in receivers.receiver.taken] == ["late", "last"]
+    assert len(set(receivers.receiver.attempts[: len(short_outage)])) == 1
+    given_up = [(item.request_id, item.attempt, item.detail) for item in notices if item.subject == "given_up"]
+    assert given_up == [("rejected", 6, "HTTP 400"), ("lost", 100, "HTTP 502")]
+    assert receivers.slack.asked == 4
+
+
+def test_a_webhook_outlasts_a_stop_and_a_kill(settings: Settings, receivers: World, desk: Desk, tmp_path: Path) -> None:
+    """Notify is stopped between two attempts and killed during the next. The count of attempts goes on."""
+    receivers.retry = {"first_sec": 3_600, "rest_sec_max": 3_600}
+    write_webhook(receivers)
+    receivers.receiver.statuses = [502, HANG]
+    with running_notify(settings, tmp_path) as process:
+        desk.open("r1")
+        desk.open("r2")
+        desk.notices(lambda found: sum(item.status != "intended" for item in found) == 3)  # Slack does not wait
+        assert process.terminate() == 0
+    with running_notify(settings, tmp_path):
+        until(lambda: len(receivers.receiver.attempts) == 2)
+    with running_notify(settings, tmp_path):
+        notices = desk.notices(lambda found: sum(item.status == "sent" for item in found) == 4)
+    ends = [(item.request_id, item.attempt, item.status) for item in notices if item.channel == "hook"][1::2]
+    assert ends == [("r1", 1, "unknown"), ("r1", 2, "unknown"), ("r1", 3, "sent"), ("r2", 1, "sent")]
+    assert len(set(receivers.receiver.attempts[:3])) == 1
+    assert receivers.slack.asked == 2
 
 
 def test_an_invalid_notify_file_is_a_fatal_error(settings: Settings, tmp_path: Path) -> None:

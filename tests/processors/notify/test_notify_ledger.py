@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, DeliveryState, derive_notice_id
+from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, GIVEN_UP, DeliveryState, derive_notice_id
 from sluicegate.schemas.events import Cause, Notice
 
 
@@ -54,6 +54,16 @@ def test_an_intention_without_an_outcome_is_interrupted() -> None:
     delivery_state.fold(notice(5, "unknown"))
     assert delivery_state.list_interrupted() == []
     assert attempts(delivery_state, 5) is None
+
+
+def test_a_webhook_stays_open_until_it_is_sent_or_given_up() -> None:
+    """Giving up a later message, which a full queue has dropped, does not skip the message that is being tried."""
+    delivery_state = DeliveryState(3, frozenset({"ops"}))
+    for item in (notice(5, "unknown", 7), notice(6, "refused", 0, GIVEN_UP)):
+        delivery_state.fold(item)
+        assert (attempts(delivery_state, 5), delivery_state.get_next_offset("ops", 0)) == (7, 5)
+    delivery_state.fold(notice(5, "unknown", 7, GIVEN_UP))
+    assert (attempts(delivery_state, 5), delivery_state.get_next_offset("ops", 0)) == (None, 6)
 
 
 def test_a_new_channel_is_not_told_of_the_past() -> None:
