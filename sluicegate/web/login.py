@@ -8,14 +8,15 @@ from typing import Final
 from urllib.parse import urlencode
 
 import msgspec
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 
 from sluicegate.policies.documents.login import OidcEntry
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.access.accounts import OIDC_BINDING, OidcSessions
 from sluicegate.web.access.logins import Credentials
-from sluicegate.web.access.sessions import SESSION_SEC_MAX
+from sluicegate.web.access.sessions import SESSION_SEC_MAX, Session
+from sluicegate.web.access.url_token import add_token
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import LOGIN_COOKIE, SESSION_COOKIE, HttpError, RequestContext, to_local_path
@@ -41,7 +42,8 @@ def show_login(ctx: RequestContext) -> Response:
     """Show the login form. A one-time link shows whom it is for; only pressing the button consumes it."""
     code = ctx.query_param("code")
     invited = ctx.app_state.logins.peek_link(code, ctx.now_ms) if code else None
-    if ctx.person is not None and not code:
+    # A browser that cannot resume its session comes back here with `next`, and then gets the form.
+    if not code and (ctx.person is not None or (ctx.can_resume and not ctx.query_param("next"))):
         return ctx.redirect("/")
     fault = LINK_EXPIRED if code and invited is None else ""
     return _render_login(ctx, ctx.query_param("next"), code=code, invited=invited, fault=fault)
@@ -82,8 +84,14 @@ def log_in(ctx: RequestContext) -> Response:
             METHOD_NOT_ALLOWED if person_id else LINK_EXPIRED if credentials.code else N_("This token is not valid.")
         )
         return _render_login(ctx, next_url, fault=fault, status=HTTPStatus.FORBIDDEN)
-    cookie = ctx.app_state.sessions.begin(person.id, ctx.policy.tokens.get(person.id, ""), ctx.now_ms)[1]
-    return ctx.set_cookie(ctx.redirect(to_local_path(next_url)), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
+    session, cookie = ctx.app_state.sessions.begin(person.id, ctx.policy.tokens.get(person.id, ""), ctx.now_ms)
+    return _hand_over_session(ctx, session, cookie, to_local_path(next_url))
+
+
+def _hand_over_session(ctx: RequestContext, session: Session, cookie: str, next_url: str) -> Response:
+    """Give the browser both halves of a new login: the cookie, and the token in the address of the first page."""
+    url = add_token(next_url, ctx.app_state.sessions.make_form_token(session))
+    return ctx.set_cookie(RedirectResponse(url, HTTPStatus.SEE_OTHER), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
 
 
 def start_oidc_login(ctx: RequestContext) -> Response:
@@ -91,10 +99,9 @@ def start_oidc_login(ctx: RequestContext) -> Response:
     accounts, oidc = _require_oidc(ctx)
     until_ms = ctx.now_ms + ATTEMPT_SEC_MAX * 1000
     attempt = _LoginAttempt(secrets.token_urlsafe(32), oidc.issuer, to_local_path(ctx.query_param("next")), until_ms)
-    response = ctx.redirect(
-        accounts.provider.build_login_url(oidc, attempt.state, *_derive_nonce_and_verifier(ctx, attempt))
-    )
-    cookie = ctx.app_state.sessions.sign(LOGIN_COOKIE, msgspec.json.encode(attempt))
+    provider_url = accounts.provider.build_login_url(oidc, attempt.state, *_derive_nonce_and_verifier(ctx, attempt))
+    response = RedirectResponse(provider_url, HTTPStatus.SEE_OTHER)
+    cookie = ctx.app_state.sessions.seal(LOGIN_COOKIE, msgspec.json.encode(attempt))
     return ctx.set_cookie(response, LOGIN_COOKIE, cookie, ATTEMPT_SEC_MAX)
 
 
@@ -109,7 +116,7 @@ def handle_oidc_callback(ctx: RequestContext) -> Response:
 
 
 def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: OidcEntry) -> Response:
-    content = ctx.app_state.sessions.verify(LOGIN_COOKIE, ctx.request.cookies.get(ctx.cookie_names[LOGIN_COOKIE], ""))
+    content = ctx.app_state.sessions.unseal(LOGIN_COOKIE, ctx.request.cookies.get(ctx.cookie_names[LOGIN_COOKIE], ""))
     attempt = None if content is None else from_json(content, _LoginAttempt)
     if attempt is None or attempt.until_ms <= ctx.now_ms or attempt.state != ctx.query_param("state"):
         raise BadInput(N_("this login did not begin in this browser, or took too long; try again"))
@@ -125,7 +132,7 @@ def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: Oidc
         )
     session, cookie = ctx.app_state.sessions.begin(person, OIDC_BINDING, ctx.now_ms)
     accounts.begin(session, oidc, identity, ctx.now_ms)
-    return ctx.set_cookie(ctx.redirect(attempt.next_url), SESSION_COOKIE, cookie, SESSION_SEC_MAX)
+    return _hand_over_session(ctx, session, cookie, attempt.next_url)
 
 
 def _require_oidc(ctx: RequestContext) -> tuple[OidcSessions, OidcEntry]:
@@ -148,6 +155,6 @@ def log_out(ctx: RequestContext) -> Response:
         ctx.app_state.devices.remove_for_session(ctx.session)
         if ctx.app_state.accounts is not None:
             ctx.app_state.accounts.end(ctx.session)
-    response = ctx.redirect("/login")
+    response = RedirectResponse("/login", HTTPStatus.SEE_OTHER)
     response.delete_cookie(ctx.cookie_names[SESSION_COOKIE], path="/")
     return response

@@ -128,7 +128,8 @@ def _time_queue_pages(settings: Settings, count: int) -> list[float]:
         url = read_web_address(settings.run_dir) or ""
         browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
         code = create_link_code(settings.run_dir, reviewers(1)[0], now_ms())
-        browser.open(f"{url}/login", urlencode({"code": code}).encode()).read()
+        with browser.open(f"{url}/login", urlencode({"code": code}).encode()) as first_page:
+            browser.addheaders.append(("X-Form-Token", first_page.url.partition("token=")[2]))
         times_ms = []
         for _ in range(count):
             began = time.perf_counter()

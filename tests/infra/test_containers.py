@@ -82,7 +82,8 @@ def test_a_job_is_decided_run_and_verified() -> None:
     assert re.search(r"\d\d rows in ClickHouse compared.*\nclean", shell(CHECK))
     with client("web", 8443) as page:
         origin, code = re.findall(r"(https://\S+)/login\?code=(\S+)", shell(LOGIN))[0]
-        page.post("/login", data={"code": code}, headers={"Origin": origin})
+        login = page.post("/login", data={"code": code}, headers={"Origin": origin}, follow_redirects=False)
+        page.headers["X-Form-Token"] = login.headers["location"].partition("token=")[2]
         assert "succeeded" in page.get("/jobs/first?events=yes").text
 
 

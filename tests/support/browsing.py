@@ -165,6 +165,11 @@ def address(page: Page) -> str:
     return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
 
 
+def session_headers(page: Page) -> dict[str, str]:
+    """Return what `page.request` must send besides the browser's cookies to be logged in."""
+    return {"x-form-token": page.evaluate("localStorage.token")}
+
+
 def find_accessibility_faults(pages: list[tuple[Page, str]], tmp_path: Path) -> list[tuple[str, ...]]:
     """What axe-core finds on these screens, light and dark, and whether one is wider than a phone."""
     folder = Path(os.environ.get(PICTURES) or tmp_path)

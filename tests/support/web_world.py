@@ -12,6 +12,7 @@ from itertools import count, islice
 from pathlib import Path
 from typing import Any, cast
 
+import httpx2
 import msgspec
 from policy_world import keyless_publishing
 from starlette.testclient import TestClient
@@ -326,6 +327,11 @@ class FakeControlClient:
         return find_scope_fault(scope)
 
 
+def keep_session(client: httpx2.Client, first_page: httpx2.Response) -> None:
+    """Send the session's token from now on, as a browser without JavaScript does: in the address it comes from."""
+    client.headers["referer"] = str(first_page.url)
+
+
 class WebUi:
     """The web application with all its dependencies, which a test can control."""
 
@@ -365,6 +371,7 @@ class WebUi:
         if person:
             answer = client.post("/login", data={"secret": f"token-{person}"})
             assert answer.url.path == "/", answer.text
+            keep_session(client, answer)
         return client
 
     def close(self) -> None:

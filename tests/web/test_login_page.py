@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +16,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from login_world import ISSUER, MEMBER, LoginWorld
 from starlette.testclient import TestClient
-from web_world import WebUi
+from web_world import WebUi, keep_session
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
@@ -89,6 +90,7 @@ class OidcWorld(WebUi):
         browser = self.browser()
         answer = browser.get("/login/callback", params=self.leave(browser))
         assert answer.status_code == status, (self.claims, answer.text)
+        keep_session(browser, answer)
         return browser
 
 
@@ -157,7 +159,7 @@ def test_a_login_ends_in_the_browser_in_which_it_began(oidc_world: OidcWorld) ->
     assert victim.get("/login/callback", params=late).status_code == 403
     assert (me(victim), me(thief)) == (401, 401)
     back = victim.get("/login/callback", params=oidc_world.leave(victim, "//evil.example"), follow_redirects=False)
-    assert back.headers["location"] == "/"
+    assert re.fullmatch(r"/\?token=\w+", back.headers["location"])
 
 
 def test_the_page_follows_no_provider_to_an_unsafe_address(oidc_world: OidcWorld) -> None:

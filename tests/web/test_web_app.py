@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import re
 import time
@@ -20,7 +21,8 @@ from sluicegate.schemas.records import Sealed
 from sluicegate.web.access.logins import FAILURES_MAX, LINK_SEC_MAX, create_link_code, get_links_dir
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.access.sessions import SESSION_SEC_MAX
-from sluicegate.web.app import make_app
+from sluicegate.web.app import HTML_ROUTES, make_app
+from sluicegate.web.pages.json_api import API_ROUTES
 from sluicegate.web.site.app_state import SlackReply
 
 HOSTILE = '</code><script>alert(1)</script>\u202egnp.exe\u200b\x1b[2J" onclick="x'
@@ -112,9 +114,9 @@ def test_a_logout_outlasts_a_restart(web_ui: WebUi, tmp_path: Path) -> None:
     cookies = [dict(browser.cookies) for browser in browsers]
     browsers[0].post("/logout")
     restarted = WebUi(tmp_path).browser()
-    for copied, path in zip(cookies, ("/login", "/"), strict=True):
+    for browser, copied, path in zip(browsers, cookies, ("/login", "/"), strict=True):
         restarted.cookies.update(copied)
-        assert restarted.get("/").url.path == path
+        assert restarted.get("/", headers={"referer": browser.headers["referer"]}).url.path == path
 
 
 def test_a_logout_that_cannot_be_stored_still_counts(web_ui: WebUi, tmp_path: Path) -> None:
@@ -134,6 +136,29 @@ def test_the_cookie_is_out_of_reach_of_scripts_and_of_other_sites(web_ui: WebUi)
     assert "samesite=lax" in answer.headers["set-cookie"].lower()
 
 
+def test_the_cookie_and_the_token_are_useless_without_each_other(web_ui: WebUi) -> None:
+    """Another port of the host gets the cookies. It can read nothing in them, and nothing with them."""
+    web_ui.desk.ask("r1")
+    ken, thief, other = web_ui.browser("ken"), web_ui.browser(), web_ui.browser("ken")
+    token, other_token = token_of(ken.get("/").text), token_of(other.get("/").text)
+    assert thief.get("/api/requests", headers={"x-form-token": token}).status_code == 401
+    ken.get("/next?after=r1", follow_redirects=False)  # this sets the cookie with a notice
+    assert len(ken.cookies) == 2
+    assert not re.search(
+        rb'"person"|"text"', b"".join(base64.urlsafe_b64decode(f"{it}==") for it in ken.cookies.values())
+    )
+    thief.cookies.update(ken.cookies)
+    for route in (*HTML_ROUTES, *API_ROUTES):
+        path = re.sub(r"\{.*?\}", "r1", route.path)
+        for headers in ({"accept": "text/html"}, {"x-form-token": other_token}):
+            thief.cookies.update(ken.cookies)
+            answer = thief.request(route.method, path, headers=headers, follow_redirects=False)
+            assert token not in f"{answer.headers}{answer.text}", route.path
+            if route.required_right is not None:
+                assert answer.status_code in (401, 403) or answer.headers["location"].startswith("/login"), route.path
+    assert (web_ui.done, ken.get("/api/requests").status_code) == ([], 200)
+
+
 def test_two_web_uis_on_one_machine_do_not_log_each_other_out(web_ui: WebUi) -> None:
     """A browser sends cookies to every port of a machine, so the cookie's name includes the port."""
     answer = web_ui.browser().post("/login", data={"secret": "token-ken"}, follow_redirects=False)
@@ -144,7 +169,7 @@ def test_two_web_uis_on_one_machine_do_not_log_each_other_out(web_ui: WebUi) -> 
 def test_a_login_does_not_redirect_to_another_site(web_ui: WebUi, onward: str) -> None:
     """An external `next` address is replaced by the queue."""
     answer = web_ui.browser().post("/login", data={"secret": "token-ken", "next": onward}, follow_redirects=False)
-    assert answer.headers["location"] == "/"
+    assert re.fullmatch(r"/\?token=\w+", answer.headers["location"])
 
 
 # --- who may do what

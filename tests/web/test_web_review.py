@@ -180,7 +180,7 @@ def test_a_long_queue_has_pages_and_the_next_request_keeps_the_search(web_ui: We
     press(web_ui, "/requests/r8/approve", "mei")
     browser = web_ui.browser("ken")
     assert [browser.get(f"/?page={at}").text.count('id="row-') for at in (1, 2, 99)] == [PAGE_SIZE, 2, 2]
-    assert browser.get("/next?words=zenith").url.raw_path == b"/requests/r9?words=zenith"
+    assert browser.get("/next?words=zenith").url.raw_path.startswith(b"/requests/r9?words=zenith&token=")
     assert browser.get("/next?after=r2").url.path == "/requests/r3"
     assert browser.get("/?page=²").status_code == 400
 

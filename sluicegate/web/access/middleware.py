@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from sluicegate.web.access import url_token
+
 BODY_BYTES_MAX: Final = 1_048_576
 """The largest form or JSON body; an edited payload is the largest of them."""
 LOOPBACK: Final = ("127.0.0.1", "localhost", "[::1]")
@@ -21,7 +23,7 @@ SECURITY_HEADERS: Final = (
     (b"content-security-policy", CONTENT_SECURITY_POLICY.encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
-    (b"referrer-policy", b"same-origin"),
+    (b"referrer-policy", b"same-origin"),  # without JavaScript, the Referer carries the session's token
     (b"cross-origin-opener-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),
     (b"permissions-policy", b"camera=(), geolocation=(), microphone=()"),
@@ -60,6 +62,8 @@ class SecurityMiddleware:
         if fault is not None:
             await _send_error(send_with_headers, *fault)
             return
+        query, token = url_token.split_token(scope["query_string"].decode("latin-1"))
+        scope = {**scope, "query_string": query.encode("latin-1"), url_token.SCOPE_KEY: token}
         await self._app(scope, receive, send_with_headers)
 
     def _validate(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:

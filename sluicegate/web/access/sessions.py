@@ -1,4 +1,10 @@
-"""Logins as signed cookies, so that a restart of the web UI logs nobody out. Only the key and logouts are stored."""
+"""Logins as encrypted cookies, so that a restart of the web UI logs nobody out. Only the key and logouts are stored.
+
+A browser sends a host's cookies to every port, so an agent's dev server on the same machine receives them. A request
+therefore counts as logged in only if it has both the cookie and the session's token (`make_form_token`). The browser
+gets the token at the login and keeps it in storage that only the web UI's own origin can read (`static/session.js`).
+No response to a request without the token may contain it.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +17,8 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.files.atomic import write_atomically
@@ -20,6 +28,7 @@ log = logging.getLogger(__name__)
 SESSION_SEC_MAX: Final = 12 * 3600
 """How long a login lasts: a working day."""
 KEY_BYTES: Final = 32
+NONCE_BYTES: Final = 12
 
 
 class Session(msgspec.Struct, frozen=True):
@@ -48,11 +57,11 @@ class Sessions:
     def begin(self, person: str, bound: str, now_ms: int) -> tuple[Session, str]:
         """Start a session; return it and its cookie."""
         session = Session(person, secrets.token_urlsafe(16), now_ms + SESSION_SEC_MAX * 1000, bound)
-        return session, self.sign("session", msgspec.json.encode(session))
+        return session, self.seal("session", msgspec.json.encode(session))
 
     def read(self, cookie: str, now_ms: int) -> Session | None:
-        """Return the session in a cookie; None if its signature is wrong, or it has expired or was ended."""
-        content = self.verify("session", cookie)
+        """Return the session in a cookie; None if it is forged, has expired or was ended."""
+        content = self.unseal("session", cookie)
         if content is None:
             return None
         try:
@@ -78,24 +87,29 @@ class Sessions:
         return self._logouts_dir / f"{session.until_ms}.{session.nonce}"
 
     def make_form_token(self, session: Session) -> str:
-        """Return the session's CSRF token, which every form carries."""
+        """Return the session's token, which every request must carry besides the cookie. It also prevents CSRF."""
         return self.compute_mac("form", session.nonce.encode())
 
     def is_valid_form_token(self, session: Session, token: str) -> bool:
         """Check whether a form token belongs to this session."""
         return hmac.compare_digest(self.make_form_token(session).encode(), token.encode())
 
-    def sign(self, purpose: str, content: bytes) -> str:
-        """Sign content for a cookie. ``purpose`` keeps the value from being accepted anywhere else."""
-        text = base64.urlsafe_b64encode(content).decode().rstrip("=")
-        return f"{text}.{self.compute_mac(purpose, text.encode())}"
+    def seal(self, purpose: str, content: bytes) -> str:
+        """Encrypt content for a cookie or a form. ``purpose`` keeps the value from being accepted anywhere else."""
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        sealed = nonce + self._make_cipher(purpose).encrypt(nonce, content, None)
+        return base64.urlsafe_b64encode(sealed).decode().rstrip("=")
 
-    def verify(self, purpose: str, text: str) -> bytes | None:
-        """Return the content of a text made by `sign`; None if the signature is wrong."""
-        body, _, mac = text.partition(".")
-        if not hmac.compare_digest(self.compute_mac(purpose, body.encode()).encode(), mac.encode()):
+    def unseal(self, purpose: str, text: str) -> bytes | None:
+        """Return the content of a text made by `seal`; None if it was changed or made for another purpose."""
+        try:
+            sealed = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+            return self._make_cipher(purpose).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None)
+        except (ValueError, InvalidTag):
             return None
-        return base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
+
+    def _make_cipher(self, purpose: str) -> AESGCM:
+        return AESGCM(bytes.fromhex(self.compute_mac("seal", purpose.encode())))
 
     def compute_mac(self, purpose: str, content: bytes) -> str:
         """Return the HMAC-SHA256 of the purpose and the content, as 64 hex digits."""

@@ -1,6 +1,7 @@
 """The JSON API, with the same rights as the pages, and its OpenAPI document, made from the table of routes.
 
-Send `Authorization: Bearer TOKEN` with your login token. The web UI itself sends its session cookie and form token.
+Send `Authorization: Bearer TOKEN` with your login token. The web UI itself sends its session cookie, and with every
+request the session's token in `X-Form-Token`.
 """
 
 from __future__ import annotations

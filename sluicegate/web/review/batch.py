@@ -105,7 +105,7 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
         items=list(map(queue_page.build_queue_view(ctx).build_item, requests)),
         left_out=len(request_ids) - len(requests),
         ticked=set(ctx.form.get("id", ())) & set(receipt.ids),
-        seen=ctx.app_state.sessions.sign(
+        seen=ctx.app_state.sessions.seal(
             "seen", msgspec.json.encode(ViewReceipt(ctx.me.id, approvable_ids, receipt.at_ms))
         ),
         reason=reason,
@@ -118,7 +118,7 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
 
 
 def _read_receipt(ctx: RequestContext) -> ViewReceipt:
-    content = ctx.app_state.sessions.verify("seen", ctx.form_field("seen"))
+    content = ctx.app_state.sessions.unseal("seen", ctx.form_field("seen"))
     receipt = None if content is None else from_json(content, ViewReceipt)
     return receipt if receipt is not None and receipt.person == ctx.me.id else ViewReceipt(ctx.me.id, [], ctx.now_ms)
 

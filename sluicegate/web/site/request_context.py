@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final, Literal
@@ -17,6 +18,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.web.access import url_token
 from sluicegate.web.access.accounts import OIDC_BINDING
 from sluicegate.web.access.middleware import BODY_BYTES_MAX, LOOPBACK, parse_host_name
 from sluicegate.web.access.sessions import Session
@@ -36,6 +38,7 @@ LANGUAGE_COOKIE: Final = "sluicegate_language"
 THEME_COOKIE: Final = "sluicegate_theme"
 THEMES: Final = ("light", "dark")
 ZONE_COOKIE: Final = "sluicegate_zone"
+NOTICE_SEC_MAX: Final = 60
 BODY_SEC_MAX: Final = 30.0
 FORM_TOKEN_FIELD: Final = "token"
 TOKEN_HEADER: Final = "x-form-token"
@@ -85,24 +88,70 @@ class RequestContext:
         self.is_api = request.url.path.startswith("/api/")
         self._auth_error: Unavailable | None = None
         """The error that kept the session from being checked, if any."""
+        self._cookie_session = app_state.sessions.read(
+            request.cookies.get(self.cookie_names[SESSION_COOKIE], ""), self.now_ms
+        )
+        """The session that the cookie names. It proves nothing without the token: other ports get the cookie, too."""
+        self._header_token = request.headers.get(TOKEN_HEADER, "")
+        self._url_token: str = request.scope[url_token.SCOPE_KEY]
+        self._referer_token = url_token.split_token(request.headers.get("referer", "").partition("?")[2])[1]
         self.session, self.person = self._authenticate()
         self.is_partial = "hx-request" in request.headers and "hx-boosted" not in request.headers
         """Whether this is an htmx request that refreshes parts of an open document."""
-        self.notice = None if self.is_partial else self._read_notice()
+        self.notice = None if self.is_partial or self.session is None else self._read_notice()
 
     def _authenticate(self) -> tuple[Session | None, Person | None]:
         scheme, _, token = self.request.headers.get("authorization", "").partition(" ")
         if self.is_api and scheme.lower() == "bearer":
+            self._cookie_session = None  # a program with its own token needs no form token, whatever its cookies
             person_id = self.app_state.logins.find_by_token(token.strip(), self.policy.tokens)
             return None, None if person_id is None else self.policy.find_link_user(person_id)
-        session = self.app_state.sessions.read(
-            self.request.cookies.get(self.cookie_names[SESSION_COOKIE], ""), self.now_ms
-        )
-        if session is not None and session.bound == OIDC_BINDING:
+        session = self._cookie_session
+        tokens = (self._header_token, self._url_token, self._referer_token)
+        if session is None or not (any(map(self._is_session_token, tokens)) or self._has_form_token()):
+            return None, None
+        if session.bound == OIDC_BINDING:
             return session, self._authenticate_oidc(session)
-        if session is None or session.bound != self.policy.tokens.get(session.person, ""):
+        if session.bound != self.policy.tokens.get(session.person, ""):
             return None, None
         return session, self.policy.find_link_user(session.person)
+
+    def _is_session_token(self, token: str) -> bool:
+        session = self._cookie_session
+        return session is not None and self.app_state.sessions.is_valid_form_token(session, token)
+
+    def _has_form_token(self) -> bool:
+        with suppress(HttpError):  # a form that cannot be read has no token
+            return self.request.method == "POST" and self._is_session_token(self.form_field(FORM_TOKEN_FIELD))
+        return False
+
+    @property
+    def _is_page_load(self) -> bool:
+        return "text/html" in self.request.headers.get("accept", "") and not self._header_token
+
+    @property
+    def can_resume(self) -> bool:
+        """Whether a browser loads a page with the session's cookie, and has not yet tried its stored token."""
+        is_first_try = self.request.method == "GET" and self._is_page_load and not self._url_token
+        return is_first_try and self.session is None and self._cookie_session is not None
+
+    @property
+    def local_url(self) -> str:
+        """The path and query of the request, without the token."""
+        path = self.request.scope["raw_path"].decode("latin-1").partition("?")[0]
+        query = self.request.scope["query_string"].decode("latin-1")
+        return to_local_path(f"{path}?{query}" if query else path)
+
+    def keep_token_in_address(self) -> Response | None:
+        """Redirect to the same page with the token in its address, if only the Referer has the token; else None.
+
+        Without JavaScript the address is the only place for the token. Links do not contain it, so each page
+        passes it to the next page in the Referer header.
+        """
+        if self._is_page_load and not self._url_token and self._is_session_token(self._referer_token):
+            url = url_token.add_token(self.local_url, self._referer_token)
+            return RedirectResponse(url, HTTPStatus.TEMPORARY_REDIRECT)
+        return None
 
     def _authenticate_oidc(self, session: Session) -> Person | None:
         if self.app_state.accounts is None or self.policy.oidc is None:
@@ -116,7 +165,7 @@ class RequestContext:
         return None if person_id is None else self.policy.find_person(person_id)
 
     def _read_notice(self) -> Notice | None:
-        content = self.app_state.sessions.verify(
+        content = self.app_state.sessions.unseal(
             "notice", self.request.cookies.get(self.cookie_names[NOTICE_COOKIE], "")
         )
         return None if content is None else from_json(content, Notice)
@@ -145,7 +194,7 @@ class RequestContext:
 
     @cached_property
     def _multipart(self) -> tuple[dict[str, list[str]], dict[str, bytes]]:
-        if self.person is None:
+        if self._cookie_session is None:
             return {}, {}  # no form that works without a login has files
         try:
             return parse_multipart(self.request.headers.get("content-type", ""), self.body, FIELDS_MAX)
@@ -175,16 +224,16 @@ class RequestContext:
         """Raise HttpError without this right or a valid form token; Unavailable if the OIDC provider is down."""
         if right is None:
             return
+        if self.request.method == "POST" and self._cookie_session is not None:
+            self._require_form_token()
         if self.person is None:
             raise self._auth_error or HttpError(HTTPStatus.UNAUTHORIZED, "log in first")
         if not self.person.may(right):
             raise HttpError(HTTPStatus.FORBIDDEN, _(MISSING_RIGHT_MESSAGES[right]))
-        if self.request.method == "POST" and self.session is not None:
-            token = self.request.headers.get(TOKEN_HEADER) or self.form_field(FORM_TOKEN_FIELD)
-            if not self.app_state.sessions.is_valid_form_token(self.session, token):
-                raise HttpError(
-                    HTTPStatus.FORBIDDEN, _("this form is from another login; reload the page and try again")
-                )
+
+    def _require_form_token(self) -> None:
+        if not self._is_session_token(self._header_token or self.form_field(FORM_TOKEN_FIELD)):
+            raise HttpError(HTTPStatus.FORBIDDEN, _("this form is from another login; reload the page and try again"))
 
     def render(self, template: str, *, status: int = 200, **context: Any) -> HTMLResponse:
         """Render a template with the context that all templates share."""
@@ -193,6 +242,7 @@ class RequestContext:
             template,
             me=self.person,
             form_token=token,
+            make_draft_secret=self._make_draft_secret,
             notice=context.pop("notice", self.notice),
             now_ms=self.now_ms,
             current_path=self.request.url.path,
@@ -213,18 +263,25 @@ class RequestContext:
             response.delete_cookie(self.cookie_names[NOTICE_COOKIE], path="/")
         return response
 
+    def _make_draft_secret(self, payload: str = "") -> str:
+        """Return the key, in hex, with which the browser encrypts this user's drafts about a payload.
+
+        The key derives from the payload, so the web UI cannot make it again after the job was erased.
+        """
+        return self.app_state.sessions.compute_mac("draft", f"{self.me.id}\0{payload}".encode())
+
     def json(self, value: Any, status: int = 200) -> Response:
         """Build a JSON response."""
         return Response(msgspec.json.encode(value), status, media_type="application/json")
 
     def redirect(self, path: str, notice: Notice | None = None) -> Response:
-        """Redirect to a path; the notice is shown there."""
+        """Redirect to a path of the web UI; the notice is shown there."""
+        if self.session is not None and not self._header_token:  # a script sends its header again by itself
+            path = url_token.add_token(to_local_path(path), self.app_state.sessions.make_form_token(self.session))
         response = RedirectResponse(path, HTTPStatus.SEE_OTHER)
         if notice is not None:
-            cookie = self.app_state.sessions.sign("notice", msgspec.json.encode(notice))
-            response.set_cookie(
-                self.cookie_names[NOTICE_COOKIE], cookie, max_age=60, path="/", httponly=True, samesite="lax"
-            )
+            cookie = self.app_state.sessions.seal("notice", msgspec.json.encode(notice))
+            self.set_cookie(response, NOTICE_COOKIE, cookie, NOTICE_SEC_MAX)
         return response
 
     def set_cookie(self, response: Response, name: str, value: str, max_age_sec: int) -> Response:
@@ -269,6 +326,8 @@ def make_endpoint(app_state: AppState, route: Route) -> Callable[[Request], Awai
         with use_locale(_read_locale(request)):
             ctx = RequestContext(app_state, request, body)
             try:
+                if (redirect := ctx.keep_token_in_address()) is not None:
+                    return redirect
                 ctx.require_right(route.required_right)
                 return route.handler(ctx)
             except SluicegateError as error:
@@ -316,6 +375,9 @@ def _build_error_response(ctx: RequestContext, error: SluicegateError) -> Respon
         status = error.status
     elif isinstance(error, BadInput):
         status = HTTPStatus.BAD_REQUEST
+    login_url = f"/login?{urlencode({'next': '/' if ctx.is_api else ctx.local_url})}"
+    if status is HTTPStatus.UNAUTHORIZED and ctx.can_resume:
+        return ctx.render("resume.html", status=status, login_url=login_url)
     if ctx.is_api:
         return ctx.json({"error": str(error)}, status)
     if ctx.request.method == "POST" and ctx.request.url.path.startswith(
@@ -323,10 +385,7 @@ def _build_error_response(ctx: RequestContext, error: SluicegateError) -> Respon
     ):
         return _render_unsent_form(ctx, status, error)
     if status is HTTPStatus.UNAUTHORIZED:
-        next_url = ctx.request.url.path + (f"?{ctx.request.url.query}" if ctx.request.url.query else "")
-        return ctx.redirect(
-            f"/login?{urlencode({'next': to_local_path(next_url)})}" if ctx.request.method == "GET" else "/login"
-        )
+        return RedirectResponse(login_url if ctx.request.method == "GET" else "/login", HTTPStatus.SEE_OTHER)
     if status is HTTPStatus.SERVICE_UNAVAILABLE:
         log.warning("could not answer `%s`: %s", ctx.request.url.path, error)
     return ctx.render("error.html", status=status, message=str(error), code=int(status))

@@ -22,7 +22,7 @@
   async function load(byUser) {
     currentRequest?.abort();
     const controller = currentRequest = new AbortController(), limit = setTimeout(() => controller.abort(), ANSWER_MS_MAX);
-    const text = await fetch(content.dataset.source || location.href, { signal: controller.signal })
+    const text = await fetch(content.dataset.source || location.href, { headers: session.headers(), signal: controller.signal })
       .then((response) => response.text()).catch(() => "");
     clearTimeout(limit);
     if (currentRequest !== controller) return;

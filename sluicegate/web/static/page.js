@@ -14,6 +14,7 @@ const $ = (selector, from = document) => from.querySelector(selector);
 const all = (selector, from = document) => [...from.querySelectorAll(selector)];
 const on = (names, listener) => names.split(" ").forEach((name) => document.addEventListener(name, listener));
 const show = (selector, isOn) => $(selector)?.toggleAttribute("hidden", !isOn);
+const goTo = (address) => location.assign(session.withToken(address));
 const person = () => $("#outbox")?.dataset.person;
 
 // Storage may be full or forbidden. Everything else must work then.
@@ -51,7 +52,7 @@ let source = null;
 
 function listen() {
   if (source || document.hidden || !person()) return;
-  source = new EventSource("/events");
+  source = new EventSource(session.withToken("/events"));
   source.addEventListener("changed", () => { htmx.trigger(document.body, "desk-changed"); refresh(); });
   source.addEventListener("error", () => {
     disconnect();
@@ -82,7 +83,7 @@ async function refresh() {
   const path = sourcePath(), main = $("main");
   let response, text;
   try {
-    response = await fetch(path, { headers: { "hx-request": "true" }, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+    response = await fetch(path, { headers: { "hx-request": "true", ...session.headers() }, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS_MAX) });
     text = await response.text();
   } catch { response = null; }
   refreshing = false;
@@ -117,7 +118,7 @@ function applyPage(page) {
     if (now && fingerprint(now) !== fingerprint(part)) replaceContent(part, now);
   }
   if ($("#queue") && $("#queue", page)) applyQueue(page);
-  else if (searching) location.assign(sourcePath()); // that page says what is wrong with the search
+  else if (searching) goTo(sourcePath()); // that page says what is wrong with the search
   announce();
   tick();
 }
@@ -184,6 +185,8 @@ function showBusy(isOn, failed = false) {
 
 on("htmx:configRequest", (event) => {
   event.detail.timeout = ANSWER_MS_MAX;
+  // A form sends the token of its own page: it must not count for somebody who has since logged in in another tab.
+  Object.assign(event.detail.headers, event.detail.verb === "get" ? session.headers() : { "x-form-token": $(".user-menu [name=token]").value });
   delete event.detail.parameters.opened_ms; // `reportViewTime` reports a better time
 });
 on("htmx:beforeRequest", (event) => {
@@ -196,7 +199,7 @@ on("htmx:beforeSwap", (event) => {
   if (xhr.status === 401) show("#logged-out", true);
   const foreign = xhr.status >= 500 && !xhr.responseText.includes('id="main"'); // such as the page of a proxy
   if (xhr.status === 401 || foreign) event.detail.shouldSwap = false;
-  else if (xhr.status === 200 && form.dataset.draft) withStorage((store) => store.removeItem(draftKey(form)));
+  else if (xhr.status === 200 && form.dataset.draft) inTurn(() => localStorage.removeItem(draftKey(form)));
   showBusy(false, foreign);
 });
 on("htmx:sendError htmx:timeout", (event) => { if (isPost(event)) showBusy(false, true); });
@@ -212,11 +215,12 @@ on("submit", async (event) => {
   showBusy(false, !response);
   if (!response) return;
   if (response.type !== "opaqueredirect") document.body.appendChild(form).submit(); // that page says why not
-  else if (form.dataset.then) location.assign(form.dataset.then);
+  else if (form.dataset.then) goTo(form.dataset.then);
   else refresh();
 });
 
 // --- drafts: what was changed in a form with `data-draft="REQUEST/FORM"`
+// They are encrypted with the key in `data-draft-secret`, which the server can no longer make after the job is erased.
 
 const draftKey = (form) => `draft/${person()}/${form.dataset.draft}`;
 const draft = (key) => withStorage((store) => JSON.parse(store.getItem(key)));
@@ -228,27 +232,52 @@ function dropDrafts(unwanted) {
   const keys = withStorage((store) => Object.keys(store).filter((key) => key.startsWith("draft/"))) ?? [];
   const aged = keys.map((key) => [key, Date.now() - (draft(key)?.at ?? 0)]).sort((a, b) => a[1] - b[1]);
   aged.forEach(([key, age], index) => {
-    if (index >= DRAFTS_MAX || age > DRAFT_MS_MAX || unwanted?.(key)) localStorage.removeItem(key);
+    const isEncrypted = draft(key)?.sealed; // the drafts of version 0.3.0 are not
+    if (index >= DRAFTS_MAX || age > DRAFT_MS_MAX || !isEncrypted || unwanted?.(key)) localStorage.removeItem(key);
   });
 }
 
-on("input", (event) => {
+const toBase64 = (bytes) => btoa(Array.from(new Uint8Array(bytes), (byte) => String.fromCharCode(byte)).join(""));
+const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+
+function importDraftSecret(form) {
+  const bytes = Uint8Array.from(form.dataset.draftSecret.match(/../g), (pair) => parseInt(pair, 16));
+  return crypto.subtle.importKey("raw", bytes, "AES-GCM", false, ["encrypt", "decrypt"]);
+}
+
+// Encryption is asynchronous. Drafts are saved, read and removed in turn, so that an old text never replaces a new one.
+let draftWork = Promise.resolve();
+const inTurn = (work) => draftWork = draftWork.then(work).catch(() => false);
+
+const valuesOf = (form) => Object.fromEntries(fieldsOf(form).map((field) => [draftSlot(field)[0], field[draftSlot(field)[1]]]));
+
+on("input", async (event) => {
   const form = event.target.closest("[data-draft]");
   if (!form) return;
-  const values = Object.fromEntries(fieldsOf(form).map((field) => [draftSlot(field)[0], field[draftSlot(field)[1]]]));
-  const text = JSON.stringify({ at: Date.now(), values });
-  const saved = text.length <= DRAFT_CHARS_MAX && withStorage((store) => { store.setItem(draftKey(form), text); return true; });
+  const key = draftKey(form);
+  const saved = await inTurn(async () => {
+    const text = JSON.stringify(valuesOf(form)), iv = crypto.getRandomValues(new Uint8Array(12));
+    if (text.length > DRAFT_CHARS_MAX) return false;
+    const sealed = await crypto.subtle.encrypt({ name: "AES-GCM", iv }, await importDraftSecret(form), new TextEncoder().encode(text));
+    localStorage.setItem(key, JSON.stringify({ at: Date.now(), iv: toBase64(iv), sealed: toBase64(sealed) }));
+    return true;
+  });
   show("#not-saved", !saved);
 });
 
 function restore(form) {
-  const values = draft(draftKey(form))?.values ?? {};
-  for (const field of fieldsOf(form)) {
-    const [name, property] = draftSlot(field);
-    if (!(name in values) || field[property] === values[name]) continue;
-    field[property] = values[name];
-    field.closest("details")?.setAttribute("open", ""); // nothing is sent that is out of sight
-  }
+  inTurn(async () => {
+    const { iv, sealed } = draft(draftKey(form)) ?? {}, before = valuesOf(form);
+    if (!sealed) return;
+    const text = await crypto.subtle.decrypt({ name: "AES-GCM", iv: fromBase64(iv) }, await importDraftSecret(form), fromBase64(sealed));
+    const values = JSON.parse(new TextDecoder().decode(text));
+    for (const field of fieldsOf(form)) {
+      const [name, property] = draftSlot(field), wasTypedIn = field[property] !== before[name];
+      if (!(name in values) || field[property] === values[name] || wasTypedIn) continue;
+      field[property] = values[name];
+      field.closest("details")?.setAttribute("open", ""); // nothing is sent that is out of sight
+    }
+  });
 }
 
 addEventListener("storage", (event) => all("[data-draft]").filter((form) => draftKey(form) === event.key).forEach(restore));
@@ -321,13 +350,13 @@ const KEYS = {
   x: () => { const box = document.activeElement.closest(ROW)?.querySelector("[name=id]"); focusElement(box); box?.click(); },
   d: () => focusElement($("#reason")?.value ? $("#deny") : $("#reason")),
   g: () => { afterGKey = true; },
-  u: () => location.assign("/"),
-  "/": () => $("main [type=search]") ? focusElement($("main [type=search]")) : location.assign("/jobs#jobs-words"),
+  u: () => goTo("/"),
+  "/": () => $("main [type=search]") ? focusElement($("main [type=search]")) : goTo("/jobs#jobs-words"),
 };
 
 function actionOf(key, afterG) {
   const keySelector = (name) => `[data-${name}="${CSS.escape(key)}"]`, page = $(keySelector("go"));
-  if (afterG) return page && (() => location.assign(page.dataset.to));
+  if (afterG) return page && (() => goTo(page.dataset.to));
   const row = document.activeElement.closest(ROW) ?? document;
   const pressed = visible(keySelector("key"), row)[0] ?? visible(keySelector("key"))[0], reached = $(keySelector("focus-key"));
   return pressed ? () => pressed.click() : reached ? () => focusElement(reached) : KEYS[key];

@@ -34,6 +34,7 @@ from sluicegate.streams.contract.topics import TOPICS_BY_NAME, to_kafka_name
 from sluicegate.streams.kafka.client import PARTITIONER
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from sluicegate.web.access.url_token import add_token
 from sluicegate.web.login_link import create_login_link
 
 
@@ -123,7 +124,8 @@ def _serve_web(cluster: BenchCluster, name: str, load: Load, notes: list[str]) -
     with running(settings, "web") as web:
         link = urlsplit(create_login_link(settings, "mei"))
         with httpx2.Client(base_url=f"http://{link.netloc}", timeout=60, trust_env=False) as client:
-            client.post("/login", data=dict(parse_qsl(link.query)))
+            login = client.post("/login", data=dict(parse_qsl(link.query)))
+            client.headers["x-form-token"] = login.headers["location"].partition("token=")[2]
             while not _is_caught_up(client):
                 if time.monotonic() - began > 3 * ROUND_SEC_MAX:
                     raise Unavailable("the page does not catch up; see its log")
@@ -166,7 +168,7 @@ def _measure_first_paints(client: httpx2.Client, paths: dict[str, str]) -> Itera
             with browser.new_context() as context:
                 context.add_cookies([{"name": key, "value": text, "url": url} for key, text in client.cookies.items()])
                 tab = context.new_page()
-                tab.goto(url + paths[name])
+                tab.goto(add_token(url + paths[name], client.headers["x-form-token"]))
                 yield f"{name}: {tab.evaluate(_FIRST_PAINT) or math.inf:.0f} ms"
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 import httpx2
 import pytest
 import yaml
+from browsing import session_headers
 from fixtures_kafka import RunningBroker
 from fixtures_up import SLUICEGATE, Tenant, running_up
 from keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
@@ -74,7 +75,7 @@ class Company(NamedTuple):
 
     def get(self, page: Page, path: str) -> int:
         """The status of a call to the JSON interface."""
-        return page.request.get(f"{self.url}/api{path}").status
+        return page.request.get(f"{self.url}/api{path}", headers=session_headers(page)).status
 
     def post(self, page: Page, path: str, **body: str) -> Any:
         """The answer of the JSON interface."""

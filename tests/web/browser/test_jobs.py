@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import web_world
-from browsing import LogIn, address, find_accessibility_faults
+from browsing import LogIn, address, find_accessibility_faults, session_headers
 from playwright.sync_api import expect
 from waiting import until
 
@@ -67,7 +67,7 @@ def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, dep
     job.cancel()
     page = log_in("mei")
     search = f"{address(page)}/api/jobs?words=zanzibar&outcome=withdrawn"
-    until(lambda: page.request.get(search).json()["jobs"])
+    until(lambda: page.request.get(search, headers=session_headers(page)).json()["jobs"])
     page.mouse.move(0, 0)  # a list is not updated under the pointer
     page.goto(search.replace("/api", ""))
     page.get_by_role("link", name="Zanzibar").click()
@@ -86,4 +86,4 @@ def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, dep
     subprocess.run([*erase, "--reason=asked"], env=environment, cwd=play.run_dir, check=True, timeout=60)
     page.reload()
     expect(page.locator("h1")).to_have_text("job.deploy.web")
-    until(lambda: not page.request.get(search).json()["jobs"])
+    until(lambda: not page.request.get(search, headers=session_headers(page)).json()["jobs"])

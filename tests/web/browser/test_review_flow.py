@@ -6,6 +6,7 @@ import base64
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from browsing import LogIn, address, find_accessibility_faults, logged_in
 from playwright.sync_api import Locator, Page, Route, expect
@@ -163,7 +164,7 @@ def test_drafts_are_bounded_personal_and_end_with_the_logout(log_in_offline: Log
     """Fifty are kept."""
     page = log_in_offline("ken")
     page.evaluate("""() => {
-        const keep = (key, age) => localStorage[key] = JSON.stringify({at: Date.now() - age, values: {reason: "x"}});
+        const keep = (key, age) => localStorage[key] = JSON.stringify({at: Date.now() - age, iv: "", sealed: "eA=="});
         for (let n = 10; n < 70; n++) keep(`draft/ken/r${n}/answer`, 60000);
         keep("draft/mei/r1/answer", 0);
     }""")
@@ -172,6 +173,27 @@ def test_drafts_are_bounded_personal_and_end_with_the_logout(log_in_offline: Log
     button(page, "Log out").click()
     page.wait_for_url("**/login")
     assert drafts(page) == ["draft/mei/r1/answer"]
+
+
+def test_a_draft_is_encrypted_and_unreadable_after_an_erasure(
+    world: World, log_in_offline: LogIn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its key derives from the payload. An unencrypted draft of an older version is removed."""
+    refund(world, 4, editable=["order"])
+    page = log_in_offline("ken")
+    page.evaluate("localStorage['draft/ken/r1/answer'] = JSON.stringify({at: Date.now(), values: {reason: 'Maria'}})")
+    at(page, "/requests/r4").locator("#reason").fill("ask Maria")
+    page.get_by_text("Edit before you approve").click()
+    page.locator("[name='edit.order']").fill("für Maria")
+    expect(tab(page, "/requests/r4").locator("[name='edit.order']")).to_have_value("für Maria")
+    assert drafts(page) == ["draft/ken/r4/answer"]
+    sealed = page.evaluate("JSON.parse(localStorage['draft/ken/r4/answer']).sealed")
+    assert "Maria" not in page.evaluate("JSON.stringify(localStorage)") + str(base64.b64decode(sealed))
+    secret = page.locator("#answer").get_attribute("data-draft-secret")
+    erased = msgspec.structs.replace(world.desk.find("r4"), payload="", whole=False)  # type: ignore[type-var]  # it exists
+    monkeypatch.setattr(world.desk, "find", lambda *_, **__: erased)
+    expect(at(page, "/requests/r4").locator("#reason")).to_have_value("")
+    assert str(secret) not in page.content()
 
 
 def test_a_lost_session_loses_no_reason(world: World, log_in_offline: LogIn) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from browsing import LogIn, address, ask
+from browsing import LogIn, address, ask, session_headers
 from notify_process import running_notify
 from notify_world import CHANNEL
 from notify_world import world as outside_world
@@ -38,7 +38,7 @@ def test_a_title_is_shown_until_its_job_is_erased(
         return capsys.readouterr().out
 
     def listed() -> str:
-        return page.request.get(f"{address(page)}/api/requests").text()
+        return page.request.get(f"{address(page)}/api/requests", headers=session_headers(page)).text()
 
     until(lambda: SERVICE in listed())
     assert LINE in cli("approvals", "list", "--as", "ken")
