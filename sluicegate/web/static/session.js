@@ -38,17 +38,34 @@ const session = (() => {
   // JSON has no script that could take the token out of the address again, so this page shows the JSON itself.
   async function showJson() {
     const response = await fetch(location.href, { headers: headers() });
-    document.querySelector("main").replaceChildren(Object.assign(document.createElement("pre"), { textContent: await response.text() }));
+    document.querySelector("main").replaceChildren(Object.assign(document.createElement("pre"), { className: "json", textContent: await response.text() }));
+  }
+
+  // Back and Reload go through resume.html, so the browser cannot restore the scroll position by itself.
+  function resume() {
+    try { sessionStorage.setItem("scroll", history.state?.scroll ?? 0); } catch { /* the page then starts at the top */ }
+    location.replace(withToken(location.href));
+  }
+
+  function restoreScroll() {
+    const top = readStored() && Number(sessionStorage.getItem("scroll"));
+    if (!top) return;
+    sessionStorage.removeItem("scroll");
+    scrollTo({ top, behavior: "instant" });
   }
 
   if (pageToken) {
-    try { localStorage.removeItem("token"); localStorage.setItem("token", pageToken); } catch { /* see readStored */ }
+    addEventListener("DOMContentLoaded", restoreScroll);
+    addEventListener("scrollend", () => history.replaceState({ ...history.state, scroll: scrollY }, ""));
+    if (readStored() !== pageToken) { // the old token goes first, so that it does not stay if storage is full
+      try { localStorage.removeItem("token"); localStorage.setItem("token", pageToken); } catch { /* see readStored */ }
+    }
     if (readStored() && /[?&]token=/.test(location.search)) history.replaceState(history.state, "", setToken(location.href, ""));
     for (const name of ["click", "auxclick"]) addEventListener(name, addTokenToLink);
   } else if (loginUrl) { // resume.html: the browser came with the cookie alone
     if (!readStored()) location.replace(loginUrl + location.hash);
     else if (location.pathname.startsWith("/api/")) addEventListener("DOMContentLoaded", showJson);
-    else location.replace(withToken(location.href));
+    else resume();
   }
   return { headers, withToken };
 })();

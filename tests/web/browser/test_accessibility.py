@@ -10,6 +10,8 @@ from playwright.sync_api import expect
 
 from bench.page.history import generate_history
 
+from sluicegate.web.access.url_token import add_token
+
 CONTROLS = {"link", "button", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "image"}
 STOPS_MAX = 200
 FOCUS = """() => {
@@ -53,7 +55,7 @@ def test_keyboard_and_screen_reader_reach_everything(log_in_offline: LogIn, worl
     page = log_in_offline("mei", viewport={"width": 640, "height": 450})  # a desktop at 200 % zoom
     debugger, faults = page.context.new_cdp_session(page), []
     for path in ("/", "/requests/r1", "/jobs", "/agents", "/agents/deployer", "/policy", "/board", "/me", "/settings"):
-        answer = page.goto(address(page) + path)
+        answer = page.goto(add_token(address(page) + path, page.evaluate("localStorage.token")))
         assert answer is not None
         assert answer.ok, path
         expect(page.get_by_role("main").get_by_role("heading", level=1)).to_have_count(1)

@@ -147,6 +147,19 @@ def test_links_work_and_never_show_the_token(world: WebUi, dev: DevServer, new_t
     expect(page.locator("#queue")).to_be_attached()
 
 
+@pytest.mark.usefixtures("dev")
+def test_going_back_keeps_the_scroll_position(log_in_offline: LogIn) -> None:
+    """The page is loaded again with the token, which the browser takes for a new page."""
+    page = log_in_offline("ken", viewport={"width": 1280, "height": 200})
+    page.wait_for_load_state()
+    page.evaluate("() => new Promise((done) => { addEventListener('scrollend', done); scrollTo(0, 100); })")
+    page.goto(f"{address(page)}/requests/r1")
+    page.evaluate("history.back()")
+    expect(page.locator("#queue")).to_be_attached()
+    page.wait_for_load_state()
+    assert page.evaluate("scrollY") == 100
+
+
 @pytest.mark.parametrize("loss", ["localStorage.clear()", "localStorage.token = 'of an earlier login'", None])
 @pytest.mark.usefixtures("dev")
 def test_a_browser_without_the_token_logs_in_again(log_in_offline: LogIn, loss: str | None) -> None:
