@@ -9,7 +9,6 @@ from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
 
 from bench.page.history import generate_history
-
 from sluicegate.web.access.url_token import add_token
 
 CONTROLS = {"link", "button", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "image"}
