@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
+import rfc8785
 
 from sluicegate.processors.tree.proof import FORMAT, Proof
 from sluicegate.processors.verify.proven_job import JobChecker, ProofReport
@@ -32,18 +34,26 @@ _REMEDY: Final = "ask for the file of `sluicegate audit job ID --proof FILE` aga
 def parse_proof(content: bytes, source: str) -> Proof:
     """Return the proof in the file ``source``. Raises BadInput if it is none."""
     try:
-        document = json.loads(content, object_pairs_hook=_refuse_repeated_names)
+        document = json.loads(content, object_pairs_hook=_refuse_repeated_names, parse_float=_parse_number)
         proof = msgspec.json.decode(msgspec.json.encode(document), type=Proof)
         # Base64 has several spellings of the same bytes. Only ours counts, so that no change goes unnoticed.
         is_exact = msgspec.json.decode(msgspec.json.encode(proof)) == document
         proof.build_statement()
-    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
+    except (ValueError, ArithmeticError, RecursionError, msgspec.MsgspecError) as error:
         raise BadInput(
             f"`{source}` is not a proof, or was changed ({escape_line(str(error)[:200])}); {_REMEDY}"
         ) from None
     if not is_exact or proof.format != FORMAT:
         raise BadInput(f"`{source}` is not a proof of the format `{FORMAT}`, or was changed; {_REMEDY}")
     return proof
+
+
+def _parse_number(text: str) -> int | float:
+    """Read `7.0` and `7e0` as 7, because JSON tools choose the spelling. Refuse digits that a double would drop."""
+    number = float(text)
+    if Decimal(text) != Decimal(repr(number)):
+        raise ValueError("a number has more digits than its signature covers")
+    return int(number) if number.is_integer() else number
 
 
 def _refuse_repeated_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -85,8 +95,11 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
 
 def decode_records(proof: Proof) -> list[tuple[Record, Event]]:
     """Return a proof's records with their events. Raises Undecodable, or NewerVersion for a schema that is not ours."""
-    ours = {json.dumps(load_schema(version)): version for version in list_all_versions()}
-    versions = {number: ours.get(json.dumps(schema)) for number, schema in proof.schemas.items() if number.isdecimal()}
+    # The canonical form is what the signature covers. It ignores the order of keys and the spelling of numbers.
+    ours = {rfc8785.dumps(load_schema(version)): version for version in list_all_versions()}
+    versions = {
+        number: ours.get(rfc8785.dumps(schema)) for number, schema in proof.schemas.items() if number.isdecimal()
+    }
     if None in versions.values():
         raise NewerVersion("this proof has events that this version does not know; install the newest Sluicegate")
     codec = Codec(FileRegistry({int(number): version.id for number, version in versions.items() if version}))

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from project_sources import ROOT
+from reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
 from tree_world import KEY, SignedLog
 from witness import running_witness
 from world import World
 
 from sluicegate.processors.tree.witness import Witness
+from sluicegate.processors.verify.proof import check_proof, parse_proof
+from sluicegate.streams.log.notes import NoteKey
 
 
-def run_go(folder: Path, *contents: str) -> subprocess.CompletedProcess[str]:
+def run_go(folder: Path, *contents: str | bytes, key: NoteKey = KEY) -> subprocess.CompletedProcess[str]:
     files = [folder / str(number) for number in range(len(contents) + 1)]
-    for file, content in zip(files, (str(KEY), *contents), strict=True):
-        file.write_text(content)
+    for file, content in zip(files, (str(key), *contents), strict=True):
+        file.write_bytes(content.encode() if isinstance(content, str) else content)
     command = [ROOT / ".venv" / "tools" / "go-examples" / "checkproof", *files]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
@@ -38,3 +43,32 @@ def test_go_accepts_our_proofs_and_refuses_changed_ones(tmp_path: Path) -> None:
     assert "not proven" in run_go(tmp_path, checkpoints[0], bodies[2]).stderr
     proof.records[-1].timestamp_ms += 1
     assert "not proven" in run_go(tmp_path, proof.encode().decode()).stderr
+
+
+@pytest.mark.parametrize("log", ["edit", "encrypted", "workflow"])
+def test_go_accepts_a_reformatted_proof_and_refuses_a_forged_one(tmp_path: Path, log: str) -> None:
+    """The proofs were made by 0.3.0."""
+    proof, key = load_released_proof(log)
+    errors = {name: run_go(tmp_path, rewrite(proof), key=key).stderr for name, rewrite in REFORMATS.items()}
+    assert errors == dict.fromkeys(REFORMATS, "")
+    errors = {name: run_go(tmp_path, forge(proof), key=key).stderr[:10] for name, forge in FORGERIES.items()}
+    assert errors == dict.fromkeys(FORGERIES, "not proven")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        [sys.executable, "-m", "json.tool", "--sort-keys"],
+        ["node", "-p", "JSON.stringify(JSON.parse(fs.readFileSync(0)))"],
+    ],
+    ids=["json.tool", "node"],
+)
+def test_both_checkers_accept_what_real_tools_write(tmp_path: Path, command: list[str]) -> None:
+    """The job's id has characters that tools escape in different ways."""
+    with closing(SignedLog(World())) as log:
+        log.world.submit(job_id := 'j<&>"\\/', "job.crm.read", '{"name": "Zoë\u2028😀"}'.encode())
+        log.update()
+        proof = log.prove(job_id, payload=True).encode()
+    rewritten = subprocess.run(command, input=proof, capture_output=True, timeout=60, check=True).stdout
+    assert check_proof(parse_proof(rewritten, "proof"), [KEY]).faults == []
+    assert run_go(tmp_path, rewritten).stderr == ""

@@ -1,0 +1,28 @@
+"""A proof is its JSON value, however that is formatted. `test_go_checkproof.py` also runs real JSON tools."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
+
+from sluicegate.cli.main import run
+
+
+def verify(folder: Path, content: bytes) -> int:
+    (folder / "log.key").write_text(str(load_released_proof()[1]))
+    (folder / "proof.json").write_bytes(content)
+    return run(["verify", "--proof", str(folder / "proof.json"), "--key", str(folder / "log.key")])
+
+
+@pytest.mark.parametrize("name", REFORMATS)
+def test_a_reformatted_proof_verifies(tmp_path: Path, name: str) -> None:
+    """The proof was made by 0.3.0."""
+    assert verify(tmp_path, REFORMATS[name](load_released_proof()[0])) == 0
+
+
+@pytest.mark.parametrize("name", FORGERIES)
+def test_a_proof_that_shows_a_reader_something_else_fails(tmp_path: Path, name: str) -> None:
+    """It is either not proven, or no proof at all."""
+    assert verify(tmp_path, FORGERIES[name](load_released_proof()[0]).encode()) in (1, 2)
