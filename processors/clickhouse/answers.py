@@ -11,7 +11,7 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from sluicegate.processors.clickhouse.http import read_query, to_reply
+from sluicegate.processors.clickhouse.http import read_query, send_escaped, to_reply
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.query import (
     COMBINATORS_SQL,
@@ -28,6 +28,7 @@ from sluicegate.processors.clickhouse.service import (
     build_failure_reply,
     build_json_reply,
 )
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.log.clickhouse import (
     AuditStore,
@@ -37,7 +38,8 @@ from sluicegate.streams.log.clickhouse import (
 
 JOB_ID_CHARS_MAX: Final = 1_000
 
-_TIMELINE: Final = "SELECT * FROM job_timeline WHERE job_id = {job:String}"
+_TIMELINE: Final = f"SELECT * FROM ({AUDITOR_VIEWS['job_timeline'][1]}) WHERE job_id = {{job:String}}"
+"""The view's query without its escaping of formulas, so that a job is found by its exact id and by the skip index."""
 _TABLES: Final = """SELECT name, engine = 'View' AS is_view, comment FROM system.tables
 WHERE database = currentDatabase() ORDER BY name"""
 """In place of `SHOW TABLES`, which does not say what each is for."""
@@ -70,7 +72,7 @@ class AuditQueries:
         query, freshness = read_query(request, self._store.database), self.get_freshness()
         with _translate_query_errors():
             sql = self._check(query.sql, query.parameters)
-            return to_reply(self._store.send(sql, query.options | query.parameters, query.headers), freshness)
+            return to_reply(send_escaped(self._store, query._replace(sql=sql)), freshness)
 
     def query(self, sql: str, *, raw: bool = False) -> QueryResult:
         """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`. With ``raw`` plain names mean tables of events.
@@ -106,7 +108,8 @@ class AuditQueries:
         if not job_id or len(job_id) > JOB_ID_CHARS_MAX:
             raise BadInput(f"give a job id of 1 to {JOB_ID_CHARS_MAX} characters")
         freshness = self.get_freshness()
-        return msgspec.structs.replace(self._store.read(_TIMELINE, {"job": job_id}), **freshness)
+        sql = _TIMELINE.replace("{db}", f"`{self._store.raw_database}`")
+        return msgspec.structs.replace(self._store.read(sql, {"job": job_id}), **freshness)
 
     def get_coverage(self, wait_sec: float = 0) -> QueryResult:
         """Return how far each partition is projected. Raises Unavailable if still behind after ``wait_sec``."""

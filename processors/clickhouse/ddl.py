@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
+from sluicegate.schemas.spreadsheets import build_escape_sql
 from sluicegate.streams.contract.topics import COPY_TOPICS, TOPICS
 from sluicegate.streams.log.clickhouse import RAW_SUFFIX
 from sluicegate.streams.log.tables import (
@@ -33,6 +34,13 @@ _ABSENCE_VIEWS: Final = {
     "reconciliation": "day",
 }
 """Views that look for missing rows, with their time column. Beyond the retention, a missing row means nothing."""
+FREE_TEXTS: Final = tuple(
+    """job_id agent_id run_id request_id grant_id command_id worker_id on_behalf_of topic job_topic job_hash kind scope
+    outcome reason note why body choice error_class ticket ticket_system by person approver_id acting_for activated_by
+    publisher git_commit policy_snapshot previous source domain stratum""".split()
+)
+FREE_TEXT_LISTS: Final = ("references", "risk_tags", "edited", "difference")
+"""Columns of the auditors' views whose text an agent, a handler or a person can choose, if only in a refused record."""
 
 
 def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 0) -> tuple[str, ...]:
@@ -41,6 +49,7 @@ def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 
     A ``replicated`` database must exist, and passes them on to all its servers. ``retention_days`` only shapes views.
     """
     engine_prefix, raw = "Replicated" if replicated else "", database + RAW_SUFFIX
+    auditor_views = {name: (doc, _escape_free_texts(query)) for name, (doc, query) in AUDITOR_VIEWS.items()}
     return (
         *[
             _build_replication_check(name) if replicated else f"CREATE DATABASE IF NOT EXISTS `{name}`"
@@ -49,7 +58,7 @@ def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 
         _build_events_table(raw, engine_prefix),
         *_build_log_tables(raw, engine_prefix),
         *[_build_typed_table(raw, table, engine_prefix) for table in get_tables().values()],
-        *_build_views(database, raw, AUDITOR_VIEWS, retention_days),
+        *_build_views(database, raw, auditor_views, retention_days),
         *_build_views(raw, raw, DETAIL_VIEWS, retention_days),
     )
 
@@ -107,6 +116,18 @@ COMMENT 'how far the log and the projection reach; read it through the view cove
 ) ENGINE = {engine_prefix}MergeTree ORDER BY recorded_at
 COMMENT 'the one log that is projected into this database'""",
     ]
+
+
+def _escape_free_texts(query: str) -> str:
+    """Wrap a view's query so that no text in its result is a formula in a spreadsheet.
+
+    The view does this because auditors also export from a ClickHouse server directly, and from DataFrames. The tables
+    keep the exact text, so `verify` can compare them with the log. REPLACE ignores a column that the view lacks.
+    """
+    escaped = {name: build_escape_sql(f"`{name}`") for name in FREE_TEXTS}
+    escaped |= {name: f"arrayMap(item -> {build_escape_sql('item')}, `{name}`)" for name in FREE_TEXT_LISTS}
+    replacements = ", ".join(f"{sql} AS `{name}`" for name, sql in escaped.items() if name in query)
+    return f"SELECT * REPLACE ({replacements}) FROM ({query})"
 
 
 def _build_views(database: str, raw: str, views: Mapping[str, tuple[str, str]], retention_days: int) -> Iterator[str]:

@@ -1,7 +1,8 @@
-"""Passes requests of ClickHouse's own clients on to its HTTP interface. Pure.
+"""Passes requests of ClickHouse's own clients on to its HTTP interface.
 
 ClickHouse does formats, parameters, compression and errors. This only finds the SQL, so that it can be checked, and
-lets through no option but those that choose how a result is written or that lower a limit.
+lets through no option but those that choose how a result is written or that lower a limit. In CSV and TSV it
+escapes formulas.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from urllib.parse import parse_qsl
 
 from sluicegate.processors.clickhouse.service import Reply, Request
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.log.clickhouse import ERROR_HEADER, READ_SETTINGS, HttpAnswer
+from sluicegate.schemas.spreadsheets import escape_formulas_in_table
+from sluicegate.streams.log.clickhouse import ERROR_HEADER, READ_SETTINGS, AuditStore, HttpAnswer
 
 _PASSED_OPTIONS: Final = re.compile(
     "database|default_format|query_id|compress|enable_http_compression|client_protocol_version"
@@ -30,6 +32,10 @@ _IGNORED_OPTIONS: Final = re.compile(
 """Clients send these by themselves, and they change no result."""
 _OPTIONS_BY_HEADER: Final = {"database": "database", "format": "default_format", "query-id": "query_id"}
 _LOGIN_HEADERS: Final = ("key", "user")
+_SPREADSHEET_FORMAT: Final = re.compile(
+    "(?i)(?P<csv>CSV)|TSV|TSKV|TabSeparated|CustomSeparated|LineAsString|Raw(?!BLOB)"
+)
+"""The beginnings of the names of formats that a spreadsheet opens as text."""
 _REPLY_HEADERS: Final = (
     "Content-Type",
     "Content-Encoding",
@@ -101,6 +107,27 @@ def _read_headers(headers: Message) -> dict[str, str]:
         elif not prefix and name not in _LOGIN_HEADERS:
             raise BadInput(f"header `{header[:40]}` is not supported; remove it")
     return options
+
+
+def send_escaped(store: AuditStore, query: ClientQuery) -> HttpAnswer:
+    """Run a checked query, and escape formulas if the result is CSV or TSV. Raises what `AuditStore.send` raises.
+
+    Raises BadInput for a result with a formula in ClickHouse's own compression, which we cannot write.
+    """
+    options = query.options | query.parameters
+    answer = store.send(query.sql, options, query.headers)
+    # Only the response names the format for certain: the SQL, the address and a header can each choose it.
+    table_format = _SPREADSHEET_FORMAT.match(answer.headers.get("X-ClickHouse-Format", ""))
+    if table_format is None:
+        return answer
+    has_own_compression = options.pop("compress", "0").lower() not in ("0", "false")
+    plain = store.send(query.sql, options) if has_own_compression or "Content-Encoding" in answer.headers else answer
+    content = escape_formulas_in_table(plain.content, is_csv=bool(table_format["csv"]))
+    if not has_own_compression:
+        return HttpAnswer(plain.status, plain.headers, content)
+    if content != plain.content or plain.status != answer.status:
+        raise BadInput("the result has text that a spreadsheet would run as a formula; ask again without `compress`")
+    return answer
 
 
 def to_reply(answer: HttpAnswer, freshness: Mapping[str, Any]) -> Reply:

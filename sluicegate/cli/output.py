@@ -21,6 +21,7 @@ from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.spreadsheets import escape_formulas
 
 DONE: Final = 0
 NEGATIVE: Final = 1
@@ -69,7 +70,7 @@ class Output(Reporter):
             typer.echo(to_json(value))
 
     def print_table(self, columns: Sequence[str], rows: Sequence[Sequence[Any]], empty: str = "nothing") -> None:
-        """A table on a terminal, tab-separated lines elsewhere."""
+        """A table on a terminal, tab-separated lines elsewhere, in which formulas are escaped for spreadsheets."""
         if self.as_json:
             return
         if not rows:
@@ -78,7 +79,7 @@ class Output(Reporter):
             _print_table(columns, rows)
         else:
             for row in (columns, *rows):
-                typer.echo("\t".join([_format_cell(value) for value in row]))
+                typer.echo("\t".join([escape_formulas(_format_cell(value)) for value in row]))
 
     def print_entries(self, entries: Sequence[Any], columns: Columns, empty: str = "") -> None:
         """A table of entries. A column is the name of a field of an entry, or a function of the entry."""

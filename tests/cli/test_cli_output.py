@@ -212,3 +212,9 @@ def test_no_help_shows_a_python_type(capsys: pytest.CaptureFixture[str]) -> None
     for words in commands():
         assert run([*words, "--help"]) == 0
         assert "typing." not in capsys.readouterr().out, words
+
+
+def test_a_table_that_is_piped_has_no_formula(capsys: pytest.CaptureFixture[str]) -> None:
+    """It is tab-separated, so people open it in a spreadsheet. Numbers and the dash for a missing value stay."""
+    Output(False).print_table(["job"], [["=A1", "+A1", "-A1", "@A1", "a;=A1", -5, -0.5, None]])
+    assert capsys.readouterr().out == "job\n'=A1\t'+A1\t'-A1\t'@A1\ta;'=A1\t-5\t-0.5\t-\n"

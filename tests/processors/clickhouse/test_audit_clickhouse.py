@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import csv
 import http.client
+import io
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -375,3 +377,35 @@ def test_an_answer_is_whole_or_an_error(api: Client) -> None:
     ):
         http_answer = api.ask(f"{sql} FORMAT CSV", target)
         assert (http_answer.status >= 400, http_answer.text.startswith("Code: 396.")) == (True, True)
+
+
+FORMULAS: Final = ("=1+1", "+1", "-1+1", "@SUM(1)", "\t=1", "\r=1", " =1", '"=1', "a;=1", "a,=1", "a\n=1", "-1,5+A1")
+
+
+@pytest.mark.parametrize(
+    "name", ["CSV", "csvwithnames", "TabSeparated", "TSVRaw", "CustomSeparated", "Raw", "LineAsString", "TSKV"]
+)
+def test_no_cell_of_an_export_is_a_formula(client: Any, name: str) -> None:
+    """This holds for any query, with compression, and whichever separator the spreadsheet splits at."""
+    query = "SELECT arrayJoin({texts:Array(String)}) AS text"
+    settings, headers = {"enable_http_compression": 1}, {"Accept-Encoding": "gzip"}
+    content = client.raw_query(query, {"texts": [*FORMULAS]}, settings, name, transport_settings=headers)
+    assert len(content.splitlines()) >= len(FORMULAS)
+    for delimiter in ",;\t":
+        rows = csv.reader(io.StringIO(content.decode(), newline=""), delimiter=delimiter)
+        assert [cell for row in rows for cell in row if cell.lstrip().startswith(tuple("=+-@"))] == []
+
+
+def test_an_export_keeps_numbers_and_other_formats_keep_texts(api: Client) -> None:
+    """Only a spreadsheet needs the apostrophe."""
+    query = "SELECT -5, -1.5e-9, toDecimal64(-2.5, 2), [1, -2], 'a-b', '', '=1' FORMAT "
+    assert api.ask(query + "CSV").text == '-5,-1.5e-9,-2.5,"[1,-2]","a-b","","\'=1"\n'
+    assert api.ask(query + "TSV").text == "-5\t-1.5e-9\t-2.5\t[1,-2]\ta-b\t\t'=1\n"
+    assert api.ask(r"SELECT '\tx', '\rx' FORMAT CSV").text == '"\'\tx","\'\rx"\n'
+    assert json.loads(api.ask(query + "JSONCompactEachRow").text)[-1] == "=1"
+
+
+def test_a_formula_is_not_sent_in_clickhouses_own_compression(api: Client) -> None:
+    """We cannot write that compression, so such a result is refused. Other results pass."""
+    assert "without `compress`" in api.ask("SELECT '=1' FORMAT CSV", "/?compress=1").text
+    assert api.ask("SELECT 'a' FORMAT CSV", "/?compress=1").status == 200

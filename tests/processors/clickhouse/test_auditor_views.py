@@ -13,6 +13,8 @@ from fixtures_clickhouse import project, rows
 from login_world import LoginWorld, reviewers
 from world import World, agent_key, policy_files
 
+from sluicegate.processors.clickhouse.answers import AuditQueries
+from sluicegate.processors.clickhouse.ddl import FREE_TEXT_LISTS, FREE_TEXTS
 from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.log.clickhouse import AuditStore
@@ -164,3 +166,28 @@ def test_who_could_approve_at_a_time(audit_store: AuditStore) -> None:
     for name in always:
         person = name.partition(" ")[0]
         assert second[name][0] == sorted(q for q in changed["queues"] if world.terms().can_serve(person, q))
+
+
+def test_the_views_escape_formulas_and_the_tables_keep_the_exact_text(audit_store: AuditStore) -> None:
+    """A company's own server has no endpoint of ours in front of it. `verify` compares the tables with the log."""
+    world, names = World(), ["=A1", "+A1", "-A1", "@A1", "a;=A1", "-5", "a-b"]
+    for name in names:
+        world.submit(name, "job.crm.read", on_behalf_of=name)
+    world.submit("\t=refused", "job.crm.read")
+    escaped = ["'=A1", "'+A1", "'-A1", "'@A1", "a;'=A1", "-5", "a-b"]
+    found = ask(world, audit_store, "SELECT job_id, on_behalf_of FROM jobs")
+    assert sorted(found) == sorted([name, name] for name in escaped)
+    timeline = audit_store.read("SELECT job_id, body FROM job_timeline").rows
+    assert {job_id for job_id, body in timeline if json.loads(body)} >= {*escaped, "'\t'=refused"}
+    exact = audit_store.read("SELECT on_behalf_of FROM decisions", raw=True).rows
+    assert sorted(exact) == sorted([name] for name in names)
+    assert {row[0] for row in AuditQueries(audit_store).get_timeline("-A1").rows} == {"-A1"}
+
+
+def test_every_text_column_of_the_views_is_escaped_or_ours(audit_store: AuditStore) -> None:
+    """A new column must be added to `FREE_TEXTS`, unless only our code or the names in a policy fill it."""
+    ours = """allowed_by found_by stands_in_for finding change probability observed_decision hash output_review decision
+    request_outcome run_by agent_owner log_topic type verdict severity queues codes approvers rules signed_off_by
+    roles"""
+    sql = "SELECT name FROM system.columns WHERE database = currentDatabase() AND type LIKE '%String%'"
+    assert {name for (name,) in audit_store.read(sql).rows} - {*FREE_TEXTS, *FREE_TEXT_LISTS} == set(ours.split())
