@@ -197,3 +197,39 @@ detectors:
     pattern: '\b(?:AC|SK)[0-9a-f]{32}["'']?[,:]\s{0,20}["'']?([0-9a-f]{32})\b'}
   - {id: token_as_user, class: credential, confidence: medium, validator: in_query, keywords: ['://'], pattern: 'https?://([\w-]{20,})@'}
   - {id: telegram_address, class: credential, confidence: high, keywords: [/bot], pattern: '/bot([0-9]{6,12}:[\w-]{30,})'}
+  # Sluicegate's own secrets. streams/keys/randomness.py puts these marks into them; c2drZXlf is `sgkey_` in base64.
+  - {id: sluicegate_token, class: credential, confidence: high, keywords: [sgt_, sgs_], pattern: '(sgt_[0-9a-f]{64}|sgs_[\w-]{43})'}
+  - {id: sluicegate_key, class: credential, confidence: high, keywords: [c2drzxlf, 73676b65795f],
+     pattern: '(c2drZXlf[A-Za-z0-9+/]{35,}=*|(?i:73676b65795f[0-9a-f]{52}))'}
+  # A binary key, as `cat` or Python's `repr` prints it. One of its next bytes is almost surely not printable.
+  - {id: sluicegate_raw_key, class: credential, confidence: high, keywords: [sgkey_],
+     pattern: '(sgkey_[ -~\s]{0,16}(?:[^ -~\s\x00\x01][^\x00\x01]{0,25}|\\x[0-9a-f]{2}(?:\\x[0-9a-f]{2}|[ -~]){0,25}))'}
+  - {id: sluicegate_key_store, class: credential, confidence: high, keywords: [tableseedsseeds, 'create table seeds(unit'],
+     pattern: '((?:tableseedsseeds[^\x00\x01]{1,4}|[\x00\x01]|\A)CREATE TABLE seeds\(unit [^\x00\x01]*)'}
+  - {id: sluicegate_session, class: credential, confidence: high, keywords: [eyjwzxjzb24ioi], pattern: '(eyJwZXJzb24iOi[\w-]+\.[0-9a-f]{64})'}
+  # The keys of 0.3.0 and the derived keys of agents have no mark. They are found after the name of their file, or alone
+  # on a line, also behind a line number. `cat` joins several of them, because the files end without a line break.
+  - id: sluicegate_key_by_file
+    class: credential
+    confidence: medium
+    validator: own_token
+    keywords: [.key, .master, audit.token, audit-token, former_key, 'shown only now']
+    pattern: '(?:\.key|\.master(?:\.former)?|audit[.-]token|former_key|shown only now)(?:"?[:\x01] ?"?(?:1:)?|(?: <==)?\r?\n)(?:ed25519:)?([\w+/-]{43,}=*)'
+  - id: lone_key
+    class: credential
+    confidence: low
+    validator: own_key
+    pattern: '(?m)(?:^\}?|\x00|(?:^|\x00)(?:stdout|stderr|output|content|text|result|data|lines)\x01)(?: *[0-9]{1,3}(?:\t|:|→))?((?:[\w-]{43})?(?:(?:ed25519:)?[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=)+)(?:\r?$|[^\s"''`,;:|=)<\]\\])'
+  - {id: joined_keys, class: credential, confidence: low, validator: own_token,
+     pattern: '((?:[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=){2,})'}
+  - id: lone_token
+    class: credential
+    confidence: low
+    validator: own_key
+    pattern: '(?m)(?:^|\x00|(?:^|\x00)(?:stdout|stderr|output|content|text|result|data|lines)\x01)(?: *1(?:\t|:|→))?([\w-]{42}[AEIMQUYcgkosw048])(?:\r?$|\x00)'
+  # The passwords of 0.3.0 in logins.json and in Kafka's server.properties.
+  - id: sluicegate_login
+    class: credential
+    confidence: medium
+    validator: own_token
+    pattern: '(?:["\x00._]|\A)(?:admin|broker|controller|gate|outputs|desk|workflows|timers|oversight|notify|keys|projector|api|web|reviewer|operator|monitor|auditor|(?:agent|worker)\.[\w./-]+)(?:@[\w-]+)?(?:": ?"|\x01|=")([\w-]{32})(?:["\x00]|\z)'

@@ -7,8 +7,8 @@ three kinds of layers:
   as `-`, all spaces as one kind; without format, control and combining characters, blank fillers and colour codes.
 - *escapes*: percent-encoding (where a plus is a space), JSON and C escapes (`\u0040`, `\x40`, `\"`), and HTML
   character references.
-- *runs*: base64 (both alphabets, with or without padding, MIME lines, starting anywhere in a run), hex, UTF-16 inside
-  them, and tag characters.
+- *runs*: base64 (both alphabets, with or without padding, MIME lines, starting anywhere in a run), hex and hex dumps,
+  UTF-16 inside them, and tag characters.
 
 The first two map every character, so a finding covers exactly what was found. For a run, the whole run is covered. A
 layer has only the lines around what changes.
@@ -20,6 +20,7 @@ RFC 4648 4 and 5, RFC 2045 6.8, RFC 8259 7, ECMA-48, UAX #15, UAX #44.
 
 from __future__ import annotations
 
+import base64
 import html
 import re
 import string
@@ -33,6 +34,7 @@ from typing import Any, Final
 
 import re2
 
+from sluicegate.policies.output.hex_dumps import find_hex_dumps
 from sluicegate.policies.output.secret_validators import decode_base64
 
 ENTRY_SEPARATOR: Final = b"\x00"
@@ -52,6 +54,9 @@ CONTEXT_BYTES: Final = 512
 NEAR_BYTES: Final = 128
 """A match further than this from every change was already scanned in the parent layer."""
 LINE_BYTES_MAX: Final = 4096
+KEY_BYTES: Final = 32
+KEY_DISTINCT_BYTES_MIN: Final = 23
+"""A random key has about 30 different bytes. The header of a file has far fewer."""
 
 
 class Layer:
@@ -393,6 +398,9 @@ def _find_text_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
                     (start, end, segment)
                     for segment in ([text] if text is not None else _find_printable_segments(decoded))
                 )
+    for start, end, decoded in find_hex_dumps(data):
+        if not layer.is_unchanged(start, end):
+            yield from ((start, end, text) for text in _find_texts_in_dump(decoded))
     if _TAG in data:
         for match in _TAGS.finditer(data):
             # ASCII in tag characters, which only machines read: above U+E0000.
@@ -403,6 +411,16 @@ def _find_text_runs(layer: Layer) -> Iterator[tuple[int, int, bytes]]:
             start, end = match.span()
             if not layer.is_unchanged(start, end):
                 yield from _decode_base64_run(start, end, data[start:end].translate(None, b" \t\r\n"), 1, lines=True)
+
+
+def _find_texts_in_dump(decoded: bytes) -> Iterator[bytes]:
+    """Yield the texts in the bytes of a hex dump. The dump of a raw key is read as that key in base64."""
+    if (text := _to_text(decoded)) is not None:
+        yield text
+    elif len(decoded) == KEY_BYTES and len(set(decoded)) >= KEY_DISTINCT_BYTES_MIN:
+        yield base64.b64encode(decoded)
+    else:
+        yield from _find_printable_segments(decoded)
 
 
 def _expand_matches(data: bytes, prefilter: Any, before: re.Pattern[bytes], after: re.Pattern[bytes]) -> dict[int, int]:

@@ -36,7 +36,7 @@ SET_SEARCH_BYTES_MAX: Final = 4096
 """In longer entries each detector searches alone: RE2 is slow for many patterns in adversarial text."""
 AROUND_KEYWORD_BYTES: Final = 512
 """In a long entry, a built-in pattern searches only the lines this close to its keywords."""
-MULTILINE_DETECTORS: Final = frozenset({"private_key"})
+MULTILINE_DETECTORS: Final = frozenset({"private_key", "sluicegate_key_store"})
 """The built-in detectors whose values can extend beyond that distance."""
 PATTERN_CHARS_MAX: Final = 1000
 PROGRAM_SIZE_MAX: Final = 5000
@@ -250,12 +250,13 @@ def _find_matching_entries(prefilter: Any, data: bytes) -> Iterator[Span]:
     while position < len(data):
         stop = data.find(ENTRY_SEPARATOR, position + CHUNK_BYTES)
         stop = len(data) if stop < 0 else stop
-        match = prefilter.search(data, position, stop)
+        # With the separators on both sides, so that a pattern can ask for the start or the end of an entry.
+        match = prefilter.search(data, max(0, position - 1), stop + 1)
         if match is None:
             position = stop + 1
             continue
         # A match across entries counts for the first one. The next entries are searched after it.
-        span = find_entry_span(data, match.start())
+        span = find_entry_span(data, match.start() + data.startswith(ENTRY_SEPARATOR, match.start()))
         yield span
         position = span[1] + 1
 

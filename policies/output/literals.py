@@ -90,8 +90,7 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
         return False  # lines in a string are judged once they are decoded
     if b"\n" in operator and operator.lstrip(b" ")[:1] == b"=" and operator.endswith((b"\n", b"\n+")):
         return False  # an empty setting, and the next one
-    is_appended = _APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before)
-    if is_appended or operator.endswith(b"(`"):  # the latter is a remark in prose
+    if is_appended_variable(text, start) or operator.endswith(b"(`"):  # the latter is a remark in prose
         return is_random(value)
     if _is_name_in_quotes(before, name, operator, value):
         return False
@@ -102,6 +101,12 @@ def is_literal(text: bytes, start: int, end: int) -> bool:
     # `DB_PASS=x`, `;Password=x`, `?token=x` and `--password=x` have no quotes, also inside a program.
     is_setting = operator == b"=" and (name.isupper() or lead in (b";", b"?", b"&") or name.startswith(b"-"))
     return _is_bare_literal(text, start, operator, is_setting)
+
+
+def is_appended_variable(text: bytes, start: int) -> bool:
+    """Check whether the quote before this position ends a string, to which a variable is added: `"PWD="+cmd.Dir`."""
+    before = text[max(0, start - BEFORE_BYTES) : start].rpartition(b"\x00")[2]
+    return bool(_APPENDED_VARIABLE.match(text, start, start + CONTEXT_BYTES) and _OPEN_STRING.search(before))
 
 
 def _is_name_in_quotes(before: bytes, name: bytes, operator: bytes, value: bytes) -> bool:

@@ -14,6 +14,7 @@ from sluicegate.policies.output.secret_validators import (
     NON_SECRET_WORDS,
     PASSWORD_WORDS,
     Span,
+    is_generated,
     is_reference,
     marked_secret,
     password,
@@ -196,6 +197,8 @@ def normalize_field_name(name: str) -> str:
 def is_secret(value: str, validator: SecretValidator = password) -> bool:
     """Check that a value passes the validator and is no placeholder, reference, sentence or word like `none`."""
     content = value.strip().strip("\"'`").encode("utf-8", "replace")
+    if validator not in (random_key, random_text) and is_generated(value.encode("utf-8", "replace")):
+        return True
     if validator is not marked_secret:
         if len(value.strip()) < VALUE_CHARS_MIN or content.startswith(b"[REDACTED") or is_reference(content):
             return False

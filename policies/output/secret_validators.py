@@ -75,6 +75,31 @@ _EXAMPLE_LOGIN: Final = re.compile(
 _LATER_LOGIN: Final = re.compile(rb"(?:\A[0-9]+:|\\n)[^:]*[A-Za-z_][0-9]*:[^:]{3}")
 """A login after grep's line number or an escaped line break. What stands before those is no user."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
+_BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n[^\n\x00]*\Z")
+_GENERATED_CHARS: Final = re.compile(rb"[!-~]+")
+_TELLING_WORD: Final = re.compile(
+    rb"(?i)pass|(?-i:pwd\b|PWD\b)|secret|token|user|login|exampl|redact|change|your|dummy|fake|config|value|name|string|self|this|"
+    rb"true|false|null|none|http|xxxx|\*{4}|\.{3}"
+)
+"""Words of placeholders and of code. One generated password in 5,000 has one by chance."""
+_IDENTIFIER: Final = rb"(?>_*(?:[a-z]+|[A-Z][a-z]+|[A-Z]+)(?:[A-Z][a-z]{2,}|[_-][a-z]+|_[A-Z]+)*[0-9]{0,3}|[0-9]+)"
+_EXPRESSION: Final = re.compile(
+    rb"[$%%#&*!@]?[({<\[]{0,2}[.$]?%b(?>(?:(?:\??\.|->|::|:-|/|[\[(][\"']?|[\"']?[\])]++[.,]?|,)%b)*)[\"']?[(\[]?[\])}>%%]*[,;]?"
+    % (_IDENTIFIER, _IDENTIFIER)
+)
+"""A variable, a call or a path: `${PG_PW}`, `row[0].pw`, `$(cat/run/pw)`."""
+_CODE_FRAGMENT: Final = re.compile(
+    rb"(?:\.|::|->)[A-Za-z][a-z]{3,}[0-9]{0,2}\(|[a-z]{2}::[A-Za-z][a-z]{2}|</[a-z]{2,}>|\"\w{3,}\":|[a-z]{3}&[a-z]{3,}=|"
+    rb"::\w+::|\\u[0-9a-f]{4}|\[\][a-z]{3}|[A-Z][a-z]{2,}<[A-Z][a-z]{2}"
+)
+"""A call of a method, a qualified name, a closing tag, a key of JSON, a parameter, an escape or a type."""
+_IRREGULAR_TOKEN: Final = re.compile(rb"(?=.*[A-Z])(?=.*[a-z])(?=.*[\W_])(?=.*[0-9][A-Za-z]|.*[A-Za-z][0-9]+\W)")
+"""What tells `xi4Eed.ee/quohY8` from a name or a path, which have the same characters."""
+_CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
+_BETWEEN_WORDS: Final = re.compile(rb"(?:[\W_]|(?<![A-Za-z0-9])[0-9]++(?![A-Za-z]))+")
+GENERATED_DISTINCT_MIN: Final = 7
+GENERATED_CHARS_MIN: Final = 10
+GENERATED_CHARS_MAX: Final = 128
 WORDY_SHARE_MIN: Final = 0.72
 RANDOM_CHARS_MIN: Final = 16
 PASSWORD_WORDS: Final = (
@@ -122,10 +147,40 @@ def is_random(value: bytes) -> bool:
     )
 
 
+def is_generated(value: bytes) -> bool:
+    """Check whether a value looks like the work of a password generator that uses punctuation: `q7#<Vb"$x(2;`.
+
+    Such a value often starts like a placeholder or a call, so this check overrules those that recognise code.
+    """
+    if not GENERATED_CHARS_MIN <= len(value) <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
+        return False
+    if len(set(value)) < GENERATED_DISTINCT_MIN or (_TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value)):
+        return False
+    if _EXPRESSION.fullmatch(value) and sum(map(value.count, b"([{<")) == sum(map(value.count, b")]}>")):
+        return False
+    if _TELLING_WORD.search(value) or _CODE_FRAGMENT.search(value) or _REGULAR_EXPRESSION.search(value):
+        return False
+    if _count_char_classes(value) == 3 and not _CONSONANT_CLUSTER.search(value):
+        return True  # pronounceable, as `pwgen` makes it
+    return value.lower() != value.upper() and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
+
+
 def random_key(text: bytes, start: int, end: int) -> Span | None:
     """Accept a random value that is not a UUID. For a name that often means a secret: `maps_key`."""
     value = text[start:end]
     return secret(text, start, end) if is_random(value) and not _UUID.search(value) else None
+
+
+def own_token(text: bytes, start: int, end: int) -> Span | None:
+    """Accept a token of Sluicegate 0.3.0, which has no prefix: random base64url with small letters and capitals."""
+    value = text[start:end]
+    is_mixed = value not in (value.lower(), value.upper())
+    return (start, end) if is_mixed and not is_wordy(value) and compute_entropy_bits(value) >= 3.8 else None
+
+
+def own_key(text: bytes, start: int, end: int) -> Span | None:
+    """Accept 32 random bytes in base64 that stand alone, but not the last line of a longer text in base64."""
+    return None if _BASE64_LINE_ABOVE.search(text, max(0, start - 300), start) else own_token(text, start, end)
 
 
 def random_text(text: bytes, start: int, end: int) -> Span | None:

@@ -15,10 +15,19 @@ from typing import Final, NamedTuple
 import re2
 
 from sluicegate.policies.output import naming
+from sluicegate.policies.output.generated import find_generated, read_generated
 from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.literals import is_literal, is_source_code
 from sluicegate.policies.output.naming import SecretValidator, choose_child_validator, choose_validator, is_secret
-from sluicegate.policies.output.secret_validators import Span, is_random, marked_secret, password, password_not_words
+from sluicegate.policies.output.secret_validators import (
+    Span,
+    is_random,
+    marked_secret,
+    password,
+    password_not_words,
+    random_key,
+    random_text,
+)
 
 NEAR_BYTES: Final = 512
 """How far a name may be from the start of its line, and from its value within a line."""
@@ -128,6 +137,7 @@ def find_in_text(data: bytes) -> Iterator[Span]:
         _find_in_tables(data),
         _find_in_commands(data),
         _find_in_key_tails(data),
+        find_generated(data),
     )
 
 
@@ -178,6 +188,9 @@ def _check_value(data: bytes, start: int, end: int, validator: SecretValidator) 
     if validator is marked_secret and (container := _CONTAINER.match(data, start, end)):
         strings = (match for match in _STRING.finditer(data, *container.span()) if not match[2])
         yield from filter(None, (marked_secret(data, *match.span(1)) for match in strings))
+        return
+    if validator not in (random_key, random_text) and (span := read_generated(data, start)) and span[1] <= end:
+        yield span
         return
     if quoted := _QUOTED.match(data, start):
         start, end = quoted.span(quoted.lastindex or 0)

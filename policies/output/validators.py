@@ -29,6 +29,8 @@ from sluicegate.policies.output.secret_validators import (
     no_identifier,
     no_placeholder,
     no_word,
+    own_key,
+    own_token,
     password,
     password_in_text,
     password_of_user,
@@ -343,6 +345,8 @@ VALIDATORS: Final[dict[str, Validator]] = {
         in_query,
         key_material,
         no_identifier,
+        own_key,
+        own_token,
     )
 } | {
     f"literal_{validator.__name__}": _require_literal(validator)

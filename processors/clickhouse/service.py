@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import hmac
 import json
-import secrets
 from collections.abc import Callable, Sequence
 from email.message import Message
 from http import HTTPStatus
@@ -20,6 +19,7 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.randomness import generate_token
 from sluicegate.streams.keys.tls import create_server_context, read_audit_token
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
@@ -72,7 +72,7 @@ class AuditService(Service):
     def __init__(self, audit: AuditBackend, settings: Settings, tree: AuditBackend | None = None) -> None:
         """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
-        run_dir, token = settings.run_dir, secrets.token_urlsafe(32)
+        run_dir, token = settings.run_dir, generate_token()
         network = (
             Network(settings.audit_host, create_server_context(settings, "audit")) if settings.audit_host else None
         )

@@ -36,6 +36,7 @@ from sluicegate.streams.keys.logins import (
     save_logins,
 )
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, TICKETS, Member, build_consent_message
+from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.log.reading import list_log_topics
 from sluicegate.streams.settings import Settings
 
@@ -100,7 +101,7 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
         # After this enrolment, `sluicegate revoke` would revoke the new host and leave the old login.
         raise BadInput(f"the revoked `{name}` still has its Kafka login; run `sluicegate revoke {role} {name}` first")
     # The random suffix gives a new login, too: open connections of a revoked host must not get their rights back.
-    member_id, seed = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}", secrets.token_bytes(keys.KEY_BYTES)
+    member_id, seed = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}", generate_key()
     public_key = base64.b64encode(Ed25519Signer("", seed).public()).decode()
     files, notes = {MEMBER_KEY: base64.b64encode(seed), **_collect_key_files(settings, role, subject)}, []
     consent = _sign_consent(settings, control, subject, public_key) if role == "reviewer" else b""

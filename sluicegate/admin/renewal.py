@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-import secrets
 import time
 import uuid
 from collections.abc import Iterator
@@ -40,6 +39,7 @@ from sluicegate.streams.keys.logins import (
     load_logins,
     resolve_login,
 )
+from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.renewals import build_former_id, count_listed_renewals, is_former_id
 from sluicegate.streams.keys.tls import AUDIT_TOKEN
 
@@ -89,7 +89,7 @@ def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = Fal
         (keys.MASTER, keys.load_master(settings)),
         (keys.AUDIT_MASTER, keys.load_audit_master(settings)),
     ):
-        files[name] = secrets.token_bytes(keys.KEY_BYTES)
+        files[name] = generate_key()
         files[f"{name}{keys.FORMER_SUFFIX}"] = b"".join([*keys.load_former_masters(settings, name), former])
     for path in folder.glob("agent.*.key"):
         if not path.read_bytes().startswith(keys.ED25519_PREFIX.encode()):
@@ -129,7 +129,7 @@ def _renew_signing_keys(settings: Settings, number: int) -> Iterator[tuple[str, 
     for file in (*keys.TRUST_FILES, keys.LOG_KEYS):
         trusted = keys.read_trust_file(settings, file)
         for key_id in [key_id for key_id in trusted if not is_former_id(key_id)]:
-            name, seed = f"{key_id.replace('/', '.', 1)}.key", secrets.token_bytes(keys.KEY_BYTES)
+            name, seed = f"{key_id.replace('/', '.', 1)}.key", generate_key()
             if keys.has_secret(settings, name) or file == keys.LOG_KEYS:
                 trusted[build_former_id(key_id, number)] = trusted[key_id]
                 trusted[key_id] = base64.b64encode(Ed25519Signer(key_id, seed).public()).decode()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import logging
-import secrets
 import socket
 import threading
 from contextlib import ExitStack, suppress
@@ -26,8 +25,9 @@ from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.control.web_commands import find_pausing_members
-from sluicegate.streams.keys.folder import KEY_BYTES, load_names_key, load_service_signer, read_private, write_private
+from sluicegate.streams.keys.folder import load_names_key, load_service_signer, read_private, write_private
 from sluicegate.streams.keys.logins import WEB
+from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
 from sluicegate.streams.process.listening import open_web_socket, read_web_address
@@ -140,7 +140,7 @@ def _serve(
 def load_session_key(settings: Settings) -> bytes:
     """Load the key that signs sessions, creating it at the first start. Deleting it logs everybody out."""
     path = settings.run_dir / NAME / "sessions.key"
-    write_private(path, secrets.token_bytes(KEY_BYTES), replace=False)
+    write_private(path, generate_key(), replace=False)
     return read_private(path, "start the web UI once")
 
 

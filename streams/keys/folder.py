@@ -1,6 +1,6 @@
 """The key files in the run folder. Only their owner can read them (0600), and they are never printed.
 
-``keys/agents.master`` has 32 random bytes; the HMAC secret of every agent is derived from it. An agent gets only its
+``keys/agents.master`` has 32 secret bytes; the HMAC secret of every agent is derived from it. An agent gets only its
 own secret, in ``agent.<id>.key`` (base64), or an Ed25519 key (``ed25519:`` and base64 of the seed). People, operators
 and monitors have ``<kind>.<id>.key`` (base64 of a 32-byte Ed25519 seed). ``operators.json`` maps key ids to public keys
 in base64. It decides whose commands count, so every process reads it from the disk and never from the log. In the same
@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import base64
 import json
-import secrets
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -34,11 +33,11 @@ from sluicegate.streams.keys.identity import (
     parse_public_key,
 )
 from sluicegate.streams.keys.members import can_sign_for
+from sluicegate.streams.keys.randomness import KEY_BYTES, generate_key
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-KEY_BYTES: Final = 32
 ID_CHARS_MAX: Final = 128
 ED25519_PREFIX: Final = "ed25519:"
 MASTER: Final = "agents.master"
@@ -153,7 +152,7 @@ def _decode_key(path: Path, text: str) -> bytes:
 
 def make_master(settings: Settings) -> bytes:
     """Make the tenant's master key for agents if there is none, and return it."""
-    write_private(get_keys_dir(settings) / MASTER, secrets.token_bytes(KEY_BYTES), replace=False)
+    write_private(get_keys_dir(settings) / MASTER, generate_key(), replace=False)
     return load_master(settings)
 
 
@@ -180,7 +179,7 @@ def load_names_key(settings: Settings) -> bytes:
 
 def make_audit_master(settings: Settings) -> bytes:
     """Make the tenant's master key for audits if there is none, and return it."""
-    write_private(get_keys_dir(settings) / AUDIT_MASTER, secrets.token_bytes(KEY_BYTES), replace=False)
+    write_private(get_keys_dir(settings) / AUDIT_MASTER, generate_key(), replace=False)
     return load_audit_master(settings)
 
 
@@ -216,7 +215,7 @@ def create_agent_key(settings: Settings, agent_id: str) -> None:
 def create_agent_ed25519_key(settings: Settings, agent_id: str) -> str:
     """Make an Ed25519 key for an agent; return its base64 public key, for `agents.yaml`."""
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
-    content = ED25519_PREFIX.encode() + base64.b64encode(secrets.token_bytes(KEY_BYTES))
+    content = ED25519_PREFIX.encode() + base64.b64encode(generate_key())
     if not write_private(path, content, replace=False):
         raise BadInput(f"agent `{agent_id}` already has a key in `{path}`; delete that file first to make a new one")
     return base64.b64encode(_parse_ed25519(path, f"agent/{agent_id}", content.decode()).public()).decode()
@@ -254,7 +253,7 @@ def _load_signer(settings: Settings, kind: str, name: str) -> Ed25519Signer:
 
 def _create_key(settings: Settings, kind: str, name: str) -> str:
     path = get_keys_dir(settings) / f"{kind}.{_validate_id(name)}.key"
-    write_private(path, base64.b64encode(secrets.token_bytes(KEY_BYTES)), replace=False)
+    write_private(path, base64.b64encode(generate_key()), replace=False)
     return base64.b64encode(_load_signer(settings, kind, name).public()).decode()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import secrets
 import shlex
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.enrolment import KAFKA_CA, build_member_login, is_private_mode, list_role_logins
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, Member
+from sluicegate.streams.keys.randomness import generate_token
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -37,7 +37,6 @@ SERVICES: Final = (
     *("reviewer", OPERATOR, "monitor", AUDITOR_LOGIN),
 )
 """Logins of each tenant, besides those of agents (`agent.<id>`) and worker pools (`worker.<pool>`)."""
-_PASSWORD_BYTES: Final = 24
 _SHORT_TIMEOUTS: Final = {
     "socket.timeout.ms": "5000",
     "socket.connection.setup.timeout.ms": "10000",
@@ -47,8 +46,8 @@ _SHORT_TIMEOUTS: Final = {
 
 
 def generate_password() -> str:
-    """192 random bits as letters, digits, `-` and `_`, which are safe in configuration files and shells."""
-    return secrets.token_urlsafe(_PASSWORD_BYTES)
+    """A password of letters, digits, `-` and `_`, which are safe in configuration files and shells."""
+    return generate_token()
 
 
 def resolve_login(settings: Settings, user: str) -> str:

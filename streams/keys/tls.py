@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.folder import get_keys_dir, read_secret, write_private
+from sluicegate.streams.keys.randomness import generate_token
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -35,7 +36,7 @@ _LOCAL: Final = "http://127.0.0.1:"
 
 def make_service_secrets(settings: Settings) -> None:
     """Make the certificates of both services and the audit token, where they are missing."""
-    write_private(get_keys_dir(settings) / AUDIT_TOKEN, secrets.token_urlsafe(32).encode(), replace=False)
+    write_private(get_keys_dir(settings) / AUDIT_TOKEN, generate_token().encode(), replace=False)
     for service in SERVICES:
         write_private(get_keys_dir(settings) / f"{service}.tls", _generate_certificate(service), replace=False)
         _write_accepted_certificates(settings, service)

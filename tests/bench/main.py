@@ -16,7 +16,23 @@ from typing import Final
 
 import msgspec
 
-from bench import age, api, desk, figures, gate, hooks, jobs, latency, peer, projection, review, tree, trust, verify
+from bench import (
+    age,
+    api,
+    desk,
+    figures,
+    gate,
+    hooks,
+    jobs,
+    latency,
+    passwords,
+    peer,
+    projection,
+    review,
+    tree,
+    trust,
+    verify,
+)
 from bench.bench_cluster import BenchCluster
 from bench.figures import BenchResults
 from bench.honest import alterations
@@ -107,6 +123,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     ),
     "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
+    "passwords": lambda _, results, size: passwords.measure(results, count=100 if size.rounds > 1 else 1),
     "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda cluster, results, size: page.measure(

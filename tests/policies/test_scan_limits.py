@@ -144,6 +144,10 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
         "\x1b[0;1mpass",
         "q7Lm2xVt9RkZ4bYw8sDf\n-----END PRIVATE KEY----- ",
         "'a|pwd|",
+        'pw="",',
+        "://a:aB3$@x",
+        "mysql --pass ",
+        "0000000 00 00 ",
     ],
 )
 def test_no_text_takes_long(text: str) -> None:

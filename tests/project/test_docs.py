@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from contextlib import redirect_stdout
 from typing import Any, Final
 
-import pytest
 from project_sources import ROOT
 
 from sluicegate.cli.light import LIGHT_COMMANDS
@@ -119,5 +118,3 @@ def test_the_life_of_an_intent_names_functions_that_exist() -> None:
 def test_the_readme_names_a_test_for_each_promise() -> None:
     """A reader who doubts a promise can read and run its test."""
     assert len(set(re.findall(r"`(tests/[\w/]+\.py)` \|$", PAGES["README.md"], re.MULTILINE))) == 8
-
-

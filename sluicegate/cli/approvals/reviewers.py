@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections import Counter
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True, help="See who decides, and let reviewers log in to the web UI.")
 
-TOKEN_BYTES: Final = 32
 CONFIDENCE: Final = Fraction(95, 100)
 
 
@@ -132,8 +130,9 @@ def login(
         out.say(link)
         return
     from sluicegate.schemas.ids import token_sha256
+    from sluicegate.streams.keys.randomness import generate_token
 
-    new_token = secrets.token_urlsafe(TOKEN_BYTES)
+    new_token = generate_token()
     digest = token_sha256(new_token)
     out.print_json({"person": person, "token": new_token, "login_sha256": digest})
     out.say(f"token of {escape_line(person)}, shown only now: {new_token}")

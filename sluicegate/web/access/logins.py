@@ -6,7 +6,6 @@ Logins with OpenID Connect are in `accounts.py`.
 from __future__ import annotations
 
 import hmac
-import secrets
 import threading
 from collections import deque
 from collections.abc import Mapping
@@ -18,6 +17,7 @@ import msgspec
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.ids import token_sha256
+from sluicegate.streams.keys.randomness import generate_token
 
 LINK_SEC_MAX: Final = 15 * 60
 """How long a one-time link is valid."""
@@ -25,7 +25,6 @@ ADDRESSES_MAX: Final = 10_000
 FAILURES_MAX: Final = 10
 FAILURE_WINDOW_SEC: Final = 60
 """After this many failed logins in this many seconds, nobody can log in until some of them leave the window."""
-CODE_BYTES: Final = 24
 
 
 class Credentials(msgspec.Struct, frozen=True):
@@ -47,7 +46,7 @@ def get_links_dir(run_dir: Path) -> Path:
 
 def create_link_code(run_dir: Path, person: str, now_ms: int) -> str:
     """Make a one-time link; returns its code. Only those who can write to the run folder can do this."""
-    code = secrets.token_urlsafe(CODE_BYTES)
+    code = generate_token()
     folder = get_links_dir(run_dir)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_atomically(_get_link_path(folder, code), msgspec.json.encode(_Link(person, now_ms + LINK_SEC_MAX * 1000)))

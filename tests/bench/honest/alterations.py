@@ -43,7 +43,8 @@ def _load_policy() -> OutputPolicy:
     return OutputPolicy(load_shipped_output_policy())
 
 
-def _review(document: Any) -> Review:
+def review_document(document: Any) -> Review:
+    """Review an output for an agent under the drafted policy."""
     content = json.dumps(document, ensure_ascii=False).encode("utf-8", "replace")
     return review(content, topic=TOPIC, audience=AUDIENCE, tenant=None, policy=_load_policy())
 
@@ -62,7 +63,7 @@ def measure(bench_results: BenchResults, *, full: bool) -> None:
 
 def _measure_speed(bench_results: BenchResults, kind: str, document: Any, size: int) -> None:
     began = time.thread_time()
-    decision = _review(document).decision
+    decision = review_document(document).decision
     reviewed = time.thread_time()
     json.loads(json.dumps(document))
     speed, baseline = (size / 1e6 / sec for sec in (reviewed - began, time.thread_time() - reviewed))
@@ -79,7 +80,7 @@ def report(set_name: str) -> Iterator[str]:
     yield "; ".join(f"{language} {count}" for language, count in languages.most_common())
     flagged = {"gitleaks": run_gitleaks(files)}
     for view, show in sources.VIEWS.items():
-        decisions = {name: _review(show(text)).decision for name, text in files.items()}
+        decisions = {name: review_document(show(text)).decision for name, text in files.items()}
         altered = [name for name, decision in decisions.items() if decision != "ALLOW"]
         flagged[view] = {name: find_altered_lines(show(files[name]), escaped="JSON" in view) for name in altered}
         yield f"{view}: {summarize(flagged[view], truth)}; quarantined {Counter(decisions.values())['QUARANTINE']}"
@@ -139,7 +140,7 @@ def _report_runs(set_name: str, folder: Path) -> Iterator[str]:
         for number, call in enumerate(run["calls"]):
             if call.get("output") is None:
                 continue
-            result = _review(call["output"])
+            result = review_document(call["output"])
             counts[kind].update(["outputs", result.decision])
             if result.decision != "ALLOW":
                 yield f"  {kind}, run {run['run']}, call {number}: {result.reason}"

@@ -65,7 +65,7 @@
 "libssh2-sys@0.3.0/libssh2/tests/test_public_key_auth_succeeds_with_correct_encrypted_ed25519_key.c": [9]
 "libssh2-sys@0.3.0/libssh2/tests/test_public_key_auth_succeeds_with_correct_encrypted_rsa_key.c": [9]
 "redis@0.27.6/src/cluster_client.rs": [499, 500, 501]
-"redis@0.27.6/src/connection.rs": [2021, 2087, 2155]
+"redis@0.27.6/src/connection.rs": [2021, 2087, 2140, 2155]
 "scrapy==2.12.0/scrapy/settings/default_settings.py": [181]
 
 # third
