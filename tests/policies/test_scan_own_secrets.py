@@ -49,7 +49,8 @@ def run_dir(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
     keys.make_master(settings)
     keys.make_audit_master(settings)
     keys.create_person_key(settings, "ken")
-    keys.create_service_key(settings, "gate")
+    for service in keys.SIGNING_SERVICES:
+        keys.create_service_key(settings, service)
     keys.create_agent_key(settings, "derived")
     keys.create_agent_ed25519_key(settings, "own")
     make_service_secrets(settings)
@@ -71,7 +72,7 @@ def run_shell(command: str, folder: Path) -> str:
 def release(text: str) -> str:
     """Return what an agent gets of a tool's output, as a text and as a field."""
     documents = [review_document(document).document for document in (text, {"stdout": text, "stderr": ""})]
-    return json.loads(documents[0] or b"0") + json.loads(documents[1] or b"0")["stdout"]
+    return str(json.loads(documents[0] or b"0") + json.loads(documents[1] or b"0")["stdout"])
 
 
 def dump_like_xxd(content: bytes) -> str:
