@@ -22,7 +22,7 @@ _FORMULA: Final = re.compile(
 )
 _IS_HARMLESS: Final = re.compile(_HARMLESS).fullmatch
 _MAY_HAVE_FORMULA: Final = re.compile(rf'(?:^|[,;\t\r\n])(?:[ "]*+{_SIGN}|"[\t\r])').search
-_CSV_TEXT: Final = re.compile(r'"([^"]*+(?:""[^"]*+)*+)"')
+_CSV_TEXT: Final = re.compile(r'"([^"]*+(?>""[^"]*+)*+)"')
 _TSV_CELL: Final = re.compile(r"[^\t\r\n]+")
 
 
