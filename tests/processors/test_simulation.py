@@ -54,7 +54,8 @@ def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
     if bug == "untaken grants are not watched":
         patch.setattr(untaken, "watch", lambda *_: None)
     elif bug == "the desk keeps erased requests":
-        patch.setitem(desk.HANDLERS, ("approval.requests", RequestErased), _ignore_erasure)  # type: ignore[arg-type]  # it is a dict
+        handlers: Any = desk.HANDLERS
+        patch.setitem(handlers, ("approval.requests", RequestErased), _ignore_erasure)
     elif bug == "a retry over the rate limit is refused":
         patch.setattr(gate, "_is_harmless_retry", lambda *_: False)
     else:

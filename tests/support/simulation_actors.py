@@ -196,8 +196,9 @@ class Actors:
                 return
             self.truth.runs.append(Run(grant, runner, self.tenant.log.clock_ms))
         elif isinstance(judgement, Refuse):
-            terms = {"granted_seq": grant.granted_seq, "code": judgement.code, "message": judgement.message}
-            self.tenant.write_unsigned(STARTS, grant.agent_id, ev.GrantRefused(**ids(grant), worker_id=runner, **terms))
+            fields: dict[str, Any] = {**ids(grant), "worker_id": runner, "granted_seq": grant.granted_seq}
+            refusal = ev.GrantRefused(**fields, code=judgement.code, message=judgement.message)
+            self.tenant.write_unsigned(STARTS, grant.agent_id, refusal)
         elif isinstance(judgement, Lapse) and not is_own:
             self.tenant.lapse(grant, runner)
         else:

@@ -14,6 +14,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
 from simulation_actors import SECRET, Actors, Run, SubmissionKey, get_submission_key
 from simulation_tenant import APPROVAL_TERMS, POLICIES, build_bundle
 
@@ -22,7 +23,6 @@ from sluicegate.clients.jobs.outcomes import JobFold
 from sluicegate.processors.base.context import STATE_ENTRY
 from sluicegate.processors.verify.verifier import PROCESSORS
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, WORKFLOW
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, RESULTS, RUNS
@@ -317,11 +317,8 @@ class Checks:
         jobs = [key for key, submission in self.submissions.items() if submission.outcome is None]
         requests = [one for one in self._requests.values() if not self._resolutions["Resolution", one.request_id]]
         opened = [state.opened_event for state in self._tenant.requests.open_requests.values()]
-        return [
-            *jobs,
-            *sorted(self.open_runs),
-            *sorted({f"{one.kind} of {one.job_id}" for one in (*requests, *opened)}),
-        ]
+        names = {f"{one.kind} of {one.job_id}" for one in requests} | {f"{one.kind} of {one.job_id}" for one in opened}
+        return [*jobs, *sorted(self.open_runs), *sorted(names)]
 
     def check_everything_ended(self) -> None:
         require(not self.list_unfinished(), "every job, workflow run and request ends", self.list_unfinished())
@@ -329,6 +326,6 @@ class Checks:
             for key, name, value in self._tenant.read_state_entries(processor.name):
                 is_leftover = name.startswith(("untaken/", "parked/", "audit/", "raw/", "kept/", "redacted/"))
                 require(not is_leftover, "nothing is kept for work that has ended", f"{processor.name} {key}: {name}")
-                state = get_decoder(processor.state_type).decode(value) if name == STATE_ENTRY else None
-                counts = {counter: count for counter in COUNTERS if (count := getattr(state, counter, 0))}
+                state = msgspec.msgpack.decode(value) if name == STATE_ENTRY else {}
+                counts = {counter: count for counter in COUNTERS if (count := state.get(counter))}
                 require(not counts, "nothing is counted as open at the end", f"{processor.name} {key}: {counts}")

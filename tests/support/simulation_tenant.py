@@ -219,7 +219,8 @@ class SimulatedTenant(World):
 
     def activate_policy(self, name: str) -> None:
         policy = POLICIES[name]
-        bundle, settings = build_bundle(policy), {"sealing": AES_256_GCM, **dict(policy.settings)}
+        bundle = build_bundle(policy)
+        settings: dict[str, Any] = {"sealing": AES_256_GCM, **dict(policy.settings)}
         fields = compare_with_active(self.state(), bundle, StepSettings(**settings))
         if self.state().find_snapshot(bundle.snapshot_digest, bundle.snapshot_name) is None:
             self.publish(bundle, settings, **fields)
