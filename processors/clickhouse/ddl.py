@@ -73,7 +73,10 @@ def _build_replication_check(database: str) -> str:
 
 
 def _build_indices(names: list[str]) -> list[str]:
-    return [f"    INDEX `{name}_skip` `{name}` {_BLOOM}" for name in _INDEXED_COLUMNS if name in names]
+    """Index each id twice: a filter on a view compares the escaped id, and only an index of that expression fits it."""
+    columns = [name for name in _INDEXED_COLUMNS if name in names]
+    exact = [f"    INDEX `{name}_skip` `{name}` {_BLOOM}" for name in columns]
+    return exact + [f"    INDEX `{name}_escaped_skip` {build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns]
 
 
 def _build_events_table(database: str, engine_prefix: str) -> str:

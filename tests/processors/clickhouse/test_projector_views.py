@@ -31,6 +31,13 @@ def test_a_timeline_holds_all_of_one_job_in_order(audit_store: AuditStore) -> No
     assert actual[5][1:] == ["denied", "some by", "not on a Friday"]
 
 
+def test_a_timeline_is_looked_up_by_an_index(audit_store: AuditStore) -> None:
+    """The view escapes formulas in the job id. With only an index of the exact id, a lookup would read all events."""
+    project(audit_store, [record("job.intents", 0, sample("Intent", job_id="j"))])
+    query = f"SELECT type FROM `{audit_store.database}`.job_timeline WHERE job_id = 'j'"
+    assert b"job_id_escaped_skip" in audit_store._writer.raw_query(f"EXPLAIN indexes = 1 {query}")
+
+
 def test_a_timeline_tells_what_was_drawn_and_found(audit_store: AuditStore) -> None:
     """It shows a draw, the finding with its note and author, and the resulting demotion."""
     drawn, event = sample("AuditDrawn", job_id="j", drawn=True), sample("AuditDrawn", job_id="k", drawn=False)
