@@ -139,6 +139,7 @@ def _is_in_program(data: bytes, start: int, end: int) -> bool:
 def _find_closing_quote(run: bytes, opening: re.Match[bytes]) -> int | None:
     pattern = _CLOSING[opening[1]]
     closing = pattern.match(run, opening.end()) or pattern.search(run, opening.end() + UNCUT_BYTES)
+    closing = closing or pattern.search(run, opening.end())
     return closing.start() if closing else None
 
 

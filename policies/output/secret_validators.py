@@ -89,7 +89,7 @@ _EXPRESSION: Final = re.compile(
 )
 """A variable, a call or a path: `${PG_PW}`, `row[0].pw`, `$(cat/run/pw)`."""
 _CODE_FRAGMENT: Final = re.compile(
-    rb"(?:\.|::|->)[A-Za-z][a-z]{3,}[0-9]{0,2}\(|[a-z]{2}::[A-Za-z][a-z]{2}|</[a-z]{2,}>|\"\w{3,}\":|[a-z]{3}&[a-z]{3,}=|"
+    rb"(?:\.|::|->)[A-Za-z][a-z]{3,}[0-9]{0,2}\(|[a-z]{2}::[A-Za-z][a-z]{2}|</[a-z]{2,}>|\"\w{3,}\\?\":|[a-z]{3}&[a-z]{3,}=|"
     rb"::\w+::|\\u[0-9a-f]{4}|\[\][a-z]{3}|[A-Z][a-z]{2,}<[A-Z][a-z]{2}"
 )
 """A call of a method, a qualified name, a closing tag, a key of JSON, a parameter, an escape or a type."""
@@ -152,7 +152,8 @@ def is_generated(value: bytes) -> bool:
 
     Such a value often starts like a placeholder or a call, so this check overrules those that recognise code.
     """
-    if not GENERATED_CHARS_MIN <= len(value) <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
+    length = len(value) - value.count(b"\\")  # escapes make a short piece of code look long
+    if not GENERATED_CHARS_MIN <= length <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
         return False
     if len(set(value)) < GENERATED_DISTINCT_MIN or (_TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value)):
         return False

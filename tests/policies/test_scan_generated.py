@@ -50,6 +50,7 @@ def test_the_text_around_a_password_stays(text: str) -> None:
         "https://cdn.corp.io:8443/a/B3x9qZ/logo@2x.png",
         "func read() {\n\tdst.SecretKey = binary.BigEndian.Uint32(src[4:])\n}",
         "def split(s):\n    login, pwd = s.split(b':', 1)\n",
+        json.dumps({"content": 'println!("Got the token:\\n{:?}\\n", token);'}),
         "struct Config {\n    password: Option<Vec<u8>>,\n}",
     ],
 )
