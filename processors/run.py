@@ -441,7 +441,6 @@ class StepControl:
         self.codec, self._instance, self._tenant = codec, instance, settings.tenant
         self._settings = settings
         check_trust(settings)
-        self.writable_topics = WritableTopics(build_kafka_config(settings, name), settings.tenant)
         self._master = load_master(settings) if name in AGENT_MASTER_HOLDERS else None
         self._former_masters = load_former_masters(settings, MASTER) if name in AGENT_MASTER_HOLDERS else []
         self._signer = load_service_signer(settings, name) if name in SIGNERS else None
@@ -455,6 +454,7 @@ class StepControl:
         self._names_key = load_names_key(settings) if name in NAMES_KEY_HOLDERS else None
         self._operators = load_trusted_operators(settings)
         self._monitor_and_service_keys = {**load_trusted_monitors(settings), **load_trusted_services(settings)}
+        self.writable_topics = WritableTopics(build_kafka_config(settings, name), settings.tenant)
         folding = CheckpointedFold(
             settings, name, codec, load_snapshot_terms, logins=name in LOGIN_READERS, history=history
         )

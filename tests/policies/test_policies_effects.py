@@ -17,8 +17,14 @@ from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.models import KINDS_BY_KEYS, KINDS_BY_NAME, OutputResultDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.evaluate import Subject
-from sluicegate.policies.snapshot.compile import compile_bundle
-from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
+from sluicegate.policies.snapshot.compile import _compile_shipped_output_policy, compile_bundle
+from sluicegate.policies.snapshot.load import (
+    Bundle,
+    load_shipped_output_policy,
+    parse_bundle,
+    parse_documents,
+    read_folder,
+)
 from sluicegate.policies.snapshot.semantics import POOLS_MAX
 from sluicegate.schemas.files.models import StrictModel
 
@@ -56,6 +62,7 @@ READ_LATER = [
     ("policies/calls/arguments.py", "EffectEntry", "dialect kind optional"),
     ("policies/calls/arguments.py", "TargetEntry", "kind optional"),
     ("policies/calls/files.py", "FilePatterns", "data gate_settings not_secret protected rebuilt scratch secret"),
+    ("policies/calls/files.py", "FilePatterns", "run_folder"),
     ("policies/calls/invocations.py", "ProgramEntry", "dev_tool dialect"),
     ("policies/calls/checks.py", "ProgramEntry", "examples"),
     ("policies/calls/knowledge.py", "ProgramsDocument", "files risky_words variables"),
@@ -118,6 +125,9 @@ def test_every_key_is_read_by_code_that_acts_on_it(monkeypatch: pytest.MonkeyPat
         read.add(f"{type(model).__name__}.{name}")
         return object.__getattribute__(model, name)
 
+    # The shipped output policy is read once in a process, and an earlier test may have done that.
+    load_shipped_output_policy.cache_clear()
+    _compile_shipped_output_policy.cache_clear()
     with monkeypatch.context() as patched:
         patched.setattr(StrictModel, "__getattribute__", record)
         for bundle in bundles:

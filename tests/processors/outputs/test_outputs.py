@@ -193,7 +193,7 @@ def test_jobs_of_an_agent_share_a_timer_and_each_keeps_its_own_lease(world: Worl
         world.start(world.grants(f"silent-{number}")[-1])
     world.advance(19)
     asked = [event for event in world.events("timer.requests", TimerRequest) if event.owner == "outputs"]
-    assert len(asked) == 1 + max(0, others + 1 - LEASES_MAX)
+    assert sum(timer.timer_id.startswith("lease") for timer in asked) == 1 + max(0, others + 1 - LEASES_MAX)
     grant = grant_of(world)
     world.write_unsigned("job.starts", grant.agent_id, Progressed(**ids(grant), worker_id="w1"))
     world.advance(10)

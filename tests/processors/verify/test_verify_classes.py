@@ -29,7 +29,10 @@ from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TOPICS
 from sluicegate.streams.control.members import ROOT_OPERATOR
 
-CLASSES: Final = sorted({name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types})
+CLASSES: Final = sorted(
+    {name for spec in TOPICS if spec.name in WRITTEN_BY_STEPS for name in spec.types} - {"RequestErased"}
+)
+"""The events that steps write. The key service writes `RequestErased`; `test_erased_requests.py` forges one."""
 JOURNALS_OWN: Final = ("cause", "at_ms", "seq", "control_offset", "logic_version")
 """The fields that all journal events have. `test_verify` alters each of them."""
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"

@@ -23,7 +23,7 @@ from world import PEOPLE, World, agent_key, policy_files
 from sluicegate.policies.people.thresholds import Thresholds
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.requests import build_request
-from sluicegate.processors.desk import second_review, verdicts
+from sluicegate.processors.desk import eligibility, second_review, verdicts
 from sluicegate.processors.desk.eligibility import Voter
 from sluicegate.processors.gate import judge, requests
 from sluicegate.processors.gate import permits as gate_permits
@@ -113,6 +113,7 @@ def test_a_request_must_be_the_one_that_the_policy_gives(rule: Any, change: Any,
     world = make_world(rule)
     with pytest.MonkeyPatch.context() as patch:
         change_requests(patch, change)
+        patch.setattr(eligibility, "_is_current_owner", lambda *_: False)  # an honest desk would stop the owner
         world.submit("j1", "job.wire.pay")
         decide(world, *people)
     assert any(fault.startswith("request request-") for fault in check(world).faults)

@@ -41,7 +41,8 @@ def find_kinds(records: Sequence[Record], *earlier: str) -> set[str]:
 
 
 def remove_agent(records: list[Record]) -> list[Record]:
-    return [record for record in records if getattr(CODEC.decode(record.value), "agent_id", "") != "reader"]
+    others = [record for record in records if record.key != b"reader"]  # a timer names its agent only as its key
+    return [record for record in others if getattr(CODEC.decode(record.value), "agent_id", "") != "reader"]
 
 
 def change_last_intent(**changes: object) -> Change:
