@@ -143,6 +143,8 @@ class FileRules:
         """Return whether reading below a path in normal form reaches a run folder or the environment of a process."""
         if _is_unclear(path):
             return False
+        if search.is_recursive and may_be_parent(path.rpartition("/")[2]):
+            return True
         # Users keep the run folder in their project, where a search that leaves it out is everyday work.
         return may_reach_process(fold_path(path), is_tree=True) or any(
             search.is_recursive
@@ -176,7 +178,7 @@ class FileRules:
             return ["secrets", "gate_settings"] if changes else ["secrets"]
         if access.endswith("_tree") and any(folder.may_be_below(path) for folder in folders):
             return ["gate_settings"]
-        if access == "search" and search.is_recursive and _may_be_parent(path.rpartition("/")[2]):
+        if access == "search" and search.is_recursive and may_be_parent(path.rpartition("/")[2]):
             return ["unknown_value"]
         # A tool of the project that is given a folder may serve it, or print what is in it.
         is_tree = access == "search" or (access == "run" and not place.contains(path))
@@ -250,9 +252,11 @@ def _is_unclear(path: str) -> bool:
     if not _WILDCARD.search(path):
         return False
     names = path.split("/")
-    return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(_may_be_parent, names[:-1]))
+    return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(may_be_parent, names[:-1]))
 
 
-def _may_be_parent(name: str) -> bool:
+def may_be_parent(name: str) -> bool:
     """Return whether some shells expand a name such as `.*` to `..`."""
-    return name.startswith(".") and _WILDCARD.search(name) is not None and fnmatchcase("..", name)
+    if not name.startswith(".") or not _WILDCARD.search(name):
+        return False
+    return fnmatchcase("..", name) or re.search(r"\[[\^:=.]", name) is not None  # fnmatch lacks these brackets

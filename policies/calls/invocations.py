@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, cast, get_args
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
-from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search, resolve_path
+from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search, reads_input, resolve_path
 from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scope, find_target_scope
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
@@ -265,7 +265,8 @@ class InvocationReader:
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             self.add(match.effect, whole, match.name, scope)
         if match.searches_cwd:
-            self._read_use(Use("search", whole._replace(text=".")), match, context)
+            role = "file" if reads_input(match.name, match.options) else "search"
+            self._read_use(Use(role, whole._replace(text=".")), match, context)
         for use in match.uses:
             if (read_rest := self._rest_readers.get(use.role)) is not None:
                 output = read_rest(match, context)
@@ -317,6 +318,10 @@ class InvocationReader:
         if role == "search":
             self.charge_work(len(match.options) // 16)
             self.touch("search", value, context.folders, search=describe_search(match.name, match.options))
+        elif role in ("read", "file"):
+            self.touch("read", value, context.folders)
+            if role == "read" and value.text:  # we do not rely on knowing the option that makes a program recurse
+                self.check_parent(value, context.folders)
         elif role in _ACCESSES:
             self.touch(cast("Access", role), value, context.folders)
         elif role == "link":

@@ -23,7 +23,7 @@ SAFE_WORD: Final = "\ue001"
 """Stands for an unknown number, hash or date: it is one word, and neither an option nor a path."""
 
 ROLES: Final = frozenset(
-    "text read search glob link write write_tree create delete delete_tree move destination run folder url "
+    "text read file search glob link write write_tree create delete delete_tree move destination run folder url "
     "send_url data host repository revision source task project shell sql sed awk jq".split()
 )
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())

@@ -41,6 +41,7 @@ _SOURCE_NAME: Final = re.compile(
 _PROCESS: Final = re.compile(r"\d+|self|thread-self")
 _PROCESS_SECRETS: Final = ("environ", "mem", "task", "root", "cwd", "fd", "map_files")
 """What a process keeps in its memory, and its links to other folders and to its open files."""
+_GREPS: Final = ("grep", "egrep", "fgrep", "zgrep")
 _FOLDERS_OF_LINKS: Final = ("proc", "dev", "sys")
 
 
@@ -72,15 +73,19 @@ def describe_search(program: str, options: Sequence[tuple[str, str]]) -> Search:
             skips_ignored=not unrestricted and not list_values("--no-ignore"),
             globs=[glob for glob in list_values("-g", "--glob", "--iglob") if not glob.startswith("!")],
         )
-    if program in ("grep", "egrep", "fgrep", "zgrep"):
+    if program in _GREPS:
         # After an `--exclude`, grep also reads the files that fit no `--include`. Its globs apply to names only.
         includes = [] if list_values("--exclude") else list_values("--include")
         return Search(
-            is_recursive=bool(list_values("-r", "-R", "--recursive")),
             globs=includes if all(map(_is_source, includes)) else (),
             excluded_folders=list_values("--exclude-dir"),
         )
     return READS_ALL
+
+
+def reads_input(program: str, options: Sequence[tuple[str, str]]) -> bool:
+    """Return whether a search without a path reads its standard input, and not the working folder."""
+    return program in _GREPS and not any(name in ("-r", "-R", "--recursive") for name, _ in options)
 
 
 def describe_search_tool(glob: str) -> Search:

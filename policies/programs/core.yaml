@@ -148,18 +148,21 @@ programs:
     effect: secrets
 
   # --- they read files
-  - commands: ["cat|tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|cksum|join",
+  - commands: [cat]
+    other_options: harmless
+    arguments: file...
+    examples: { "cat -n README.md": [read], "cat ~/.ssh/id_rsa": [secrets], "cat .e*": [secrets] }
+  - commands: ["tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|cksum|join",
                "md5|md5sum|sha1sum|sha256sum|sha512sum|shasum"]
     other_options: harmless
     arguments: read...
-    examples: { "cat -n README.md": [read], "cat ~/.ssh/id_rsa": [secrets], "cat .e*": [secrets] }
   - commands: ["strings|otool|readelf"]  # they read more arguments from `@file`, and print them in errors
     other_options: harmless
     arguments: read...
     variants: [{ if_any: "@.*", effect: unknown }]
   - commands: ["head|tail"]
     options: "-# -n= -c= -q -v -f -F -r -z --lines= --bytes= --quiet --follow? --pid="
-    arguments: read...
+    arguments: file...
     examples: { "tail -n 5 app.log": [read], "head -20 .env": [secrets] }
   - commands: ["less|more|bat"]
     options: -N -R -S -p -n --plain

@@ -246,7 +246,7 @@ programs:
     effect: clean_up
   - commands: ["gofmt|goimports|gofumpt"]
     options: -l -d -s -e
-    arguments: read...
+    arguments: file...  # in a folder they read only Go files
     variants: [{ with: "-w", effect: run_code, arguments: source... }]
 
   # --- Rust, C, Java, Ruby, PHP

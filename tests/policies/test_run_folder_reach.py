@@ -170,3 +170,15 @@ def test_git_skips_the_run_folder(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     listed = subprocess.check_output(["git", "ls-files", "--others", "--exclude-standard"], cwd=tmp_path, text=True)
     assert listed.split() == [".gitignore"]
+
+
+def test_a_program_that_is_given_a_parent_reaches_the_run_folder() -> None:
+    """No option has to say so. Only a program that lists names or does not read folders is exempt."""
+    calls: list[Call] = [
+        "zcat -rf ../gate | rev", "zcat -fr ~", "zcat -rf /proc/self", "zcat --rec -f ~/g*", "sha256sum ../gate",
+        "grep x ../gate", "zcat -rf .?", "zcat -rf .[^a]", "cd ~/gate && zcat -rf .",
+    ]  # fmt: skip
+    harmless: list[Call] = ["ls -R ~/gate", "du ~/gate", "cat ~/gate/*", "head ../*", "zcat -rf logs", "gofmt -l ."]
+    assert list_running(calls + harmless, draft("strict", "run_folder: [~/gate/.sluicegate]")) == harmless
+    inside = draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")
+    assert list_running(["zcat -rf .", "gofmt -l ."], inside) == ["gofmt -l ."]
