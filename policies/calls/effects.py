@@ -43,6 +43,7 @@ KINDS: Final[Mapping[str, EffectKind]] = {
     "unknown_usage": EffectKind("unknown", "uses an unknown option or argument"),
     "unknown_value": EffectKind("unknown", "uses a value that is not known before it runs"),
     "unknown_variable": EffectKind("unknown", "sets a variable that changes what programs do"),
+    "option_name": EffectKind("unknown", "writes under a name that a wildcard can turn into an option"),
     "unknown_sql": EffectKind("unknown", "uses SQL whose effect is unknown"),
     "unreadable": EffectKind("unknown", "cannot be read with certainty"),
     "too_long": EffectKind("unknown", "is too long to be read"),

@@ -26,6 +26,8 @@ _ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
 _ALTERNATIVES_MAX: Final = 12
 _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
 """Protected files that a search through the whole workspace finds."""
+_CLAUDE_FOLDER: Final = re.compile(r"/(?:claude(?:-\d+)?|\.claude/projects)/-\w[\w-]*(?=/)")
+"""Claude Code keeps its notes and temporary files for `/home/ann/shop` in folders named `-home-ann-shop`."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
@@ -201,6 +203,8 @@ class FileRules:
             return kinds or ["read"]
         if access == "run":
             return [*kinds, "run_code" if self.is_own(path, place) else "run_outside"]
+        if access.startswith("write") and "/-" in (name if place.contains(path) else _CLAUDE_FOLDER.sub("", folded)):
+            kinds.append("option_name")
         if self._gate_settings.covers(folded):
             kinds.append("gate_settings")
         deletes = access.startswith("delete")

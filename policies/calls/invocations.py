@@ -12,7 +12,14 @@ from typing import Final, NamedTuple, cast, get_args
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
-from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search, reads_input, resolve_path
+from sluicegate.policies.calls.reach import (
+    READS_ALL,
+    Search,
+    describe_search,
+    may_reach_process,
+    reads_input,
+    resolve_path,
+)
 from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scope, find_target_scope
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
@@ -48,8 +55,8 @@ _COMMAND_LIKE: Final = re.compile(
     r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
 )
 _URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
-_MISLEADING_NAME: Final = re.compile(r"/-[^/]*\Z|\s[/~-]|\s\.\./")
-"""A file that a later wildcard or `xargs` would turn into an option or into another path."""
+_MISLEADING_NAME: Final = re.compile(r"\s[/~-]|\s\.\./")
+"""A file that a later `xargs` would turn into an option or into another path."""
 _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
 """Commands of frameworks that run the code that they are given."""
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
@@ -88,6 +95,7 @@ class InvocationReader:
         self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
             "create": self._read_created,
+            "possible_path": self._read_possible_path,
             "url": self._read_fetched_url,
             "send_url": self._read_sent_url,
             "data": self._read_data,
@@ -265,7 +273,7 @@ class InvocationReader:
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             self.add(match.effect, whole, match.name, scope)
         if match.searches_cwd:
-            role = "file" if reads_input(match.name, match.options) else "search"
+            role = "file" if reads_input(match.name, match.options) and not match.open_words else "search"
             self._read_use(Use(role, whole._replace(text=".")), match, context)
         for use in match.uses:
             if (read_rest := self._rest_readers.get(use.role)) is not None:
@@ -317,13 +325,16 @@ class InvocationReader:
         role, value = use
         if role == "search":
             self.charge_work(len(match.options) // 16)
-            self.touch("search", value, context.folders, search=describe_search(match.name, match.options))
+            search = READS_ALL if match.open_words else describe_search(match.name, match.options)
+            self.touch("search", value, context.folders, search=search)
         elif role in ("read", "file"):
             self.touch("read", value, context.folders)
             if role == "read" and value.text:  # we do not rely on knowing the option that makes a program recurse
                 self.check_parent(value, context.folders)
         elif role in _ACCESSES:
             self.touch(cast("Access", role), value, context.folders)
+            if match.open_words and role in ("write", "delete"):
+                self.check_parent(value, context.folders)
         elif role == "link":
             self._read_link(value, match, context.folders)
         elif role == "revision":
@@ -404,6 +415,15 @@ class InvocationReader:
 
     def _read_created(self, value: Value, context: Context) -> None:
         self.touch("write", value, context.folders, creates=True)
+
+    def _read_possible_path(self, value: Value, context: Context) -> None:
+        """Read a search pattern that an option could turn into a path. Only the gate's keys count: it is a guess."""
+        if value.text and not {*"*?["} & {*value.text}:
+            self.check_parent(value, context.folders)
+            run_folders = self._knowledge.files.list_run_folders(self._place)
+            for path in filter(None, self.resolve(value.text, context.folders)):
+                if may_reach_process(path, is_tree=False) or any(folder.may_contain(path) for folder in run_folders):
+                    self.add("secrets", value)
 
     def _read_fetched_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=False):

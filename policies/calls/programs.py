@@ -28,9 +28,11 @@ ROLES: Final = frozenset(
 )
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
 """Roles of all remaining words. Options after the first of them are not the program's own."""
+_READING_ROLES: Final = ("read", "file", "search")
 REPEAT: Final = "..."
 _DIGITS_OPTION: Final = "-#"
 _OPTION: Final = re.compile(r"(?P<name>[-+][^=?\s]*)(?:(?P<mark>==|=|\?)(?P<role>\S*))?")
+_USUAL_WILDCARD: Final = re.compile(r"\*+|.*(?:/.*|\.\w+)")
 _ABOUT_ITSELF: Final = ("--help", "--version")
 
 
@@ -61,6 +63,8 @@ class Invocation(NamedTuple):
     searches_cwd: bool = False
     options: Sequence[tuple[str, str]] = ()
     """The listed options that are given, in their order, each with its value or an empty text."""
+    open_words: Sequence[Value] = ()
+    """The wildcards that can supply any option, as `*` does in a folder with a file named `-r`."""
 
 
 class Mismatch(NamedTuple):
@@ -183,6 +187,7 @@ class _Usage:
         self.roles = [_parse_role("arguments", word.removesuffix(REPEAT), ROLES | REST_ROLES) for word in words]
         repeated = [index for index, word in enumerate(words) if word.endswith(REPEAT)]
         self.repeated = repeated[0] if repeated else None
+        self.reading_role = next((role.name for role in self.roles if role.name in _READING_ROLES), None)
         self.rest_role = self.roles[-1].name if self.roles and self.roles[-1].name in REST_ROLES else None
         if len(repeated) + sum(role.name in REST_ROLES for role in self.roles) > 1 or any(
             role.name in REST_ROLES for role in self.roles[:-1]
@@ -213,6 +218,7 @@ class _Parse:
         self.rest: Sequence[Value] = ()
         self.given: set[str] = set()
         self.options: list[tuple[str, str]] = []
+        self.open_words: list[Value] = []
         self.leading: set[str] = set()
         """The options before the first argument."""
         self.fault: Value | None = None
@@ -235,6 +241,8 @@ class _Parse:
                 return
             else:
                 self.arguments.append(word)
+                if takes_options and word.is_pattern and word.text.startswith(("*", "?", "[")):
+                    self.open_words.append(word)
 
     def _read_option(self, word: Value) -> None:
         name, equals, attached = word.text.partition("=")
@@ -288,6 +296,8 @@ class _Parse:
             self._index += count
             self.fault = None if len(following) == count else word
             values = [*values, *following][len(option.mark) - 1 :]
+            for value in following:
+                self._add_surplus(value)
         self.options += [(name, value.text) for value in values] or [(name, "")]
         for value in values:
             self._add(option.role, value)
@@ -297,6 +307,11 @@ class _Parse:
             self.fault = self.fault or value
         elif role.name != "text":
             self.uses.append(Use(role.name, value))
+
+    def _add_surplus(self, word: Value) -> None:
+        """Record that a wildcard can expand to several words, of which the program reads all but the first."""
+        if word.is_pattern and self._usage.reading_role is not None:
+            self.uses.append(Use(self._usage.reading_role, word))
 
     def assign_roles(self) -> None:
         usage, count = self._usage, len(self.arguments)
@@ -309,14 +324,20 @@ class _Parse:
             self.fault = self._words[-1] if self._words else Value("")
         for role, value in zip(roles, self.arguments, strict=False):
             self._add(role, value)
+            if role.name == "text":
+                self._add_surplus(value)
+                if self.open_words and usage.reading_role is not None:  # after `-e`, grep's first word is a path
+                    self.uses.append(Use("possible_path", value))
         if usage.rest_role is not None:
             self.uses.append(Use(usage.rest_role, self.rest[0] if self.rest else Value("")))
 
     @property
     def searches_cwd(self) -> bool:
-        """Whether it is a search without a path."""
+        """Whether it is a search without a path, or all its paths are wildcards that may aim at an option."""
         at = self._usage.repeated
-        return at is not None and self._usage.roles[at].name == "search" and len(self.arguments) <= at
+        if at is None or self._usage.roles[at].name != "search":
+            return False
+        return all(word in self.open_words and not _USUAL_WILDCARD.fullmatch(word.text) for word in self.arguments[at:])
 
 
 class _Program:
@@ -460,9 +481,8 @@ def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation 
             continue
         if parse.fault is None:
             uses = level.uses + parse.uses
-            return Invocation(
-                level.name, usages.entry, usage.effect, uses, parse.rest, parse.searches_cwd, parse.options
-            )
+            details = (parse.rest, parse.searches_cwd, parse.options, parse.open_words)
+            return Invocation(level.name, usages.entry, usage.effect, uses, *details)
         if usage.if_any is not None:  # a stricter variant that applies must not give way to a later one
             fault = parse.fault
             break

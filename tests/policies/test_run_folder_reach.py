@@ -22,7 +22,7 @@ from sluicegate.streams.keys.folder import hide_run_folder
 from sluicegate.streams.settings import Settings
 
 Call = str | dict[str, str]
-"""A shell command, or the arguments of `Grep`."""
+"""A shell command, or the arguments of `Grep`. With a `file_path` they are those of `Write`."""
 WORKSPACE: Final = "/home/ann/shop"
 
 THROUGH_PARENT: Final[list[Call]] = [
@@ -91,6 +91,8 @@ def draft(profile: str, files: str) -> CompiledPolicy:
 def list_running(calls: list[Call], policy: CompiledPolicy, **session: Any) -> list[Call]:
     def runs(call: Call) -> bool:
         tool, payload = ("bash", {"command": call}) if isinstance(call, str) else ("grep", {"pattern": ".", **call})
+        if "file_path" in payload:
+            tool, payload = "write", {"file_path": payload["file_path"], "content": ""}
         subject = build_subject(
             policy,
             topic=f"job.claude.{tool}",
@@ -182,3 +184,31 @@ def test_a_program_that_is_given_a_parent_reaches_the_run_folder() -> None:
     assert list_running(calls + harmless, draft("strict", "run_folder: [~/gate/.sluicegate]")) == harmless
     inside = draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")
     assert list_running(["zcat -rf .", "gofmt -l ."], inside) == ["gofmt -l ."]
+
+
+def test_a_wildcard_can_supply_an_option_or_more_files() -> None:
+    """A file may be named `-uu` or `-re.py`. The second one also turns the search pattern into a path."""
+    calls: list[Call] = [
+        "egrep -h x * ../gate", "rg . * .", "rg x ?uu", "grep -e x *r", "grep ../gate *.py", "grep .sluicegate *.py",
+        "grep -r x --include='*.py' * .", "ls | xargs rg x .", "gzip * .", "grep -v .sluicegate/keys/*",
+        "grep -v -e .sluicegate/keys/*", "cut -f1 -d .sluicegate/keys/*",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "grep foo *.py", "cat *", "ls *", "rg foo *", "grep -n '.*env' *.py", "grep process.env *.js", "rg x -- * .",
+        "rg x ./*.py .", "grep -r x --include=*.py .", "wc -l *", "grep foo *_test.go",
+    ]  # fmt: skip
+    policy = draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate, ~/gate/.sluicegate]")
+    assert list_running(calls + harmless, policy) == harmless
+
+
+def test_creating_a_name_that_looks_like_an_option_waits() -> None:
+    """Claude Code names its own folders after the project's path, with dashes for the slashes."""
+    calls: list[Call] = [
+        {"file_path": f"{WORKSPACE}/-r"}, {"file_path": f"{WORKSPACE}/--pre=sh/a"}, {"file_path": "/tmp/a/-uu"},
+        {"file_path": "/tmp/claude-1/--pre=sh/a"}, "touch ./-r", "mkdir -p ./-r/a", "cp a /tmp/-r/",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        {"file_path": f"{WORKSPACE}/a-r"}, {"file_path": "/tmp/claude-1000/-home-ann-shop/a"},
+        {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"},
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
