@@ -112,16 +112,22 @@ programs:
     arguments: text...
     options: --files0-from=read
     examples: { "ls -la ~/.ssh": [read] }
+  # In the syntax of BSD, `e` shows the environments, and Linux tries that syntax whenever its own one fails. So only
+  # forms that cannot fail may have an `e` that BSD would take for an option. A digit can stand for any branch name.
   - commands: [ps]
     effect: read
-    options: -a -A -f -F -l -w -H -j -u? -o= -p= -U= -C= -g= --sort= --ppid= --pid= --forest --no-headers
-    arguments: "/[auxwfj]+|\\d+/..."
-    # In the syntax of BSD, `e` shows the environments. Linux falls back to that syntax after `-x` or an unknown user.
+    options: -w --forest --no-headers --sort=/[-+%a-z_,]+/
+    arguments: ""
     variants:
-      - { if_any: '(?i)(.*[\s,])?env(iron)?\b.*|-u[a-zA-Z]*e.*', effect: secrets, options: -e -x }
-      - { with: "-e", options: -u=/never/ }
-      - { with: "-u=", options: -x, arguments: "" }
-      - { options: -x }
+      - { if_any: '(?i)(.*[\s,])?env(iron)?\b.*', effect: secrets, options: -e -o= }
+      - { with: "-e", options: -f -F -l -H }
+      - { with: "-e", options: "-o=/[%a-zA-Z_,=]+/" }
+      - { with: '-C=/[a-zA-Z][\w.-]*/', options: -f }
+      - { with: '-C=/[a-zA-Z][\w.-]*/', options: "-o=/[%a-zA-Z_,=]+/" }
+      - { with: "-u=/[a-df-z_]+/", options: "-f -F -l -H -o=/[%a-zA-Z_,=]+/" }
+      - options: >-
+          -a -A -f -F -l -H -j -u -x -o=/[%a-zA-Z_,=]+/ -p=/[\d,]+/ -U=/\w[\w,.-]*/ --pid=/[\d,]+/ --ppid=/[\d,]+/
+        arguments: "/[auxwfj]+/..."
     examples: { "ps aux": [read], "ps -aux": [read], "ps -ef": [read], "ps auxe": [unknown], "ps -xe": [unknown] }
   - commands: [ss]
     effect: read

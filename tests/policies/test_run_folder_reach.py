@@ -212,3 +212,16 @@ def test_creating_a_name_that_looks_like_an_option_waits() -> None:
         {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"},
     ]  # fmt: skip
     assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
+
+
+def test_only_known_forms_of_ps_run() -> None:
+    """If Linux cannot read the words of `ps`, it tries BSD's syntax, in which any `e` shows the environments."""
+    calls: list[Call] = [
+        "ps -u -ex", "ps -u -xe", "ps -x -u -e", "ps -Uroot -u -e", "ps -x -C e", "ps -x -g e", "ps -e -f -o cmd",
+        "ps -e aux", "ps -u e", "ps $(git branch --show-current)", "ps -o $(git branch --show-current)",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "ps", "ps aux", "ps -aux", "ps -ef", "ps -efww", "ps -eo pid,etime,cmd --sort=-%mem", "ps -o pid= -p 1,2",
+        "ps -p $!", "ps -fu root", "ps -U $USER", "ps -fC node", "ps aux --sort=-rss", "ps -ax -o pid,command",
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
