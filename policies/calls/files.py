@@ -180,7 +180,9 @@ class FileRules:
             return ["secrets", "gate_settings"] if changes else ["secrets"]
         if access.endswith("_tree") and any(folder.may_be_below(path) for folder in folders):
             return ["gate_settings"]
-        if access == "search" and search.is_recursive and may_be_parent(path.rpartition("/")[2]):
+        if (access.startswith("write") or (access == "search" and search.is_recursive)) and may_be_parent(
+            path.rpartition("/")[2]
+        ):
             return ["unknown_value"]
         # A tool of the project that is given a folder may serve it, or print what is in it.
         is_tree = access == "search" or (access == "run" and not place.contains(path))

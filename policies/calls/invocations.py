@@ -96,6 +96,7 @@ class InvocationReader:
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
             "create": self._read_created,
             "possible_path": self._read_possible_path,
+            "possible_value": self._read_possible_value,
             "url": self._read_fetched_url,
             "send_url": self._read_sent_url,
             "data": self._read_data,
@@ -424,6 +425,12 @@ class InvocationReader:
             for path in filter(None, self.resolve(value.text, context.folders)):
                 if may_reach_process(path, is_tree=False) or any(folder.may_contain(path) for folder in run_folders):
                     self.add("secrets", value)
+
+    def _read_possible_value(self, value: Value, context: Context) -> None:
+        """Read a text that may be the value of an unlisted option, and so a file that is read."""
+        for path in filter(None, self.resolve(value.text, context.folders) if value.text else ()):
+            if "secrets" in self._knowledge.files.classify("read", path, self._place):
+                self.add("secrets", value)
 
     def _read_fetched_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=False):

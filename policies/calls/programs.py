@@ -30,6 +30,8 @@ REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script
 """Roles of all remaining words. Options after the first of them are not the program's own."""
 _READING_ROLES: Final = ("read", "file", "search")
 REPEAT: Final = "..."
+CLUSTER_LETTERS_MAX: Final = 16
+"""After how many joined letters a value that begins with a letter is still looked for."""
 _DIGITS_OPTION: Final = "-#"
 _OPTION: Final = re.compile(r"(?P<name>[-+][^=?\s]*)(?:(?P<mark>==|=|\?)(?P<role>\S*))?")
 _USUAL_WILDCARD: Final = re.compile(r"\*+|.*(?:/.*|\.\w+)")
@@ -139,6 +141,16 @@ def _split_cluster(text: str, options: Mapping[str, _Option]) -> tuple[list[str]
         if (option := options.get(names[-1])) is not None and option.mark:
             return names, text[index:]
     return names, ""
+
+
+def _list_attached(text: str) -> list[str]:
+    """Return the values that may be attached to an unknown option: `-vf.env` may have `f.env` or `.env`."""
+    if "=" in text:
+        return [text.partition("=")[2]]
+    letters = re.match(r"-[A-Za-z0-9]*", text)
+    end = letters.end() if letters else 0
+    starts = {*range(2, min(end, CLUSTER_LETTERS_MAX)), end}
+    return [text[start:] for start in sorted(starts) if 1 < start < len(text)]
 
 
 def _list_completions(name: str, options: Mapping[str, _Option]) -> list[str]:
@@ -261,6 +273,10 @@ class _Parse:
         if self._usage.other_options == "plain":
             self.uses.append(Use("project", word))
         name, equals, attached = word.text.partition("=")
+        if self._usage.reading_role is not None and UNKNOWN in word.text:
+            self.fault = word
+        elif self._usage.reading_role is not None or self._usage.effect in ("read", "run_code"):
+            self.uses += [Use("possible_value", word._replace(text=text)) for text in _list_attached(word.text)]
         # It may also be another option, and a flag, so the next word is still read by itself.
         values = [word._replace(text=attached)] if equals else self._words[self._index : self._index + 1]
         for role in (self._options[full].role for full in _list_completions(name, self._options)):

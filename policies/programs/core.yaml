@@ -106,12 +106,17 @@ programs:
     options: -l -q
 
   # --- they read names, sizes and the state of the machine, but no content
-  - commands: ["ls|stat|du|df|realpath|readlink|which|whereis|type|wc|free|pgrep|pidof|lsof|netstat|vm_stat|lscpu|lsblk|who"]
+  - commands: ["ls|stat|df|realpath|readlink|which|whereis|type|wc|free|pgrep|pidof|lsof|netstat|vm_stat|lscpu|lsblk|who"]
     effect: read
     other_options: harmless
     arguments: text...
     options: --files0-from=read
     examples: { "ls -la ~/.ssh": [read] }
+  - commands: [du]
+    effect: read
+    other_options: harmless
+    arguments: text...
+    options: --files0-from=read -X=read --exclude-from=read --exclude=
   # In the syntax of BSD, `e` shows the environments, and Linux tries that syntax whenever its own one fails. So only
   # forms that cannot fail may have an `e` that BSD would take for an option. A digit can stand for any branch name.
   - commands: [ps]

@@ -225,3 +225,19 @@ def test_only_known_forms_of_ps_run() -> None:
         "ps -p $!", "ps -fu root", "ps -U $USER", "ps -fC node", "ps aux --sort=-rss", "ps -ax -o pid,command",
     ]  # fmt: skip
     assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
+
+
+def test_a_wildcard_that_can_be_the_parent_folder_is_no_safe_target() -> None:
+    """Dash and older versions of bash expand `.?` to `..`."""
+    calls: list[Call] = ["ln -s .? e", "ln -s .[.] e", "ln -s src/.? e", "ln -s .[[:punct:]] e", "cp a .?", "mv .? a"]
+    assert list_running(calls, draft("strict", "secret: []")) == []
+
+
+def test_a_secret_that_is_attached_to_an_unlisted_option_waits() -> None:
+    """The table does not say where the letters of the options end and the value begins."""
+    calls: list[Call] = [
+        "hexdump -f.env a", "hexdump -vfid_rsa a", "du -X.env", "du -X .env", "hexdump --format-file=.env a",
+        "hexdump -f/proc/self/environ a", "hexdump -f$A a", "git ls-files -X.env", "pytest -c.env", "mypy -c.env",
+    ]  # fmt: skip
+    harmless: list[Call] = ["ls -laX", "du -sh --exclude=.env", "od -An -tx1 a", "echo -f.env", "column -ts, a"]
+    assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless
