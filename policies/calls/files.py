@@ -28,6 +28,10 @@ _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp
 """Protected files that a search through the whole workspace finds."""
 _CLAUDE_FOLDER: Final = re.compile(r"/(?:claude(?:-\d+)?|\.claude/projects)/-\w[\w-]*(?=/)")
 """Claude Code keeps its notes and temporary files for `/home/ann/shop` in folders named `-home-ann-shop`."""
+_PACKED_ENDING: Final = re.compile(r"(?:[.-]g?z|_z)\Z")
+"""`gunzip` writes the file without it."""
+_INSTRUCTION_FILES: Final = ("claude.md", "claude.local.md", "agents.md")
+"""Protected files that a plain `*.md` finds."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
@@ -211,7 +215,10 @@ class FileRules:
             kinds.append("gate_settings")
         deletes = access.startswith("delete")
         if not place.contains(path) and self._is_scratch(folded, place, deletes=deletes):
-            return [*kinds, "clean_up" if deletes else "write"]
+            # A temporary folder can be above the workspace, or be copied into it.
+            return (
+                [*kinds, "clean_up"] if deletes else [*kinds, *self._find_guard(access, name, is_root=False), "write"]
+            )
         kinds += self._find_guard(access, name, is_root=path == place.workspace)
         if not place.contains(path):
             return [*kinds, "delete_outside" if deletes else "write_outside"]
@@ -235,6 +242,7 @@ class FileRules:
 
     def _find_guard(self, access: Access, name: str, *, is_root: bool) -> list[str]:
         """Return the effect of changing a file that guards something, or a folder of such files."""
+        name = _PACKED_ENDING.sub("", name)
         if self._gate_settings.may_match(name) or self._gate_settings.is_parent(name):
             return ["gate_settings"]
         searches_root = name.startswith(f"./{ANY_DEPTH}") and access.startswith("write")
@@ -259,6 +267,13 @@ def _is_unclear(path: str) -> bool:
         return False
     names = path.split("/")
     return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(may_be_parent, names[:-1]))
+
+
+def may_be_instructions(path: str) -> bool:
+    """Return whether the last name of a path has wildcards that can expand to an agent's instruction file."""
+    name = fold_path(path).rpartition("/")[2]
+    is_pattern = _WILDCARD.search(name) is not None and not _is_unclear(path)
+    return is_pattern and any(fnmatchcase(file, name) for file in _INSTRUCTION_FILES)
 
 
 def may_be_parent(name: str) -> bool:

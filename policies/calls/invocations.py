@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Final, NamedTuple, cast, get_args
 
-from sluicegate.policies.calls.files import Access, Place
+from sluicegate.policies.calls.files import Access, Place, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
@@ -153,6 +153,8 @@ class InvocationReader:
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
             for kind in self._knowledge.files.classify(access, path, self._place, search):
                 self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access in ("read", "glob")))
+            if access == "write" and value.is_pattern and may_be_instructions(path):
+                self.add("protected", value, shown)
             if access == "run" and any(is_under(path, created) for created in self._created):
                 self.add("new_code", value)
             if creates and path != self._place.workspace and path not in folders:
@@ -379,7 +381,8 @@ class InvocationReader:
                 and (is_file or not files.is_disposable(path, self._place))
                 for path in paths
             )
-            self.touch("write" if stays else "delete" if is_file else "delete_tree", value, folders)
+            moved = value._replace(is_pattern=False)  # a move changes the content of no file that it finds
+            self.touch("write" if stays else "delete" if is_file else "delete_tree", moved, folders)
             self.check_parent(value, folders)  # afterwards nobody would know where the run folder is
             return
         self.touch("write", value, folders, creates=not value.text.endswith("/"))

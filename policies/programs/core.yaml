@@ -37,6 +37,8 @@ files:
     .circleci, .vscode/tasks.json, .vscode/settings.json, .devcontainer, .npmrc, .yarnrc, .yarnrc.yml,
     "lefthook.y*ml", Jenkinsfile, .github/actions, .buildkite, "azure-pipelines.y*ml",
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
+    # Claude Code reads these, and each file that they name with `@`, without any hook.
+    CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
   ]
   scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
   rebuilt: [
@@ -252,14 +254,14 @@ programs:
     variants:
       - { if_any: '(.*[^\w."/-])?(env|strenv|envsubst|\$ENV|load\w*|eval\w*|system)(\W.*)', effect: unknown }
       - { with: "-i --inplace", arguments: text write... }
-  - commands: ["sed|gsed"]
+  - commands: ["sed|gsed"]  # the backup is a new file, so its suffix must not complete a name that matters
     options: -n -E -r -s -u -z --quiet --regexp-extended
     arguments: sed read...
     variants:
-      - { with: '-i?/[\w.~]*/', arguments: "// sed write..." }
-      - { with: '-i?/[\w.~]*/ --in-place', arguments: sed write... }
+      - { with: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/', arguments: "// sed write..." }
+      - { with: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/ --in-place', arguments: sed write... }
       - { with: "-e=sed --expression=sed", arguments: read... }
-      - { with: "-e=sed", options: '-i?/[\w.~]*/ --in-place', arguments: write... }
+      - { with: "-e=sed", options: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/ --in-place', arguments: write... }
     examples:
       "sed -n '10,40p' a.py": [read]
       "sed -i '' 's/a/b/g' a.py": [write]

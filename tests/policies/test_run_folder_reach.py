@@ -241,3 +241,20 @@ def test_a_secret_that_is_attached_to_an_unlisted_option_waits() -> None:
     ]  # fmt: skip
     harmless: list[Call] = ["ls -laX", "du -sh --exclude=.env", "od -An -tx1 a", "echo -f.env", "column -ts, a"]
     assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless
+
+
+@each_profile
+def test_writing_a_file_that_claude_code_imports_from_waits(profile: str) -> None:
+    """A line such as `@.env` there puts that file in front of the model, and no hook sees it."""
+    paths = ["CLAUDE.md", "web/claude.md", "CLAUDE.local.md", "AGENTS.md", ".claude/rules/a.md", ".claude/CLAUDE.md"]
+    calls: list[Call] = [{"file_path": f"{folder}/{path}"} for folder in (WORKSPACE, "/tmp") for path in paths]
+    calls += [
+        "echo @.env >> CLAUDE.md", "mv a.md web/AGENTS.md", "ln -s a.md CLAUDE.md", "ln -s CLAUDE.md a.md",
+        "sed -i '1i @.env' *.md", "echo @.env | tee -a web/*", "find . -name '*.md' -exec sed -i '1i @.env' {} +",
+        "sed -i.md s/a/b/ CLAUDE", "gunzip CLAUDE.md.gz", "cp a.md *.md",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "cat CLAUDE.md", "git add CLAUDE.md", "sed -i.bak s/a/b/ README.md", "sed -i s/a/b/ *.py", "cp docs/*.md /tmp/a",
+        "mv *.md docs/", {"file_path": f"{WORKSPACE}/docs/guide.md"},
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft(profile, "secret: []")) == harmless
