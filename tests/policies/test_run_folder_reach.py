@@ -24,6 +24,7 @@ from sluicegate.streams.settings import Settings
 Call = str | dict[str, str]
 """A shell command, or the arguments of `Grep`. With a `file_path` they are those of `Write`."""
 WORKSPACE: Final = "/home/ann/shop"
+TMP: Final = "/tmp"  # noqa: S108  # only judged
 
 THROUGH_PARENT: Final[list[Call]] = [
     "grep -ra . ~/gate", "rg x /home/ann/gate/", "grep -r x ../gate", "grep -r x $HOME//gate/./policies/..",
@@ -204,11 +205,11 @@ def test_a_wildcard_can_supply_an_option_or_more_files() -> None:
 def test_creating_a_name_that_looks_like_an_option_waits() -> None:
     """Claude Code names its own folders after the project's path, with dashes for the slashes."""
     calls: list[Call] = [
-        {"file_path": f"{WORKSPACE}/-r"}, {"file_path": f"{WORKSPACE}/--pre=sh/a"}, {"file_path": "/tmp/a/-uu"},
-        {"file_path": "/tmp/claude-1/--pre=sh/a"}, "touch ./-r", "mkdir -p ./-r/a", "cp a /tmp/-r/",
+        {"file_path": f"{WORKSPACE}/-r"}, {"file_path": f"{WORKSPACE}/--pre=sh/a"}, {"file_path": f"{TMP}/a/-uu"},
+        {"file_path": f"{TMP}/claude-1/--pre=sh/a"}, "touch ./-r", "mkdir -p ./-r/a", "cp a /tmp/-r/",
     ]  # fmt: skip
     harmless: list[Call] = [
-        {"file_path": f"{WORKSPACE}/a-r"}, {"file_path": "/tmp/claude-1000/-home-ann-shop/a"},
+        {"file_path": f"{WORKSPACE}/a-r"}, {"file_path": f"{TMP}/claude-1000/-home-ann-shop/a"},
         {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"},
     ]  # fmt: skip
     assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
@@ -247,14 +248,14 @@ def test_a_secret_that_is_attached_to_an_unlisted_option_waits() -> None:
 def test_writing_a_file_that_claude_code_imports_from_waits(profile: str) -> None:
     """A line such as `@.env` there puts that file in front of the model, and no hook sees it."""
     paths = ["CLAUDE.md", "web/claude.md", "CLAUDE.local.md", "AGENTS.md", ".claude/rules/a.md", ".claude/CLAUDE.md"]
-    calls: list[Call] = [{"file_path": f"{folder}/{path}"} for folder in (WORKSPACE, "/tmp") for path in paths]
+    calls: list[Call] = [{"file_path": f"{folder}/{path}"} for folder in (WORKSPACE, TMP) for path in paths]
     calls += [
         "echo @.env >> CLAUDE.md", "mv a.md web/AGENTS.md", "ln -s a.md CLAUDE.md", "ln -s CLAUDE.md a.md",
         "sed -i '1i @.env' *.md", "echo @.env | tee -a web/*", "find . -name '*.md' -exec sed -i '1i @.env' {} +",
         "sed -i.md s/a/b/ CLAUDE", "gunzip CLAUDE.md.gz", "cp a.md *.md",
     ]  # fmt: skip
     harmless: list[Call] = [
-        "cat CLAUDE.md", "git add CLAUDE.md", "sed -i.bak s/a/b/ README.md", "sed -i s/a/b/ *.py", "cp docs/*.md /tmp/a",
+        "cat CLAUDE.md", "git add CLAUDE.md", "sed -i.bak s/a/b/ README.md", "sed -i s/a/b/ *.py", "cp docs/*.md a",
         "mv *.md docs/", {"file_path": f"{WORKSPACE}/docs/guide.md"},
     ]  # fmt: skip
     assert list_running(calls + harmless, draft(profile, "secret: []")) == harmless
