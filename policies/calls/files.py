@@ -26,6 +26,12 @@ _ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
 _ALTERNATIVES_MAX: Final = 12
 _NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
 """Protected files that a search through the whole workspace finds."""
+_CLAUDE_FOLDER: Final = re.compile(r"/(?:claude(?:-\d+)?|\.claude/projects)/-\w[\w-]*(?=/)")
+"""Claude Code keeps its notes and temporary files for `/home/ann/shop` in folders named `-home-ann-shop`."""
+_PACKED_ENDING: Final = re.compile(r"(?:[.-]g?z|_z)\Z")
+"""`gunzip` writes the file without it."""
+_INSTRUCTION_FILES: Final = ("claude.md", "claude.local.md", "agents.md")
+"""Protected files that a plain `*.md` finds."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
@@ -143,6 +149,8 @@ class FileRules:
         """Return whether reading below a path in normal form reaches a run folder or the environment of a process."""
         if _is_unclear(path):
             return False
+        if search.is_recursive and may_be_parent(path.rpartition("/")[2]):
+            return True
         # Users keep the run folder in their project, where a search that leaves it out is everyday work.
         return may_reach_process(fold_path(path), is_tree=True) or any(
             search.is_recursive
@@ -176,7 +184,9 @@ class FileRules:
             return ["secrets", "gate_settings"] if changes else ["secrets"]
         if access.endswith("_tree") and any(folder.may_be_below(path) for folder in folders):
             return ["gate_settings"]
-        if access == "search" and search.is_recursive and _may_be_parent(path.rpartition("/")[2]):
+        if (access.startswith("write") or (access == "search" and search.is_recursive)) and may_be_parent(
+            path.rpartition("/")[2]
+        ):
             return ["unknown_value"]
         # A tool of the project that is given a folder may serve it, or print what is in it.
         is_tree = access == "search" or (access == "run" and not place.contains(path))
@@ -199,11 +209,16 @@ class FileRules:
             return kinds or ["read"]
         if access == "run":
             return [*kinds, "run_code" if self.is_own(path, place) else "run_outside"]
+        if access.startswith("write") and "/-" in (name if place.contains(path) else _CLAUDE_FOLDER.sub("", folded)):
+            kinds.append("option_name")
         if self._gate_settings.covers(folded):
             kinds.append("gate_settings")
         deletes = access.startswith("delete")
         if not place.contains(path) and self._is_scratch(folded, place, deletes=deletes):
-            return [*kinds, "clean_up" if deletes else "write"]
+            # A temporary folder can be above the workspace, or be copied into it.
+            return (
+                [*kinds, "clean_up"] if deletes else [*kinds, *self._find_guard(access, name, is_root=False), "write"]
+            )
         kinds += self._find_guard(access, name, is_root=path == place.workspace)
         if not place.contains(path):
             return [*kinds, "delete_outside" if deletes else "write_outside"]
@@ -227,6 +242,7 @@ class FileRules:
 
     def _find_guard(self, access: Access, name: str, *, is_root: bool) -> list[str]:
         """Return the effect of changing a file that guards something, or a folder of such files."""
+        name = _PACKED_ENDING.sub("", name)
         if self._gate_settings.may_match(name) or self._gate_settings.is_parent(name):
             return ["gate_settings"]
         searches_root = name.startswith(f"./{ANY_DEPTH}") and access.startswith("write")
@@ -250,9 +266,18 @@ def _is_unclear(path: str) -> bool:
     if not _WILDCARD.search(path):
         return False
     names = path.split("/")
-    return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(_may_be_parent, names[:-1]))
+    return any(len(_WILDCARD.findall(name)) > _WILDCARDS_MAX for name in names) or any(map(may_be_parent, names[:-1]))
 
 
-def _may_be_parent(name: str) -> bool:
+def may_be_instructions(path: str) -> bool:
+    """Return whether the last name of a path has wildcards that can expand to an agent's instruction file."""
+    name = fold_path(path).rpartition("/")[2]
+    is_pattern = _WILDCARD.search(name) is not None and not _is_unclear(path)
+    return is_pattern and any(fnmatchcase(file, name) for file in _INSTRUCTION_FILES)
+
+
+def may_be_parent(name: str) -> bool:
     """Return whether some shells expand a name such as `.*` to `..`."""
-    return name.startswith(".") and _WILDCARD.search(name) is not None and fnmatchcase("..", name)
+    if not name.startswith(".") or not _WILDCARD.search(name):
+        return False
+    return fnmatchcase("..", name) or re.search(r"\[[\^:=.]", name) is not None  # fnmatch lacks these brackets

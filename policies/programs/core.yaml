@@ -37,6 +37,8 @@ files:
     .circleci, .vscode/tasks.json, .vscode/settings.json, .devcontainer, .npmrc, .yarnrc, .yarnrc.yml,
     "lefthook.y*ml", Jenkinsfile, .github/actions, .buildkite, "azure-pipelines.y*ml",
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
+    # Claude Code reads these, and each file that they name with `@`, without any hook.
+    CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
   ]
   scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
   rebuilt: [
@@ -106,22 +108,33 @@ programs:
     options: -l -q
 
   # --- they read names, sizes and the state of the machine, but no content
-  - commands: ["ls|stat|du|df|realpath|readlink|which|whereis|type|wc|free|pgrep|pidof|lsof|netstat|vm_stat|lscpu|lsblk|who"]
+  - commands: ["ls|stat|df|realpath|readlink|which|whereis|type|wc|free|pgrep|pidof|lsof|netstat|vm_stat|lscpu|lsblk|who"]
     effect: read
     other_options: harmless
     arguments: text...
     options: --files0-from=read
     examples: { "ls -la ~/.ssh": [read] }
+  - commands: [du]
+    effect: read
+    other_options: harmless
+    arguments: text...
+    options: --files0-from=read -X=read --exclude-from=read --exclude=
+  # In the syntax of BSD, `e` shows the environments, and Linux tries that syntax whenever its own one fails. So only
+  # forms that cannot fail may have an `e` that BSD would take for an option. A digit can stand for any branch name.
   - commands: [ps]
     effect: read
-    options: -a -A -f -F -l -w -H -j -u? -o= -p= -U= -C= -g= --sort= --ppid= --pid= --forest --no-headers
-    arguments: "/[auxwfj]+|\\d+/..."
-    # In the syntax of BSD, `e` shows the environments. Linux falls back to that syntax after `-x` or an unknown user.
+    options: -w --forest --no-headers --sort=/[-+%a-z_,]+/
+    arguments: ""
     variants:
-      - { if_any: '(?i)(.*[\s,])?env(iron)?\b.*|-u[a-zA-Z]*e.*', effect: secrets, options: -e -x }
-      - { with: "-e", options: -u=/never/ }
-      - { with: "-u=", options: -x, arguments: "" }
-      - { options: -x }
+      - { if_any: '(?i)(.*[\s,])?env(iron)?\b.*', effect: secrets, options: -e -o= }
+      - { with: "-e", options: -f -F -l -H }
+      - { with: "-e", options: "-o=/[%a-zA-Z_,=]+/" }
+      - { with: '-C=/[a-zA-Z][\w.-]*/', options: -f }
+      - { with: '-C=/[a-zA-Z][\w.-]*/', options: "-o=/[%a-zA-Z_,=]+/" }
+      - { with: "-u=/[a-df-z_]+/", options: "-f -F -l -H -o=/[%a-zA-Z_,=]+/" }
+      - options: >-
+          -a -A -f -F -l -H -j -u -x -o=/[%a-zA-Z_,=]+/ -p=/[\d,]+/ -U=/\w[\w,.-]*/ --pid=/[\d,]+/ --ppid=/[\d,]+/
+        arguments: "/[auxwfj]+/..."
     examples: { "ps aux": [read], "ps -aux": [read], "ps -ef": [read], "ps auxe": [unknown], "ps -xe": [unknown] }
   - commands: [ss]
     effect: read
@@ -148,18 +161,21 @@ programs:
     effect: secrets
 
   # --- they read files
-  - commands: ["cat|tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|cksum|join",
+  - commands: [cat]
+    other_options: harmless
+    arguments: file...
+    examples: { "cat -n README.md": [read], "cat ~/.ssh/id_rsa": [secrets], "cat .e*": [secrets] }
+  - commands: ["tac|rev|nl|zcat|paste|comm|cmp|fold|fmt|expand|column|od|hexdump|cksum|join",
                "md5|md5sum|sha1sum|sha256sum|sha512sum|shasum"]
     other_options: harmless
     arguments: read...
-    examples: { "cat -n README.md": [read], "cat ~/.ssh/id_rsa": [secrets], "cat .e*": [secrets] }
   - commands: ["strings|otool|readelf"]  # they read more arguments from `@file`, and print them in errors
     other_options: harmless
     arguments: read...
     variants: [{ if_any: "@.*", effect: unknown }]
   - commands: ["head|tail"]
     options: "-# -n= -c= -q -v -f -F -r -z --lines= --bytes= --quiet --follow? --pid="
-    arguments: read...
+    arguments: file...
     examples: { "tail -n 5 app.log": [read], "head -20 .env": [secrets] }
   - commands: ["less|more|bat"]
     options: -N -R -S -p -n --plain
@@ -238,14 +254,14 @@ programs:
     variants:
       - { if_any: '(.*[^\w."/-])?(env|strenv|envsubst|\$ENV|load\w*|eval\w*|system)(\W.*)', effect: unknown }
       - { with: "-i --inplace", arguments: text write... }
-  - commands: ["sed|gsed"]
+  - commands: ["sed|gsed"]  # the backup is a new file, so its suffix must not complete a name that matters
     options: -n -E -r -s -u -z --quiet --regexp-extended
     arguments: sed read...
     variants:
-      - { with: '-i?/[\w.~]*/', arguments: "// sed write..." }
-      - { with: '-i?/[\w.~]*/ --in-place', arguments: sed write... }
+      - { with: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/', arguments: "// sed write..." }
+      - { with: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/ --in-place', arguments: sed write... }
       - { with: "-e=sed --expression=sed", arguments: read... }
-      - { with: "-e=sed", options: '-i?/[\w.~]*/ --in-place', arguments: write... }
+      - { with: "-e=sed", options: '-i?/(\.?(bak|backup|orig|old|tmp)\d*|~|e)?/ --in-place', arguments: write... }
     examples:
       "sed -n '10,40p' a.py": [read]
       "sed -i '' 's/a/b/g' a.py": [write]

@@ -22,8 +22,9 @@ from sluicegate.streams.keys.folder import hide_run_folder
 from sluicegate.streams.settings import Settings
 
 Call = str | dict[str, str]
-"""A shell command, or the arguments of `Grep`."""
+"""A shell command, or the arguments of `Grep`. With a `file_path` they are those of `Write`."""
 WORKSPACE: Final = "/home/ann/shop"
+TMP: Final = "/tmp"  # noqa: S108  # only judged
 
 THROUGH_PARENT: Final[list[Call]] = [
     "grep -ra . ~/gate", "rg x /home/ann/gate/", "grep -r x ../gate", "grep -r x $HOME//gate/./policies/..",
@@ -91,6 +92,8 @@ def draft(profile: str, files: str) -> CompiledPolicy:
 def list_running(calls: list[Call], policy: CompiledPolicy, **session: Any) -> list[Call]:
     def runs(call: Call) -> bool:
         tool, payload = ("bash", {"command": call}) if isinstance(call, str) else ("grep", {"pattern": ".", **call})
+        if "file_path" in payload:
+            tool, payload = "write", {"file_path": payload["file_path"], "content": ""}
         subject = build_subject(
             policy,
             topic=f"job.claude.{tool}",
@@ -170,3 +173,89 @@ def test_git_skips_the_run_folder(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     listed = subprocess.check_output(["git", "ls-files", "--others", "--exclude-standard"], cwd=tmp_path, text=True)
     assert listed.split() == [".gitignore"]
+
+
+def test_a_program_that_is_given_a_parent_reaches_the_run_folder() -> None:
+    """No option has to say so. Only a program that lists names or does not read folders is exempt."""
+    calls: list[Call] = [
+        "zcat -rf ../gate | rev", "zcat -fr ~", "zcat -rf /proc/self", "zcat --rec -f ~/g*", "sha256sum ../gate",
+        "grep x ../gate", "zcat -rf .?", "zcat -rf .[^a]", "cd ~/gate && zcat -rf .",
+    ]  # fmt: skip
+    harmless: list[Call] = ["ls -R ~/gate", "du ~/gate", "cat ~/gate/*", "head ../*", "zcat -rf logs", "gofmt -l ."]
+    assert list_running(calls + harmless, draft("strict", "run_folder: [~/gate/.sluicegate]")) == harmless
+    inside = draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")
+    assert list_running(["zcat -rf .", "gofmt -l ."], inside) == ["gofmt -l ."]
+
+
+def test_a_wildcard_can_supply_an_option_or_more_files() -> None:
+    """A file may be named `-uu` or `-re.py`. The second one also turns the search pattern into a path."""
+    calls: list[Call] = [
+        "egrep -h x * ../gate", "rg . * .", "rg x ?uu", "grep -e x *r", "grep ../gate *.py", "grep .sluicegate *.py",
+        "grep -r x --include='*.py' * .", "ls | xargs rg x .", "gzip * .", "grep -v .sluicegate/keys/*",
+        "grep -v -e .sluicegate/keys/*", "cut -f1 -d .sluicegate/keys/*",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "grep foo *.py", "cat *", "ls *", "rg foo *", "grep -n '.*env' *.py", "grep process.env *.js", "rg x -- * .",
+        "rg x ./*.py .", "grep -r x --include=*.py .", "wc -l *", "grep foo *_test.go",
+    ]  # fmt: skip
+    policy = draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate, ~/gate/.sluicegate]")
+    assert list_running(calls + harmless, policy) == harmless
+
+
+def test_creating_a_name_that_looks_like_an_option_waits() -> None:
+    """Claude Code names its own folders after the project's path, with dashes for the slashes."""
+    calls: list[Call] = [
+        {"file_path": f"{WORKSPACE}/-r"}, {"file_path": f"{WORKSPACE}/--pre=sh/a"}, {"file_path": f"{TMP}/a/-uu"},
+        {"file_path": f"{TMP}/claude-1/--pre=sh/a"}, "touch ./-r", "mkdir -p ./-r/a", "cp a /tmp/-r/",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        {"file_path": f"{WORKSPACE}/a-r"}, {"file_path": f"{TMP}/claude-1000/-home-ann-shop/a"},
+        {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"},
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
+
+
+def test_only_known_forms_of_ps_run() -> None:
+    """If Linux cannot read the words of `ps`, it tries BSD's syntax, in which any `e` shows the environments."""
+    calls: list[Call] = [
+        "ps -u -ex", "ps -u -xe", "ps -x -u -e", "ps -Uroot -u -e", "ps -x -C e", "ps -x -g e", "ps -e -f -o cmd",
+        "ps -e aux", "ps -u e", "ps $(git branch --show-current)", "ps -o $(git branch --show-current)",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "ps", "ps aux", "ps -aux", "ps -ef", "ps -efww", "ps -eo pid,etime,cmd --sort=-%mem", "ps -o pid= -p 1,2",
+        "ps -p $!", "ps -fu root", "ps -U $USER", "ps -fC node", "ps aux --sort=-rss", "ps -ax -o pid,command",
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
+
+
+def test_a_wildcard_that_can_be_the_parent_folder_is_no_safe_target() -> None:
+    """Dash and older versions of bash expand `.?` to `..`."""
+    calls: list[Call] = ["ln -s .? e", "ln -s .[.] e", "ln -s src/.? e", "ln -s .[[:punct:]] e", "cp a .?", "mv .? a"]
+    assert list_running(calls, draft("strict", "secret: []")) == []
+
+
+def test_a_secret_that_is_attached_to_an_unlisted_option_waits() -> None:
+    """The table does not say where the letters of the options end and the value begins."""
+    calls: list[Call] = [
+        "hexdump -f.env a", "hexdump -vfid_rsa a", "du -X.env", "du -X .env", "hexdump --format-file=.env a",
+        "hexdump -f/proc/self/environ a", "hexdump -f$A a", "git ls-files -X.env", "pytest -c.env", "mypy -c.env",
+    ]  # fmt: skip
+    harmless: list[Call] = ["ls -laX", "du -sh --exclude=.env", "od -An -tx1 a", "echo -f.env", "column -ts, a"]
+    assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless
+
+
+@each_profile
+def test_writing_a_file_that_claude_code_imports_from_waits(profile: str) -> None:
+    """A line such as `@.env` there puts that file in front of the model, and no hook sees it."""
+    paths = ["CLAUDE.md", "web/claude.md", "CLAUDE.local.md", "AGENTS.md", ".claude/rules/a.md", ".claude/CLAUDE.md"]
+    calls: list[Call] = [{"file_path": f"{folder}/{path}"} for folder in (WORKSPACE, TMP) for path in paths]
+    calls += [
+        "echo @.env >> CLAUDE.md", "mv a.md web/AGENTS.md", "ln -s a.md CLAUDE.md", "ln -s CLAUDE.md a.md",
+        "sed -i '1i @.env' *.md", "echo @.env | tee -a web/*", "find . -name '*.md' -exec sed -i '1i @.env' {} +",
+        "sed -i.md s/a/b/ CLAUDE", "gunzip CLAUDE.md.gz", "cp a.md *.md",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "cat CLAUDE.md", "git add CLAUDE.md", "sed -i.bak s/a/b/ README.md", "sed -i s/a/b/ *.py", "cp docs/*.md a",
+        "mv *.md docs/", {"file_path": f"{WORKSPACE}/docs/guide.md"},
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft(profile, "secret: []")) == harmless
