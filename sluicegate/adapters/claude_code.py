@@ -135,11 +135,18 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
     """Add, change or remove the project in a folder, and forget those that are gone. Return notes for the user."""
     (settings, script), local, notes = _get_user_files(), folder / LOCAL_SETTINGS, []
     has_old_hooks, kept = _has_http_hooks(local, needs_hooks=project is not None), [project] if project else []
-    for other in read_projects():
-        if not Path(other.folder).is_dir():
+    for other in sorted(read_projects(), key=lambda other: not Path(other.folder).is_dir()):  # those that exist first
+        repository = Path(other.repository)
+        main_checkout = repository.parent if repository.name == ".git" else repository
+        if Path(other.folder).is_dir():
+            kept += [] if folder.samefile(other.folder) else [other]
+        elif repository.is_dir() and not any(
+            main_checkout.samefile(own) for own in (folder, *(p.folder for p in kept))
+        ):
+            kept.append(other._replace(folder=str(main_checkout), workspace=""))
+            notes.append(f"{other.folder} no longer exists; its repository in {main_checkout} stays gated")
+        else:
             notes.append(f"forgot the project {other.folder}, which no longer exists")
-        elif not folder.samefile(other.folder):
-            kept.append(other)
     # The settings must never name a script that does not exist, because that blocks every session.
     if kept:
         _write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
@@ -158,7 +165,9 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
 
 def _find_repository(folder: Path) -> str:
     """Return the `.git` folder that the worktrees of a project share, or will share after `git init`."""
-    marker = next((place / ".git" for place in (folder, *folder.parents) if (place / ".git").exists()), folder / ".git")
+    # A repository of dotfiles in the home folder would make every other project a part of this one.
+    places = (folder, *(parent for parent in folder.parents if parent != Path.home().resolve()))
+    marker = next((place / ".git" for place in places if (place / ".git").exists()), folder / ".git")
     if marker.is_file():  # a worktree or a submodule
         marker = marker.parent / os.fsdecode(marker.read_bytes()).removeprefix("gitdir: ").rstrip("\r\n")
     return str((marker.parent.parent if marker.parent.name == "worktrees" else marker).resolve())
@@ -186,7 +195,7 @@ def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
         raise BadInput("the project's path or an option has a line break; remove it")
     lines = _replace_project(folder, project)
     lines.append(f"wrote the hooks to {settings} and {script}")
-    lines.append(f"they gate sessions that start in {folder}, below it, or in one of its git worktrees, and no others")
+    lines.append(f"they gate sessions that start in {folder}, below it, or in any checkout of its git repositories")
     return [*lines, f"the workspace is {workspace or 'the folder in which you start Claude Code'}"]
 
 

@@ -79,7 +79,7 @@ END
 }
 
 forward_if_folder() {
-  [ -d "$1" ] || has_moved=1
+  [ -d "$1" ] || [ -d "$2" ] || has_moved=1
   [ "$folder/" -ef "$1" ] && forward "$@"
 }
 
@@ -88,18 +88,41 @@ forward_if_worktree() {
   [ "${git_folder%/worktrees/*}" -ef "$2" ] && forward "$1" "$2" "$3" "$4" "$5" "" "$7"
 }
 
-# Go up from the folder in which the session was started. The nearest project counts.
-folder=$start
-while :; do
-  [ -e "$folder/.git" ] && checkout=${checkout:-$folder}
+forward_if_repository() {
+  { [ "$git_folder" -ef "$2" ] || [ "$git_folder" -ef "$1" ]; } && forward "$1" "$2" "$3" "$4" "$5" "" "$7"
+}
+
+match_folder() {
   each_project forward_if_folder
-  if [ -f "$folder/.git" ]; then
-    read -r _ git_folder <"$folder/.git"  # "gitdir: /home/ann/shop/.git/worktrees/fix"
-    case $git_folder in /*) ;; *) git_folder=$folder/$git_folder ;; esac
-    each_project forward_if_worktree
-  fi
-  case $folder in */*) folder=${folder%/*} ;; *) break ;; esac
-done
+  [ -f "$folder/.git" ] && each_project forward_if_worktree
+}
+
+# Is the repository of this checkout that of a project, or does it lie in or below a project's folder?
+match_repository() {
+  while [ -d "$git_folder" ] && ! [ "$git_folder" -ef "$git_folder/.." ]; do
+    each_project forward_if_repository
+    git_folder=$git_folder/..
+  done
+}
+
+# Calls a function in each folder from the one in which the session was started upwards, so the nearest project counts.
+go_up() {
+  folder=$start
+  while :; do
+    git_folder=$folder/.git
+    [ -e "$git_folder" ] && checkout=${checkout:-$folder}
+    if [ -f "$git_folder" ]; then
+      read -r _ git_folder <"$folder/.git"  # "gitdir: /home/ann/shop/.git/worktrees/fix"
+      case $git_folder in /*) ;; *) git_folder=$folder/$git_folder ;; esac
+    fi
+    "$1"
+    case $folder in */*) folder=${folder%/*} ;; *) break ;; esac
+  done
+}
+
+# Repositories come second, so that a session in a project's folder gets that project's options and workspace.
+go_up match_folder
+go_up match_repository
 
 # This is another project. With the token exported, though, it may be a gated one that has moved.
 if [ -n "$SLUICEGATE_TOKEN" ]; then

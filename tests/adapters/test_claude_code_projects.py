@@ -87,6 +87,55 @@ def test_a_fresh_worktree_is_gated(machine: Machine) -> None:
     assert MESSAGES["denied"] in machine.run(machine.shop, DENIED, flags="--worktree=own").results[0]
 
 
+def move_hooks(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Install the hooks in this folder, instead of the current one."""
+    assert main(["remove"]) == 0
+    monkeypatch.chdir(folder)
+    assert main(["install"]) == 0
+
+
+@pytest.mark.parametrize("installed", ["fix", "fix/web", "ann's shöp/web"])
+def test_the_whole_repository_is_gated(machine: Machine, monkeypatch: pytest.MonkeyPatch, installed: str) -> None:
+    """It does not matter in which of its checkouts the hooks were installed. A clone is another repository."""
+    machine.shell("git worktree add ../fix; git worktree add ../next; git clone -q . ../clone")
+    move_hooks((home := machine.shop.parent) / installed, monkeypatch)
+    starts = machine.shop, machine.shop / "web", home / "fix", home / "next/web", home / "clone", home
+    assert [machine.is_gated(start) for start in starts] == [True, True, True, True, False, False]
+
+
+def test_the_worktrees_of_repositories_below_the_folder_are_gated(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also those of a bare repository, and one that names its repository by a relative path."""
+    machine.shell("git clone -q . ../code/team/api; git clone -q --bare . ../code/bare; git worktree add ../fix")
+    machine.shell("git -C ../code/team/api worktree add ../../../api2; git -C ../code/bare worktree add ../../bare2")
+    move_hooks((home := machine.shop.parent) / "code", monkeypatch)
+    assert [machine.is_gated(home / name) for name in ("api2/web", "bare2", "fix")] == [True, True, False]
+    (home / "api2/.git").write_text("gitdir: ../code/team/api/.git/worktrees/api2\n")
+    assert machine.is_gated(home / "api2")
+
+
+def test_a_repository_stays_gated_without_the_worktree_of_the_install(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An install in another project does not forget it. It is then removed in its main checkout."""
+    machine.shell("git worktree add ../fix; mkdir ../blog")
+    move_hooks((home := machine.shop.parent) / "fix", monkeypatch)
+    monkeypatch.chdir(home / "blog")
+    machine.shell("git worktree remove ../fix")
+    assert machine.call_hook(home, "UserPromptSubmit").stdout == ""
+    assert (main(["install"]), machine.is_gated(machine.shop)) == (0, True)
+    monkeypatch.chdir(machine.shop)
+    assert (main(["remove"]), machine.is_gated(machine.shop)) == (0, False)
+
+
+def test_a_repository_of_dotfiles_is_not_the_project(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise an install in a folder without a repository would gate everything in the home folder."""
+    machine.shell("git init -q ..; mkdir ../notes")
+    move_hooks(notes := machine.shop.parent / "notes", monkeypatch)
+    assert (machine.is_gated(notes), machine.is_gated(machine.shop)) == (True, False)
+
+
 def test_another_project_needs_neither_the_gate_nor_a_token(machine: Machine) -> None:
     """Also if its name begins with that of a gated project, and a hook gets more input than a pipe holds."""
     (other := Path(f"{machine.shop}2")).mkdir()
