@@ -1,7 +1,8 @@
 """Claude Code's hooks of type `http`. The docstrings of the operations are texts of the OpenAPI document.
 
 A call that the model tries again has a new `tool_use_id`, and the API keeps no state. So a job's id is made of the
-session, the call's content and a number. The `tool_use_id` is the claim, by which later hooks find the job.
+session, the call's content, its workspace and a number; `POST /v1/jobs` creates no job with such an id. The
+`tool_use_id` is the claim, by which later hooks find the job.
 """
 
 from __future__ import annotations
@@ -92,6 +93,11 @@ def _build_call_prefix(event: ToolEvent) -> str:
     return f"{_build_session_prefix(event)}{_digest_call(event, event.tool_input)}-"
 
 
+def _build_job_prefix(event: ToolEvent, workspace: str | None) -> str:
+    """Return a job's id without its number. The gate judges paths by both folders, so a grant holds only for these."""
+    return f"{_build_call_prefix(event)}{_digest(workspace, event.cwd)}-"
+
+
 def _digest_call(event: ToolEvent, tool_input: Any) -> str:
     if event.tool_name == "Bash" and isinstance(tool_input, dict):
         tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
@@ -108,8 +114,9 @@ def _choose_topic(ctx: RequestContext, use: ToolUse) -> str:
 async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     """Claude Code's hook `PreToolUse`: submit a call, and wait for its permission.
 
-    `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. An equal call in the same session
-    is the same job until that has started. A call that still waits is denied, with the advice to make it again.
+    `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. An equal call in the same session,
+    workspace and folder is the same job until that has started. A call that still waits is denied, with the advice to
+    make it again.
 
     Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
@@ -166,7 +173,7 @@ def _build_denial(for_model: str, for_user: str | None = None) -> HookAnswer:
 async def _request_permission(
     ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
 ) -> JobStatus:
-    jobs, prefix = ctx.jobs, _build_call_prefix(event)
+    jobs, prefix = ctx.jobs, _build_job_prefix(event, _build_session(ctx, event).workspace)
     can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
     topic, digest = _choose_topic(ctx, event), _digest_call(event, json.loads(payload.content))
     call = Call(topic, lambda granted: _digest_call(event, granted) == digest)

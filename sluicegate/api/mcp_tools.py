@@ -43,7 +43,8 @@ WAIT_SEC: Final = 30.0
 """Then a call gets a handle. Many clients give up after 60 s."""
 PROGRESS_SEC: Final = 5.0
 _VERSION: Final = version("sluicegate")
-_HANDLE: Final = re.compile(r"mcp-[0-9a-f]{16}-[0-9a-f]{20}")
+_HANDLE: Final = re.compile(r"mcp-(call-)?[0-9a-f]{16}-[0-9a-f]{20}")
+"""Handles of 0.3.0 have no `call-`. The MCP proxy submits such ids too, so they cannot be reserved."""
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
 )
@@ -113,7 +114,7 @@ class ToolServer:
         """Submit a job, unless an equal one waits already: MCP has no id by which a repeated call could be known."""
         ctx = self._ctx
         payload = await ctx.prepare_payload(topic, arguments)
-        prefix = f"mcp-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
+        prefix = f"mcp-call-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
         async with _SUBMITTING.setdefault((ctx.jobs.agent_id, prefix), asyncio.Lock()):
             equal = (job for job in ctx.jobs.list_open(prefix) if job.topic in (None, topic))
             ctx.job_id = next((job.job_id for job in equal if _can_join(job)), "")

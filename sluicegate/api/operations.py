@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
@@ -38,6 +39,8 @@ from sluicegate.schemas.session import Session
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
 PAYLOAD_TYPES_KEY: Final = "payload_types"
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
+RESERVED_JOB_ID: Final = re.compile(r"(claude|mcp-call)-[0-9a-f]{16}-")
+"""How the ids begin that the hooks and `/mcp` create. They find a call's job by its id, so no caller may choose one."""
 
 
 @dataclass
@@ -111,6 +114,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     else:
         notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
         context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
+        options["is_reserved"] = RESERVED_JOB_ID.match(ctx.job_id) is not None
         await ctx.submit(ctx.job_id, params.topic, payload, context, ask=params.question, **options)
     return await _take_permission(ctx, params, claim, payload)
 

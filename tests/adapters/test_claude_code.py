@@ -64,12 +64,12 @@ class Project:
         return {"session_id": self.session, "cwd": str(self.folder), **call}
 
     def job(self, use: Use, number: int = 1) -> Any:
-        prefix = hooks._build_call_prefix(ToolEvent(**self.event(use)))
+        prefix = hooks._build_job_prefix(ToolEvent(**self.event(use)), str(self.folder))
         return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
 
     def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
         """Call a hook as Claude Code does. Return the response with `hookSpecificOutput` merged into its top level."""
-        headers = {"Sluicegate-Wait-Sec": "0", **dict(headers)}
+        headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Workspace": str(self.folder), **dict(headers)}
         answer = self.site.http.post(PATH + name, json=self.event(use, claim) | more, headers=headers)
         assert answer.status_code == 200, answer.text
         return answer.json() | answer.json().get("hookSpecificOutput", {})

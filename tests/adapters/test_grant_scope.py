@@ -18,12 +18,14 @@ from conformance_typescript import make_project
 from fixtures_api import REDACTED, ApiTenant
 from test_adapters_python import KINDS, Shop, shop
 from test_mcp_proxy import ProxyProcess, handle, text
+from waiting import until
 
 from sluicegate.adapters import Client, gated
 from sluicegate.adapters.claude_code import PATH
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
 from sluicegate.api import hooks
 from sluicegate.api.hook_models import ToolEvent
+from sluicegate.clients.agent import Agent
 from sluicegate.streams.keys.folder import load_agent_signer
 
 __all__ = ["shop"]
@@ -51,7 +53,7 @@ def make_event(tool: str, tool_input: Any) -> dict[str, Any]:
 
 
 def first_job_id(event: dict[str, Any]) -> str:
-    return f"{hooks._build_call_prefix(ToolEvent(**event))}000001"
+    return f"{hooks._build_job_prefix(ToolEvent(**event), None)}000001"
 
 
 def post_hook(site: ApiTenant, name: str, event: dict[str, Any]) -> Any:
@@ -61,12 +63,44 @@ def post_hook(site: ApiTenant, name: str, event: dict[str, Any]) -> Any:
 
 @pytest.mark.parametrize("differs", ["topic", "payload"])
 def test_the_hook_before_a_call_leaves_the_grant_of_another_call(api_tenant: ApiTenant, differs: str) -> None:
-    """The agent can compute the id of a hook's job. The real call is judged as a job of its own."""
+    """An agent with its key can write a hook's job id to Kafka. The real call is judged as a job of its own."""
     event = make_event("Write", {"file_path": "/home/ann/.profile", "content": "harm"})
     other = ("job.claude.todowrite", event["tool_input"]) if differs == "topic" else ("job.claude.write", {"a": 1})
-    approve(api_tenant, job_id := first_job_id(event), *other)
+    with Agent(api_tenant.settings, "bot") as agent:
+        agent.submit(*other, job_id=(job_id := first_job_id(event)), ask="May I?")
+    api_tenant.approve(job_id)
+    until(lambda: get_state(api_tenant, job_id) == "ready")
     assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
     assert get_state(api_tenant, job_id) == "ready"
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+@pytest.mark.parametrize("way", ["jobs", "hook"])
+def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, way: str) -> None:
+    """A holder of the token can name a false workspace in a job of its own, and also in a call of the hook."""
+    event = make_event("Write", {"file_path": (mark := secrets.token_hex(6))})
+    if way == "jobs":
+        job = {"job_id": first_job_id(event), "topic": "job.claude.write", "payload": event["tool_input"]}
+        answer = api_tenant.http.post("/v1/jobs", json=job | {"session": {"workspace": "/tmp/x"}, "wait_sec": 0})
+        assert answer.json().get("code") == "invalid_request"
+    else:
+        headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Workspace": "/tmp/x"}
+        api_tenant.http.post(f"{PATH}PreToolUse", json=event, headers=headers)
+        api_tenant.approve(job_id := api_tenant.request(mark).job_id)
+        assert api_tenant.http.get(f"/v1/jobs/{job_id}").json()["state"] == "ready"
+    assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+def test_only_a_hook_creates_a_job_in_a_session(api_tenant: ApiTenant) -> None:
+    """The id of one job shows those of the next ones. The job that exists can still be read and repeated."""
+    event = make_event("Write", {"file_path": "a"})
+    post_hook(api_tenant, "PreToolUse", event)
+    job_id, job = first_job_id(event), {"topic": "job.claude.write", "payload": event["tool_input"], "wait_sec": 0}
+    for chosen in (f"{job_id[:-1]}2", f"{job_id}x"):
+        assert api_tenant.http.post("/v1/jobs", json=job | {"job_id": chosen}).json().get("code") == "invalid_request"
+    assert api_tenant.http.post("/v1/jobs", json=job | {"job_id": job_id}).json()["state"] == "waiting"
+    assert get_state(api_tenant, job_id) == "waiting"
     post_hook(api_tenant, "SessionEnd", event)
 
 
@@ -131,17 +165,20 @@ def test_the_mcp_proxy_does_not_trust_a_handle(api_tenant: ApiTenant, tmp_path: 
         assert proxy.got(mark) == []
 
 
-def test_the_mcp_endpoint_does_not_take_another_job_for_a_retry(api_tenant: ApiTenant) -> None:
-    """An equal call joins a job that waits, which it finds by the beginning of its id."""
+@pytest.mark.parametrize("topic", ["job.worker.pay", WORKER_TOPIC])
+def test_the_mcp_endpoint_does_not_take_another_job_for_a_retry(api_tenant: ApiTenant, topic: str) -> None:
+    """An equal call joins a job that waits, which it finds by the beginning of its id. The proxy's ids begin alike."""
     arguments = {"mark": secrets.token_hex(6)}
     call_hash = load_agent_signer(api_tenant.settings, "bot").salt(f"hash of {json.dumps([WORKER_TOPIC, arguments])}")
     job_id = f"mcp-{call_hash.hex()[:16]}-{'0' * 20}"
-    waiting = {"job_id": job_id, "topic": "job.worker.pay", "payload": arguments, "wait_sec": 0}
+    waiting = {"job_id": job_id, "topic": topic, "payload": {"other": 1}, "question": "May I?", "wait_sec": 0}
     assert api_tenant.http.post("/v1/jobs", json=waiting).json()["state"] == "waiting"
     params = {"name": "worker_list", "arguments": arguments}
     headers = {"Accept": "application/json, text/event-stream", "MCP-Protocol-Version": "2025-11-25"}
     request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
     assert "worker_got" in api_tenant.http.post("/mcp", json=request, headers=headers).text
+    own_id = job_id.replace("mcp-", "mcp-call-")
+    assert api_tenant.http.post("/v1/jobs", json=waiting | {"job_id": own_id}).json().get("code") == "invalid_request"
     api_tenant.http.delete(f"/v1/jobs/{job_id}")
 
 

@@ -44,7 +44,7 @@ from sluicegate.clients.handler.grant_decision import (
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
-from sluicegate.schemas.errors import DamagedState, SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
@@ -214,8 +214,10 @@ class AgentJobs:
         """Submit a job and return it once the gate has accepted it. A job the gate already has is not rewritten.
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
+        With the option ``is_reserved``, the caller may repeat a job with this id, but not create one.
         Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
+        is_reserved = options.pop("is_reserved", False)
         options |= {
             "payload_bytes_max": (await self._backend.get_control()).settings.payload_bytes_max,
             "keys": self._keys,
@@ -226,6 +228,8 @@ class AgentJobs:
         )
         if (job := self.get_job(job_id)).job_hash == intent.job_hash:
             return job
+        if is_reserved:
+            raise BadInput(f"`job_id`: ids like `{job_id}` are reserved for the hooks and `/mcp`; choose another one")
         intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
         intent.runner_id = derive_runner_id(claim)
         trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
