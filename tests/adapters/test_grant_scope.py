@@ -81,10 +81,10 @@ def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, 
     event = make_event("Write", {"file_path": (mark := secrets.token_hex(6))})
     if way == "jobs":
         job = {"job_id": first_job_id(event), "topic": "job.claude.write", "payload": event["tool_input"]}
-        answer = api_tenant.http.post("/v1/jobs", json=job | {"session": {"workspace": "/tmp/x"}, "wait_sec": 0})
+        answer = api_tenant.http.post("/v1/jobs", json=job | {"session": {"workspace": "/srv/x"}, "wait_sec": 0})
         assert answer.json().get("code") == "invalid_request"
     else:
-        headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Workspace": "/tmp/x"}
+        headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Workspace": "/srv/x"}
         api_tenant.http.post(f"{PATH}PreToolUse", json=event, headers=headers)
         api_tenant.approve(job_id := api_tenant.request(mark).job_id)
         assert api_tenant.http.get(f"/v1/jobs/{job_id}").json()["state"] == "ready"
