@@ -39,6 +39,8 @@ _NEXT_FIELD: Final = re.compile(
     rb"</[A-Za-z][\w:.-]{2,}+>|\\?\"[\]}]*+,[{\[]?\\?\"[A-Za-z_][\w-]{2}|\\?\"[\]}]++,?\Z"
 )
 """The next parameter of a connection string, a closing tag, or what follows a string in JSON."""
+_QUERY_VALUE: Final = re.compile(rb"[\w.~%+/=-]{8,}+(?=&(?:amp;)?[\w.\[\]-]+=)")
+"""A value that is properly encoded for a URL. It ends at the next parameter, however short that one's name is."""
 _EXPRESSION_START: Final = re.compile(rb"[-&*!(\[{]{0,2}[\w$]+(?:[.(\[<,)}]|::|->|\?\.)|[bfr]{1,2}[\"']")
 _ESCAPED_BREAK: Final = re.compile(rb"(?<!\\)(?>(?:\\\\)*)(\\[nr])")
 _HOST: Final = re.compile(rb"@(?:[\w$\[{%<]|/\w)")
@@ -120,6 +122,8 @@ def read_generated(data: bytes, start: int) -> Span | None:
         return None
     if opening and (end := _find_closing_quote(run, opening)) is not None:
         first = opening.end()
+    elif in_query := _QUERY_VALUE.match(run):
+        first, end = 0, in_query.end()
     else:
         following = _NEXT_FIELD.search(run, UNCUT_BYTES)
         first, end = 0, following.start() if following else len(run)

@@ -116,9 +116,10 @@ def test_keys_that_cat_joins_are_found(run_dir: Path) -> None:
 def test_a_marked_secret_is_found_without_any_name(tmp_path: Path) -> None:
     """It may be in a variable of any name, or in a sentence."""
     key = randomness.generate_key()
-    cookie = Sessions(key, tmp_path).begin("ken", "", 0)[1]
-    tokens = (TOKEN_PREFIX + secrets.token_hex(32), generate_password(), create_link_code(tmp_path, "ken", 0), cookie)
-    for secret in (*tokens, base64.b64encode(key).decode(), key.hex()):
+    sessions = Sessions(key, tmp_path)
+    session, cookie = sessions.begin("ken", "", 0)
+    tokens = (TOKEN_PREFIX + secrets.token_hex(32), generate_password(), create_link_code(tmp_path, "ken", 0))
+    for secret in (*tokens, cookie, sessions.make_form_token(session), base64.b64encode(key).decode(), key.hex()):
         assert release(f"A={secret}\nuse {secret} now\n") == "A=[REDACTED]\nuse [REDACTED] now\n" * 2
     raw = randomness.KEY_MARK + b"Q\xf1\x07z\nW\x90" + b"k" * 19
     for printed in (raw.decode(errors="replace"), repr(raw)):

@@ -4,6 +4,8 @@ A browser sends a host's cookies to every port, so an agent's dev server on the 
 therefore counts as logged in only if it has both the cookie and the session's token (`make_form_token`). The browser
 gets the token at the login and keeps it in storage that only the web UI's own origin can read (`static/session.js`).
 No response to a request without the token may contain it.
+
+Cookies and tokens start with `sgs_`, so that output review recognises them if an agent prints them.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.files.atomic import write_atomically
+from sluicegate.streams.keys.randomness import TOKEN_MARK
 
 log = logging.getLogger(__name__)
 
@@ -88,7 +91,7 @@ class Sessions:
 
     def make_form_token(self, session: Session) -> str:
         """Return the session's token, which every request must carry besides the cookie. It also prevents CSRF."""
-        return self.compute_mac("form", session.nonce.encode())
+        return TOKEN_MARK + self.compute_mac("form", session.nonce.encode())
 
     def is_valid_form_token(self, session: Session, token: str) -> bool:
         """Check whether a form token belongs to this session."""
@@ -98,12 +101,15 @@ class Sessions:
         """Encrypt content for a cookie or a form. ``purpose`` keeps the value from being accepted anywhere else."""
         nonce = secrets.token_bytes(NONCE_BYTES)
         sealed = nonce + self._make_cipher(purpose).encrypt(nonce, content, None)
-        return base64.urlsafe_b64encode(sealed).decode().rstrip("=")
+        return TOKEN_MARK + base64.urlsafe_b64encode(sealed).decode().rstrip("=")
 
     def unseal(self, purpose: str, text: str) -> bytes | None:
         """Return the content of a text made by `seal`; None if it was changed or made for another purpose."""
+        if not text.startswith(TOKEN_MARK):
+            return None
+        encoded = text.removeprefix(TOKEN_MARK)
         try:
-            sealed = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+            sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
             return self._make_cipher(purpose).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None)
         except (ValueError, InvalidTag):
             return None
