@@ -83,7 +83,7 @@ detectors:
   - {id: jwt, class: credential, confidence: high, keywords: [eyj, ewog], validator: jwt,
      pattern: '(?:\b|_)((?:eyJ|ewog)[A-Za-z0-9_-]{6,}={0,2}\.[A-Za-z0-9_-]{8,}={0,2}(?:\.[A-Za-z0-9_-]*)?)'}
   - {id: url_with_password, class: credential, confidence: high, keywords: ['://'], validator: no_placeholder,
-     pattern: '\b[A-Za-z][A-Za-z0-9+.-]{1,30}://([^\s/:@"''<>?#\x00\x01]*:[^\s/"''<>?#\x00\x01]+)@[^\s/@:]'}
+     pattern: '\b[A-Za-z][A-Za-z0-9+.-]{1,30}://((?:[\w.+-]+@)?[^\s/:@"''<>?#\x00\x01]*:[^\s/"''<>?#\x00\x01]+)@[^\s/@:]'}
   - {id: database_url, class: credential, confidence: high, validator: no_placeholder,
      keywords: ['postgres', 'mysql', 'mariadb', 'mongodb', 'redis', 'amqp', 'mssql', 'sqlserver', 'jdbc:', 'clickhouse', 'kafka', 'nats', 'oracle'],
      pattern: '(?i)\b(?:postgres(?:ql)?|mysql|mariadb|mongodb|rediss?|amqps?|mssql|sqlserver|clickhouse|kafka|nats|oracle)(?:\+[a-z0-9]+)?://([^\s/:@"''<>\x00\x01]*:[^\s"''<>\x00\x01]+)@[a-z0-9\[]'}

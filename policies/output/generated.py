@@ -19,6 +19,7 @@ from sluicegate.policies.output.secret_validators import (
     GENERATED_CHARS_MAX,
     Span,
     is_generated,
+    is_wordy,
     random_key,
     random_text,
 )
@@ -26,12 +27,17 @@ from sluicegate.policies.output.secret_validators import (
 READ_BYTES: Final = GENERATED_CHARS_MAX + 64
 """Escapes make a password longer than it is."""
 NAME_BYTES: Final = 64
+MENTION_BYTES: Final = 80
+"""How far after the word "password" a value in the same line may start."""
 UNCUT_BYTES: Final = 8
 """What looks like the next field within the first bytes of a value is a part of the password."""
 
 _RUN: Final = re.compile(rb"[!-~]*")
 _OPENING: Final = re.compile(rb"(?:[bur@NE](?=\\?[\"']))?(\\?\"|['`])")
-_AFTER_STRING: Final = rb"(?>(?:[,;)\]}]|/?>|\\?\"(?=[,\]}])){0,8})(?:\Z|(?<=[,;>])[{\[<]?\\?[\"'/]?[A-Za-z_][a-z_]{2})"
+_AFTER_STRING: Final = (
+    rb"(?>(?:[,;)\]}]|/?>|\\?\"(?=[,\]}])){0,8})"
+    rb"(?:\Z|(?<=[,;>])[{\[<]?\\?[\"'/]?[A-Za-z_][a-z_]{2}|(?<=\))\.[a-z_]{3}\w*\()"
+)
 _CLOSING: Final = {quote: re.compile(re.escape(quote) + _AFTER_STRING) for quote in (b'"', b'\\"', b"'", b"`")}
 """The first quote after which the format goes on ends the value. This works however a format escapes its quotes."""
 _NEXT_FIELD: Final = re.compile(
@@ -42,6 +48,8 @@ _NEXT_FIELD: Final = re.compile(
 _QUERY_VALUE: Final = re.compile(rb"[\w.~%+/=-]{8,}+(?=&(?:amp;)?[\w.\[\]-]+=)")
 """A value that is properly encoded for a URL. It ends at the next parameter, however short that one's name is."""
 _EXPRESSION_START: Final = re.compile(rb"[-&*!(\[{]{0,2}[\w$]+(?:[.(\[<,)}]|::|->|\?\.)|[bfr]{1,2}[\"']")
+_VARIABLE_IN_STRING: Final = re.compile(rb"[\"'][A-Z][A-Z0-9_]*=\Z")
+"""The start of `"NAME=value"`, as `docker inspect` lists the environment. The value is text even inside a program."""
 _ESCAPED_BREAK: Final = re.compile(rb"(?<!\\)(?>(?:\\\\)*)(\\[nr])")
 _HOST: Final = re.compile(rb"@(?:[\w$\[{%<]|/\w)")
 _PORT: Final = re.compile(rb"[0-9]{2,5}[/?#]")
@@ -57,6 +65,22 @@ _NAMED: Final = re2.compile(
     rb"(?:(?:\\?[\"'])?\]?(?:[ \t]*(?:=>|:=|[:=])[ \t]*| is:? )|>|\x01|\\?[\"'](?:, ?| value=)| \\?[\"'])"
 )
 """A secret's name and what assigns a value to it. The empty group marks the end of the name."""
+_MENTION: Final = re2.compile(rb"(?i)(?:pass(?:word|wd|phrase|wort)|kennwort)s?")
+_OWN_VALUE: Final = re.compile(rb"\w*+(?:\\?[\"']| ?=|: \\?[\"']|[(.]\w)")
+"""What follows the word in a setting or in code. The rest of such a line is about something else."""
+_LINE_END: Final = re.compile(rb"[\n\x00]|\\n")
+_SPACES: Final = re.compile(rb"(?:[ \t\x01]|\\t)+")
+_ANNOUNCEMENT: Final = re.compile(rb"(?:\A[*_`|]*|[:=][*_]*| is| to| now)\Z")
+"""The end of the text between the word and a value, if that text says that the password comes next."""
+_OTHER_LABEL: Final = re.compile(rb"(?i)(?:id|\b(?:by|at|in|commit|version|request|trace|file|host|algorithm))\W*\Z")
+_OTHER_VALUE: Final = re.compile(
+    rb"[0-9]{2}:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9a-f]{8}-[0-9a-f]{4}-|"  # a time, a UUID
+    rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|\A[(<]?[\w.+-]+@[\w.-]+\.[a-z]{2,6}\W{0,2}\Z|"  # an IP or email address
+    rb"[a-z]{2}://|\A\W?(?:/[a-z_.-]{3,}){2}|\A(?i:sha|md)[0-9]+[:-]|"  # a URL, a path, a hash
+    rb"</\w+>|\[-\w\||\A\[\w*\][a-z]{3}|\\n\\n|\A\(?[a-z_]{2,}[0-9]?=\w?\(?\\?[\"']"  # markup and code
+)
+"""What else has mixed characters in a line about a password."""
+_FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
 _IN_LINE: Final = rb"\b[^\n\x00\x01]*? "
 _BEFORE_VALUE: Final = tuple(
     re2.compile(b"(?i)" + pattern)  # one by one: together, each match could read to the end of a long line again
@@ -73,7 +97,9 @@ _BEFORE_VALUE: Final = tuple(
         rb"(?-i:\bENV [A-Z0-9_]*(?:PASSWORD|PASS|SECRET|TOKEN|KEY)) ",
         rb"\blogin \S+\s+(?:[\w./:-]*[0-9][\t:]|\+)?\s*password[ \t]+",
         rb"[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:",
-        rb"(?:auth ?= ?|basicauth|\.login|getconnection)\((?:[^(),\x00\n]+, *){1,2}",
+        rb"(?:auth ?= ?|basicauth|\.login)\([^(),\x00\n]+, *",
+        rb"(?:\.login|getconnection)\((?:[^(),\x00\n]+, *){2}",
+        rb"(?:\b(?:set|with)\w{0,24}|\.)password\(",
     )
 )
 """What comes before the password in command lines, SQL, `.netrc`, `.pgpass` and calls that log in."""
@@ -88,7 +114,8 @@ _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
 def find_generated(data: bytes) -> Iterator[Span]:
     """Yield the span of each generated password. The spans may overlap."""
     for pattern in _BEFORE_VALUE if _BEFORE_ANY_VALUE.search(data) else ():
-        yield from filter(None, (read_generated(data, match.end()) for match in pattern.finditer(data)))
+        starts = (match.end() for match in pattern.finditer(data))
+        yield from filter(None, (read_generated(data, start, is_expected=True) for start in starts))
     yield from filter(None, (_read_before_host(data, match.end()) for match in _LOGIN_BEFORE_HOST.finditer(data)))
     yield from filter(None, (_read_go_login(data, match.start()) for match in _GO_HOST.finditer(data)))
     for match in _NAMED.finditer(data):
@@ -96,6 +123,30 @@ def find_generated(data: bytes) -> Iterator[Span]:
         is_qualified_name = data.startswith(b"::", match.end(1))
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
+    yield from _find_after_mentions(data)
+
+
+def _find_after_mentions(data: bytes) -> Iterator[Span]:
+    """Find a password that follows the word "password" in a sentence or a table: `The password for root is: ...`."""
+    read_to = 0
+    for mention in _MENTION.finditer(data):
+        if _OWN_VALUE.match(data, mention.end(), mention.end() + NAME_BYTES):
+            continue
+        start, stop = max(read_to, mention.end()), mention.end() + MENTION_BYTES
+        read_to = line_end.start() if (line_end := _LINE_END.search(data, start, stop)) else stop
+        for spaces in _SPACES.finditer(data, start, read_to):
+            if span := _read_after_mention(data, data[mention.end() : spaces.start()], spaces.end()):
+                yield span
+
+
+def _read_after_mention(data: bytes, between: bytes, start: int) -> Span | None:
+    """Read one word of a line about a password. ``between`` is the text from the mention up to this word."""
+    span = read_generated(data, start, is_expected=bool(_ANNOUNCEMENT.search(between)))
+    if span is None or _OTHER_LABEL.search(between) or _OTHER_VALUE.search(value := data[slice(*span)]):
+        return None
+    if (field := _FIELD.fullmatch(value)) and (is_wordy(field[1]) or _OTHER_LABEL.search(field[1])):
+        return None
+    return span if is_generated(value) or not _is_in_program(data, *span) else None
 
 
 def _is_name_of_secret(data: bytes, end: int) -> bool:
@@ -115,8 +166,8 @@ def _read_run(data: bytes, start: int) -> bytes:
     return run[: line_break.start(1)] if is_escaped and (line_break := _ESCAPED_BREAK.search(run)) else run
 
 
-def read_generated(data: bytes, start: int) -> Span | None:
-    """Return the span of the value that starts here, without its quotes, if the value is a generated password."""
+def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Span | None:
+    """Return the span of the value that starts here, without its quotes, if `is_generated` accepts the value."""
     run = _read_run(data, start)
     if (opening := _OPENING.match(run)) and is_appended_variable(data, start + opening.end()):
         return None
@@ -131,12 +182,14 @@ def read_generated(data: bytes, start: int) -> Span | None:
             end -= 1
         if _EXPRESSION_START.match(run) and _is_in_program(data, start, start + len(run)):
             return None
-    return (start + first, start + end) if is_generated(run[first:end]) else None
+    return (start + first, start + end) if is_generated(run[first:end], is_expected=is_expected) else None
 
 
 def _is_in_program(data: bytes, start: int, end: int) -> bool:
     """Check whether the text around a value is source code. The value is left out, since it may look like code."""
     before = data[max(0, start - CONTEXT_BYTES) : start]
+    if _VARIABLE_IN_STRING.search(before, max(0, len(before) - NAME_BYTES)):
+        return False
     return is_source_code(before + b"_" + data[end : end + CONTEXT_BYTES], len(before))
 
 
@@ -154,7 +207,11 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
         return None
     following = _NEXT_ADDRESS.search(run, UNCUT_BYTES)
     ends = [host.start() for host in _HOST.finditer(run, 0, following.start() if following else len(run))]
-    return next(((start, start + end) for end in ends[:-3:-1] if is_generated(run[:end])), None)
+    for end in ends[:-3:-1]:
+        is_login = b"/" not in run[:end] and not run.startswith(b"@sha256:", end)  # not a repository or an image
+        if is_generated(run[:end], is_expected=is_login):
+            return start, start + end
+    return None
 
 
 def _read_go_login(data: bytes, end: int) -> Span | None:

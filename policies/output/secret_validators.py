@@ -95,6 +95,9 @@ _CODE_FRAGMENT: Final = re.compile(
 """A call of a method, a qualified name, a closing tag, a key of JSON, a parameter, an escape or a type."""
 _IRREGULAR_TOKEN: Final = re.compile(rb"(?=.*[A-Z])(?=.*[a-z])(?=.*[\W_])(?=.*[0-9][A-Za-z]|.*[A-Za-z][0-9]+\W)")
 """What tells `xi4Eed.ee/quohY8` from a name or a path, which have the same characters."""
+_MIXED_CHARS: Final = re.compile(rb"[0-9][a-z]|[!#$%&*+=?@^|~;].*[A-Za-z0-9]|[A-Z].*[./].*[0-9]")
+_LOWERCASE_NAME: Final = re.compile(rb"[\\\"']*[a-z_./:-]+(?:=[a-z_.]*)?[0-9.]*")
+"""A name, or a setting with a plain value: `ssl-mode`, `host=10.0.0.1`."""
 _CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
 _BETWEEN_WORDS: Final = re.compile(rb"(?:[\W_]|(?<![A-Za-z0-9])[0-9]++(?![A-Za-z]))+")
 GENERATED_DISTINCT_MIN: Final = 7
@@ -147,23 +150,36 @@ def is_random(value: bytes) -> bool:
     )
 
 
-def is_generated(value: bytes) -> bool:
+def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
     """Check whether a value looks like the work of a password generator that uses punctuation: `q7#<Vb"$x(2;`.
 
     Such a value often starts like a placeholder or a call, so this check overrules those that recognise code.
+    ``is_expected`` says that the place is meant for a password. There the value may also lack punctuation, or be
+    pronounceable, as some generated passwords are by chance.
     """
     length = len(value) - value.count(b"\\")  # escapes make a short piece of code look long
     if not GENERATED_CHARS_MIN <= length <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
         return False
-    if len(set(value)) < GENERATED_DISTINCT_MIN or (_TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value)):
+    if len(set(value)) < GENERATED_DISTINCT_MIN:
         return False
     if _EXPRESSION.fullmatch(value) and sum(map(value.count, b"([{<")) == sum(map(value.count, b")]}>")):
         return False
     if _TELLING_WORD.search(value) or _CODE_FRAGMENT.search(value) or _REGULAR_EXPRESSION.search(value):
         return False
+    if is_expected and _is_unlike_a_name(value):
+        return True
+    if _TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value):
+        return False
     if _count_char_classes(value) == 3 and not _CONSONANT_CLUSTER.search(value):
         return True  # pronounceable, as `pwgen` makes it
     return value.lower() != value.upper() and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
+
+
+def _is_unlike_a_name(value: bytes) -> bool:
+    """Check that a value is no name, setting, hash, constant or path."""
+    if value == value.upper() or _HEX.fullmatch(value) or _LOWERCASE_NAME.fullmatch(value) or is_reference(value):
+        return False
+    return bool(_MIXED_CHARS.search(value)) or not is_wordy(value)
 
 
 def random_key(text: bytes, start: int, end: int) -> Span | None:

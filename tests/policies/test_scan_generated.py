@@ -35,6 +35,9 @@ def test_a_password_that_looks_like_syntax_is_found_in_every_format(view: str) -
         '{"password":"[REDACTED]","user":"shop"}',
         "connect(password='[REDACTED]', port=5432)",
         "<password>[REDACTED]</password><id>7</id>",
+        'Login.builder().password("[REDACTED]").build();',
+        "The password for root@localhost is now [REDACTED] and expires today.",
+        "**Password:** `[REDACTED]`",
     ],
 )
 def test_the_text_around_a_password_stays(text: str) -> None:
@@ -56,4 +59,38 @@ def test_the_text_around_a_password_stays(text: str) -> None:
 )
 def test_code_with_much_punctuation_is_no_password(text: str) -> None:
     """It has words, or is a well-formed expression."""
+    assert review_document(text).decision == "ALLOW"
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        "The generated password for the superuser is : {}",
+        "password    {}",
+        "sqlcmd -U sa -P {}",
+        "smtp://ann@corp.io:{}@smtp.corp.io",
+        'ds.setPassword("{}");',
+    ],
+)
+def test_a_password_needs_no_punctuation_in_its_own_place(template: str) -> None:
+    """A generator leaves the punctuation out now and then, or makes something that can be pronounced."""
+    for password in ("TpS1ji2Cy4naQoJe", "6ewo4lo-=t4en1", "zuuAwbot%#!X"):
+        assert password.encode() not in (review_document(template.format(password)).document or b"")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Password last changed on Monday: 2026-03-01T12:00:01Z",
+        "password reset requested, trace id: 4bF92f3577b34Xa6 session=k2Jx9-Qw7Lm2",
+        "The password rules were changed in this release: 3f2b1c0d9e8f",
+        "Read about password rules: https://wiki.corp.io/x/B3x9qZ?p=1",
+        "The password is stored under /etc/shop/k8s-db1a.conf",
+        "Passwords are hashed with PBKDF2-HMAC-SHA256 or argon2id.",
+        " * <h3>Password Reset</h3>",
+        "usage: ssh2 host user password [-p|-i|-k]",
+    ],
+)
+def test_other_values_in_a_line_about_a_password_stay(text: str) -> None:
+    """Times, identifiers, hashes, addresses and markup have mixed characters, too."""
     assert review_document(text).decision == "ALLOW"
