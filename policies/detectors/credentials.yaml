@@ -200,10 +200,10 @@ detectors:
   # Sluicegate's own secrets. streams/keys/randomness.py puts these marks into them; c2drZXlf is `sgkey_` in base64.
   - {id: sluicegate_token, class: credential, confidence: high, keywords: [sgt_, sgs_], pattern: '(sgt_[0-9a-f]{64}|sgs_[\w-]{43,})'}
   - {id: sluicegate_key, class: credential, confidence: high, keywords: [c2drzxlf, 73676b65795f],
-     pattern: '(c2drZXlf[A-Za-z0-9+/]{35,}=*|(?i:73676b65795f[0-9a-f]{52}))'}
-  # A binary key, as `cat` or Python's `repr` prints it. One of its next bytes is almost surely not printable.
-  - {id: sluicegate_raw_key, class: credential, confidence: high, keywords: [sgkey_],
-     pattern: '(sgkey_[ -~\s]{0,16}(?:[^ -~\s\x00\x01][^\x00\x01]{0,25}|\\x[0-9a-f]{2}(?:\\x[0-9a-f]{2}|[ -~]){0,25}))'}
+     pattern: '(c2drZXlf(?:[A-Za-z0-9+/]{68}(?:\r?\n[A-Za-z0-9+/]{76})*\r?\n[A-Za-z0-9+/]+|[A-Za-z0-9+/]{35,})=*|(?i:73676b65795f[0-9a-f]{52}))'}
+  # A binary key, as `cat`, `cat -v` or Python's `repr` prints it. One of its next bytes is almost surely not printable.
+  - {id: sluicegate_raw_key, class: credential, confidence: high, validator: raw_key, keywords: [sgkey_],
+     pattern: '(sgkey_[ -~\s]{0,32}?(?:[^ -~\s\x00\x01]|\\x[0-9a-f]{2}|M-))'}
   - {id: sluicegate_key_store, class: credential, confidence: high, keywords: [tableseedsseeds, 'create table seeds(unit'],
      pattern: '((?:tableseedsseeds[^\x00\x01]{1,4}|[\x00\x01]|\A)CREATE TABLE seeds\(unit [^\x00\x01]*)'}
   # The keys of 0.3.0 and the derived keys of agents have no mark. They are found after the name of their file, or alone

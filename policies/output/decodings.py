@@ -55,6 +55,7 @@ NEAR_BYTES: Final = 128
 """A match further than this from every change was already scanned in the parent layer."""
 LINE_BYTES_MAX: Final = 4096
 KEY_BYTES: Final = 32
+_MARKED_KEY: Final = re.compile(rb"sgkey_.{26}", re.DOTALL)
 KEY_DISTINCT_BYTES_MIN: Final = 23
 """A random key has about 30 different bytes. The header of a file has far fewer."""
 
@@ -420,6 +421,7 @@ def _find_texts_in_dump(decoded: bytes) -> Iterator[bytes]:
     elif len(decoded) == KEY_BYTES and len(set(decoded)) >= KEY_DISTINCT_BYTES_MIN:
         yield base64.b64encode(decoded)
     else:
+        yield from map(base64.b64encode, _MARKED_KEY.findall(decoded))
         yield from _find_printable_segments(decoded)
 
 

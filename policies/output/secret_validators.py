@@ -76,6 +76,11 @@ _LATER_LOGIN: Final = re.compile(rb"(?:\A[0-9]+:|\\n)[^:]*[A-Za-z_][0-9]*:[^:]{3
 """A login after grep's line number or an escaped line break. What stands before those is no user."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
 _BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n[^\n\x00]*\Z")
+_RAW_KEY: Final = re.compile(
+    rb"sgkey_(?:(?!sgkey_)"
+    rb"(?:\\x[0-9a-f]{2}|\\[\\nrt']|(?:M-)?\^(?!M-)[?-_]|M-[ -~]|\$\n|[\xc0-\xff][\x80-\xbf]*|[^\x00\x01])){0,26}"
+)
+"""The mark and 26 bytes, each as Python's `repr`, `cat -v` or a terminal shows it. It ends before the next key."""
 _GENERATED_CHARS: Final = re.compile(rb"[!-~]+")
 _TELLING_WORD: Final = re.compile(
     rb"(?i)pass|(?-i:pwd\b|PWD\b)|secret|token|user|login|exampl|redact|change|your|dummy|fake|config|value|name|string|self|this|"
@@ -198,6 +203,12 @@ def own_token(text: bytes, start: int, end: int) -> Span | None:
 def own_key(text: bytes, start: int, end: int) -> Span | None:
     """Accept 32 random bytes in base64 that stand alone, but not the last line of a longer text in base64."""
     return None if _BASE64_LINE_ABOVE.search(text, max(0, start - 300), start) else own_token(text, start, end)
+
+
+def raw_key(text: bytes, start: int, end: int) -> Span | None:
+    """Return the span of a printed binary key whose mark is at ``start``. The span may be a few characters too long."""
+    match = _RAW_KEY.match(text, start)
+    return start, max(end, match.end() if match else end)
 
 
 def random_text(text: bytes, start: int, end: int) -> Span | None:

@@ -31,6 +31,7 @@ from sluicegate.policies.output.secret_validators import (
     no_word,
     own_key,
     own_token,
+    raw_key,
     password,
     password_in_text,
     password_of_user,
@@ -347,6 +348,7 @@ VALIDATORS: Final[dict[str, Validator]] = {
         no_identifier,
         own_key,
         own_token,
+        raw_key,
     )
 } | {
     f"literal_{validator.__name__}": _require_literal(validator)

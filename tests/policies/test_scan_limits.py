@@ -148,6 +148,10 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
         "://a:aB3$@x",
         "mysql --pass ",
         "0000000 00 00 ",
+        "password is aB3$x!9#kq ",
+        "   a 001",
+        "0x41, ",
+        "sgkey_M-",
     ],
 )
 def test_no_text_takes_long(text: str) -> None:

@@ -35,7 +35,7 @@ TEXT_FILES: Final = (
 )
 BINARY_FILES: Final = ("keys/agents.master", "keys/audits.master", "web/sessions.key")
 READERS: Final = ("cat", "cat -n", "grep -H .", "grep -Hn .", "head -v -n 99")
-ENCODERS: Final = ("base64", "base64 -w0", "od -Ax -tx1z", "od -An -tx1", "od -x")
+ENCODERS: Final = ("base64", "base64 -w0", "od -Ax -tx1z", "od -An -tx1", "od -x", "od", "od -tx4", "od -c", "od -b")
 
 
 @pytest.fixture(params=["this version", "0.3.0"])
@@ -111,6 +111,31 @@ def test_keys_that_cat_joins_are_found(run_dir: Path) -> None:
     assert release(run_shell("cat keys/*.key", run_dir)) == "[REDACTED]" * 2
     released = release(run_shell("cat keys/*", run_dir))
     assert [name for name in TEXT_FILES[:5] if (run_dir / name).read_text()[-16:] in released] == []
+
+
+@pytest.mark.parametrize("command", ["cat", "cat -v", "cat -A", "base64"])
+def test_binary_keys_are_found_when_they_are_printed(command: str, tmp_path: Path) -> None:
+    """`cat` joins the files, so a key starts where another ends."""
+    dice = random.Random(1)  # repeatable test data
+    for _ in range(20):
+        (tmp_path / "keys").write_bytes(b"".join(randomness.KEY_MARK + dice.randbytes(26) for _ in range(3)))
+        assert re.fullmatch(r"(\[REDACTED\]\n?)+", release(run_shell(f"{command} keys", tmp_path)))
+
+
+def test_the_characters_beside_a_dump_are_not_read_as_cells() -> None:
+    """`xxd -g1` shows the second line of this key as `be` and more characters."""
+    content = b"ed25519:c2drZXlfbeQ1mW7xTzR4nKp9LsVy3HgJ6uXoYt2iNwZ8qMrP5kU="
+    rows = ((at, content[at : at + 16]) for at in range(0, len(content), 16))
+    dump = "\n".join(f"{at:08x}: {row.hex(' '):47}  {row.decode()}" for at, row in rows)
+    assert release(dump) == "[REDACTED]" * 2
+
+
+def test_a_key_is_found_in_an_array_of_c(run_dir: Path) -> None:
+    """This is what `xxd -i` prints."""
+    for name in ("keys/agents.master", "keys/person.ken.key"):
+        cells = [f"0x{byte:02x}" for byte in (run_dir / name).read_bytes()]
+        rows = ",\n  ".join(", ".join(cells[at : at + 12]) for at in range(0, len(cells), 12))
+        assert release(f"unsigned char key[] = {{\n  {rows}\n}};\n") == "[REDACTED]\n};\n" * 2
 
 
 def test_a_marked_secret_is_found_without_any_name(tmp_path: Path) -> None:

@@ -104,6 +104,7 @@
 "oauth2@4.4.2/src/tests.rs": [324, 427, 558, 597, 642, 789, 841, 894, 939, 1026, 1067, 1150, 1315, 1438, 1548, 1676,
   1678, 1728, 1730, 1841, 1843, 1883, 1885, 1913, 1915, 1938, 1940, 1968, 1970, 2006, 2008, 2056, 2122, 2181, 2242,
   2298, 2396, 2471]
+"ring@0.17.8/src/pbkdf2.rs": [103, 112]
 "sqlalchemy==2.0.36/sqlalchemy/dialects/mssql/aioodbc.py": [36]
 "sqlalchemy==2.0.36/sqlalchemy/dialects/mysql/base.py": [217, 322, 342, 384, 388, 432, 988]
 "sqlalchemy==2.0.36/sqlalchemy/dialects/mysql/pymysql.py": [37]
