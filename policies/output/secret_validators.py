@@ -76,6 +76,11 @@ _LATER_LOGIN: Final = re.compile(rb"(?:\A[0-9]+:|\\n)[^:]*[A-Za-z_][0-9]*:[^:]{3
 """A login after grep's line number or an escaped line break. What stands before those is no user."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
 _BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n[^\n\x00]*\Z")
+_RAW_KEY: Final = re.compile(
+    rb"sgkey_(?:(?!sgkey_)"
+    rb"(?:\\x[0-9a-f]{2}|\\[\\nrt']|(?:M-)?\^(?!M-)[?-_]|M-[ -~]|\$\n|[\xc0-\xff][\x80-\xbf]*|[^\x00\x01])){0,26}"
+)
+"""The mark and 26 bytes, each as Python's `repr`, `cat -v` or a terminal shows it. It ends before the next key."""
 _GENERATED_CHARS: Final = re.compile(rb"[!-~]+")
 _TELLING_WORD: Final = re.compile(
     rb"(?i)pass|(?-i:pwd\b|PWD\b)|secret|token|user|login|exampl|redact|change|your|dummy|fake|config|value|name|string|self|this|"
@@ -95,6 +100,9 @@ _CODE_FRAGMENT: Final = re.compile(
 """A call of a method, a qualified name, a closing tag, a key of JSON, a parameter, an escape or a type."""
 _IRREGULAR_TOKEN: Final = re.compile(rb"(?=.*[A-Z])(?=.*[a-z])(?=.*[\W_])(?=.*[0-9][A-Za-z]|.*[A-Za-z][0-9]+\W)")
 """What tells `xi4Eed.ee/quohY8` from a name or a path, which have the same characters."""
+_MIXED_CHARS: Final = re.compile(rb"[0-9][a-z]|[!#$%&*+=?@^|~;].*[A-Za-z0-9]|[A-Z].*[./].*[0-9]")
+_LOWERCASE_NAME: Final = re.compile(rb"[\\\"']*[a-z_./:-]+(?:=[a-z_.]*)?[0-9.]*")
+"""A name, or a setting with a plain value: `ssl-mode`, `host=10.0.0.1`."""
 _CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
 _BETWEEN_WORDS: Final = re.compile(rb"(?:[\W_]|(?<![A-Za-z0-9])[0-9]++(?![A-Za-z]))+")
 GENERATED_DISTINCT_MIN: Final = 7
@@ -147,23 +155,36 @@ def is_random(value: bytes) -> bool:
     )
 
 
-def is_generated(value: bytes) -> bool:
+def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
     """Check whether a value looks like the work of a password generator that uses punctuation: `q7#<Vb"$x(2;`.
 
     Such a value often starts like a placeholder or a call, so this check overrules those that recognise code.
+    ``is_expected`` says that the place is meant for a password. There the value may also lack punctuation, or be
+    pronounceable, as some generated passwords are by chance.
     """
     length = len(value) - value.count(b"\\")  # escapes make a short piece of code look long
     if not GENERATED_CHARS_MIN <= length <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
         return False
-    if len(set(value)) < GENERATED_DISTINCT_MIN or (_TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value)):
+    if len(set(value)) < GENERATED_DISTINCT_MIN:
         return False
     if _EXPRESSION.fullmatch(value) and sum(map(value.count, b"([{<")) == sum(map(value.count, b")]}>")):
         return False
     if _TELLING_WORD.search(value) or _CODE_FRAGMENT.search(value) or _REGULAR_EXPRESSION.search(value):
         return False
+    if is_expected and _is_unlike_a_name(value):
+        return True
+    if _TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value):
+        return False
     if _count_char_classes(value) == 3 and not _CONSONANT_CLUSTER.search(value):
         return True  # pronounceable, as `pwgen` makes it
     return value.lower() != value.upper() and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
+
+
+def _is_unlike_a_name(value: bytes) -> bool:
+    """Check that a value is no name, setting, hash, constant or path."""
+    if value == value.upper() or _HEX.fullmatch(value) or _LOWERCASE_NAME.fullmatch(value) or is_reference(value):
+        return False
+    return bool(_MIXED_CHARS.search(value)) or not is_wordy(value)
 
 
 def random_key(text: bytes, start: int, end: int) -> Span | None:
@@ -182,6 +203,12 @@ def own_token(text: bytes, start: int, end: int) -> Span | None:
 def own_key(text: bytes, start: int, end: int) -> Span | None:
     """Accept 32 random bytes in base64 that stand alone, but not the last line of a longer text in base64."""
     return None if _BASE64_LINE_ABOVE.search(text, max(0, start - 300), start) else own_token(text, start, end)
+
+
+def raw_key(text: bytes, start: int, end: int) -> Span | None:
+    """Return the span of a printed binary key whose mark is at ``start``. The span may be a few characters too long."""
+    match = _RAW_KEY.match(text, start)
+    return start, max(end, match.end() if match else end)
 
 
 def random_text(text: bytes, start: int, end: int) -> Span | None:
