@@ -24,7 +24,8 @@ def explain_error(error: Exception, log_extra: dict[str, str] | None = None) -> 
     if isinstance(error, Declined):
         return error.code, str(error)
     if isinstance(error, KeyErased):
-        return "erased", "an operator has erased the data of this job; use a new job id"
+        advice = "if a new job id gets this answer too, no job of this agent can be submitted this month; tell the user"
+        return "erased", f"an operator has erased the data of this job, or of all jobs of this agent; {advice}"
     if type(error) in _ERROR_CODES:
         return _ERROR_CODES[type(error)], str(error)
     retry_advice = "the request may have taken effect, so repeat it with the same `job_id` and `claim`"

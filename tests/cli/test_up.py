@@ -25,11 +25,13 @@ from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Handling, NotWithdrawn
+from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.events import Handling, Intent, NotWithdrawn
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_person_signer
+from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.log.reading import list_log_topics, read_log
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -324,20 +326,35 @@ def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
 
 
 def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
-    """After its key is erased, the request can only be denied. `verify` still recomputes its decision."""
-    job, request = cli.submit_held_job()
+    """After its key is erased, the job ends as withdrawn. `verify` still recomputes its decision."""
+    job, _ = cli.submit_held_job()
     asked = cli("erase", "--job", job, "--reason", "asked to")
     assert (asked.code, "give --yes" in asked.err) == (2, True)
     result = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
     assert result.code == 0, result
     assert "deployer" in [unit["agent_id"] for unit in result.json()["units"]]
-    assert "[not_shown_whole]" in cli("approvals", "approve", request, "--as", "ken").out
-    assert cli("approvals", "deny", request, "--reason", "erased", "--as", "ken").code == 0
-    ended = cli("job", "status", job, "--as", "deployer", "--wait", "10", "--json").json()
-    assert ended["outcome"]["outcome"] == "denied"
+    ended = cli("job", "status", job, "--as", "deployer", "--wait", "60", "--json").json()
+    assert ended["outcome"]["outcome"] == "withdrawn"
     cli_result = cli("verify", "--json")
     assert cli_result.code == 0, cli_result
     assert cli_result.json()["erased"]["Decision"] == 1
+
+
+def test_erasing_a_run_erases_the_copies_in_its_steps(cli: Cli, up: Tenant) -> None:
+    """Only the trigger was erased, and every step's job still had a readable copy of it."""
+    payload = '{"order": {"total_usd": 4500}, "customer": {"prior_refunds": 9}}'
+    cli("workflow", "start", "support.refund.wanted", payload, "--id", "private", "--wait", "0", "--as", "supporter")
+
+    def list_step_intents() -> list[Intent]:
+        events = (CODEC.decode_or_none(one.value) for one in read_log(up.settings(), only=["job.intents"]).records)
+        return [event for event in events if isinstance(event, Intent) and event.run_id == "private"]
+
+    (intent,) = until(list_step_intents)
+    assert b"prior_refunds" in create_auditor_keyring(up.settings()).open(intent.context or intent.payload)[0]
+    assert cli("erase", "--job", "run:private", "--reason", "asked to", "--yes").code == 0
+    with pytest.raises(KeyErased):
+        create_auditor_keyring(up.settings()).open(intent.context or intent.payload)
+    assert cli("verify").code == 0
 
 
 def test_a_dead_letter_is_listed_shown_and_replayed(cli: Cli, up: Tenant) -> None:

@@ -15,6 +15,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.keys.request import ErasedUnit
+    from sluicegate.streams.settings import Settings
 
 ERASED_TEXT: Final = (
     "payload, context, raw output and result, in every copy: the encrypted bytes remain, but nobody can read them"
@@ -22,6 +23,7 @@ ERASED_TEXT: Final = (
 REMAINING_TEXTS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "the names of the fields that review redacted or a reviewer edited",
+    "after erasing an agent, what the steps of its workflow runs have copied: erase each run with `--job run:ID`",
     "what a handler did outside, and what an agent or a person has read and written down",
     "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
     "titles in notifications that were sent, and in evidence that was written",
@@ -31,7 +33,7 @@ REMAINING_TEXTS: Final = (
 
 def erase(
     agent: Annotated[str, Option(help="The agent. Without --job: all its jobs.")] = "",
-    job: Annotated[str, Option(help="The job.")] = "",
+    job: Annotated[str, Option(help="The job, or a workflow run with all its steps.")] = "",
     month: Annotated[list[str] | None, Option(metavar="YYYY-MM", help="Only this month; repeatable.")] = None,
     reason: ReasonOption = "",
     *,
@@ -55,6 +57,7 @@ def erase(
         raise BadInput("--reason is empty; say why the data is erased")
     out = Output(as_json)
     settings = load_settings()
+    job = job.removeprefix("run:")
     scope = f"job:{job}" if job else f"agent:{agent}"
     months = sorted(set(month or ()))
     target = _describe_target(agent, job, months)
@@ -65,17 +68,44 @@ def erase(
     with Operator(settings, operator) as operator_client:
         by = f"operator/{operator}"
         client = create_key_client(settings, load_operator_signer(settings, operator))
-        units = client.request(ErasureResult, verb="erase", erasure=Erasure(agent, job, months, reason)).units
-        try:
-            command_id = operator_client.command(
-                "erase", scope, f"{reason} ({target})" if months or (agent and job) else reason
-            )
-        except SluicegateError:
-            out.note(
-                f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
-            )
-            raise
+
+        def erase_and_record(erasure: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
+            erased = client.request(ErasureResult, verb="erase", erasure=erasure).units
+            own_scope = f"job:{erasure.job_id}" if erasure.job_id else scope
+            try:
+                return erased, operator_client.command("erase", own_scope, logged_reason)
+            except SluicegateError:
+                out.note(
+                    f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
+                )
+                raise
+
+        logged_reason = f"{reason} ({target})" if months or (agent and job) else reason
+        units, command_id = erase_and_record(Erasure(agent, job, months, reason), logged_reason)
+        # The steps are read after the trigger is erased, so that no later step can still copy the trigger.
+        steps = _list_run_steps(settings, agent, job) if job else {}
+        for step_id, step_months in steps.items():
+            erase_and_record(Erasure("", step_id, step_months, reason), f"{reason} (a step of run {escape_line(job)})")
+    target += f", and the {len(steps)} jobs and requests of its workflow run" if steps else ""
     _print_result(out, target, {"scope": scope, "by": by, "reason": reason, "command_id": command_id}, units)
+
+
+def _list_run_steps(settings: Settings, agent: str, run_id: str) -> dict[str, list[str]]:
+    """Return the ids of a workflow run's jobs and approval requests, each with the months in which the run was active.
+
+    Each of them has a key of its own, and a copy of the run's trigger and of earlier results. The result is empty if
+    there is no such run, or if ``agent`` is given and another agent has started it.
+    """
+    from sluicegate.clients.runs import follow_run
+    from sluicegate.schemas.events import RunStarted, StepChanged
+    from sluicegate.schemas.key_ids import to_month
+
+    events = follow_run(settings, run_id, None)
+    if not any(isinstance(event, RunStarted) and agent in ("", event.agent_id) for event in events):
+        return {}
+    months = sorted({to_month(event.at_ms) for event in events})
+    changes = [event for event in events if isinstance(event, StepChanged) and event.attempt]
+    return {step_id: months for change in changes for step_id in (change.job_id, change.request_id) if step_id}
 
 
 def _describe_target(agent: str, job: str, months: list[str]) -> str:
