@@ -31,10 +31,10 @@ from sluicegate.policies.output.secret_validators import (
     no_word,
     own_key,
     own_token,
-    raw_key,
     password,
     password_in_text,
     password_of_user,
+    raw_key,
     secret,
     secret_by_key,
 )
