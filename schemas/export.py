@@ -11,14 +11,21 @@ import sys
 from pathlib import Path
 
 from sluicegate.schemas.avro import schema_json
-from sluicegate.schemas.catalogue import list_all_versions
+from sluicegate.schemas.catalogue import list_all_versions, list_versions
 from sluicegate.schemas.events import EVENT_TYPES
 
 
 def export(folder: Path) -> None:
-    """Write one `<Event>.avsc` for each event class into a folder, which is made if it does not exist."""
+    """Write one `<Event>.avsc` for each event class into a folder, which is made if it does not exist.
+
+    The earlier schemas of a class that has grown go into `earlier/<Event>.<id>.avsc`. A reader needs them, too, because
+    each event is written with the oldest schema that holds it.
+    """
     for name in EVENT_TYPES:
         _write_schema(folder / f"{name}.avsc", name)
+        for version in list_versions(name)[:-1]:
+            (folder / "earlier").mkdir(exist_ok=True)
+            (folder / "earlier" / version.path.name).write_bytes(version.path.read_bytes())
 
 
 def record_release() -> None:

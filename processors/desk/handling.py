@@ -97,7 +97,7 @@ def _run_action(
     if entry is None:
         return "unknown_request", f"there is no request `{event.request_id}`; list the open requests"
     if entry.outcome is not None:
-        return "already_resolved", f"already {entry.outcome} by `{entry.by or 'the deadline'}`"
+        return "already_resolved", entry.describe_end()
     request = decode_request(ctx, entry)
     if ctx.record.timestamp_ms >= entry.expires_at_ms:
         return "expired", "the deadline has passed; look at the outcome in a moment"

@@ -68,6 +68,12 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
         """When its timer fires: at its deadline or its escalation."""
         return min(self.expires_at_ms, self.escalates_at_ms or self.expires_at_ms)
 
+    def describe_end(self) -> str:
+        """Say how a resolved request has ended, for somebody who comes too late."""
+        if self.outcome == "withdrawn" and self.by is None:
+            return "already withdrawn, because its job was erased"
+        return f"already {self.outcome} by `{self.by or 'the deadline'}`"
+
     def get_holders(self, at_ms: int) -> dict[str, int]:
         """Return who has a claim on the request at a time, and until when."""
         return {person: until_ms for person, until_ms in self.claims.items() if until_ms > at_ms}

@@ -50,7 +50,7 @@ def check_verdict(
     if verdict.approver_id not in (None, "", person):
         return "wrong_signer", f"signed by `{person}` but names `{verdict.approver_id}`; use your own name"
     if entry is not None and entry.outcome is not None:
-        return "already_resolved", f"already {entry.outcome} by `{entry.by or 'the deadline'}`"
+        return "already_resolved", entry.describe_end()
     if entry is None or request is None:
         return "unknown_request", f"there is no request `{verdict.request_id}`; list the open requests"
     late = ctx.record.timestamp_ms >= entry.expires_at_ms and get_escalation_queue(ctx, entry, request) is None

@@ -255,7 +255,9 @@ def _expect_nothing_out(
         if found != {number} or mark_of(number).encode() not in content:
             alien.append((event.job_id, found))
         whole = event.output_hash == event.result_hash
-        if hashlib.sha256(salt + content).hexdigest() != event.result_hash or whole != (b"[REDACTED]" not in content):
+        # A redacted form has a salt of its own, even if review has found nothing to remove from it.
+        is_raw = b"[REDACTED]" not in content and choice != "release_redacted"
+        if hashlib.sha256(salt + content).hexdigest() != event.result_hash or whole != is_raw:
             altered.append(event.job_id)
     expect("a result holds what was to be taken out", leaks)
     expect("a result is another job's", alien)

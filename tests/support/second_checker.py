@@ -28,7 +28,7 @@ PERMITS = ("ALLOW", "ALLOW_WITH_CONSTRAINTS")
 def load_schemas() -> dict[int, tuple[str, Any]]:
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([sys.executable, "-m", "sluicegate.schemas.export", folder], check=True)
-        schemas = [json.loads(path.read_text()) for path in Path(folder).glob("*.avsc")]
+        schemas = [json.loads(path.read_text()) for path in Path(folder).rglob("*.avsc")]
     found = {}
     for schema in schemas:
         canonical = fastavro.schema.to_parsing_canonical_form(schema)

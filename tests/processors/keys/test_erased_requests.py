@@ -23,7 +23,7 @@ from world import policy_files
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.keys.erased_requests import RECHECK_MS, ErasedRequestFinder
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Closed, RequestErased, Resolved, Result
+from sluicegate.schemas.events import ApprovalRequest, Closed, Refused, RequestErased, Resolved, Result
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -54,6 +54,8 @@ def test_a_waiting_job_ends_as_withdrawn(world: ErasureWorld) -> None:
     ]
     closed = world.last("job.decisions", Closed)
     assert (closed.outcome, closed.by, closed.reason) == ("withdrawn", "gate", f"{PAYLOAD_ERASED}: {ERASED_REASON}")
+    world.decide("j1", "approve")
+    assert world.last("approval.events", Refused).message == "already withdrawn, because its job was erased"
     assert_verifies(world)
 
 
