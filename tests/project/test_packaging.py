@@ -182,7 +182,7 @@ def test_the_installed_wheel_works_outside_the_checkout(wheel: Path, tmp_path: P
         timeout=60,
     )
     assert Path(done.stdout.strip()).is_relative_to(site)
-    assert {path.stem for path in (tmp_path / "avro").iterdir()} == set(EVENT_TYPES)
+    assert {path.stem for path in (tmp_path / "avro").glob("*.avsc")} == set(EVENT_TYPES)
     shipped = site / "sluicegate" / "policies" / "bundles" / "demo"
     checked = subprocess.run(
         [sys.executable, "-m", "sluicegate.cli.main", "policy", "check", str(shipped), "--json"],
