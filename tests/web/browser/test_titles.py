@@ -27,25 +27,26 @@ def test_a_title_is_shown_until_its_job_is_erased(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """The running page drops it, too."""
+    """The running web UI drops the title from its list of jobs, and the request leaves the queue."""
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(play.run_dir))
     monkeypatch.chdir(tmp_path)
     payload = {"service": SERVICE, "version": "2.4", "environment": "production"}
-    pending, page = deployer.submit("job.deploy.web", payload, job_id=JOB), log_in("ken")
+    deployer.submit("job.deploy.web", payload, job_id=JOB)
+    page = log_in("ken")
 
     def cli(*args: str) -> str:
         run(list(args))
         return capsys.readouterr().out
 
-    def listed() -> str:
-        return page.request.get(f"{address(page)}/api/requests", headers=session_headers(page)).text()
+    def listed(path: str = "api/requests") -> str:
+        return page.request.get(f"{address(page)}/{path}", headers=session_headers(page)).text()
 
-    until(lambda: SERVICE in listed())
+    until(lambda: SERVICE in listed() and SERVICE in listed("jobs"))
     assert LINE in cli("approvals", "list", "--as", "ken")
     assert LINE in cli("job", "status", JOB, "--as", "deployer")
     assert "erased for" in cli("erase", "--agent", "deployer", "--job", JOB, "--reason", "asked to", "--yes")
-    until(lambda: SERVICE not in (found := listed()) and JOB in found)
-    pending.cancel()
+    until(lambda: SERVICE not in (found := listed("jobs")) and JOB in found)
+    until(lambda: SERVICE not in (found := listed()) and JOB not in found)
 
 
 def test_only_a_channel_that_asks_gets_titles(play: Settings, deployer: Agent, tmp_path: Path) -> None:
