@@ -4,7 +4,11 @@
 job part is 10 hex digits of the SHA-256 of the job id, so that a key id does not reveal it. A quarantined output has
 its own key, ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` (32 hex digits of the SHA-256 of the request id):
 whoever may read the job cannot read it, and it is erased with the job. All keys of one tenant, agent and month (UTC)
-form an erasure unit. Pure.
+form an erasure unit.
+
+The steps of a workflow run hold copies of its trigger. So the key id of a step ends in
+``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the trigger, and the step's key is made of both keys. Erasing
+the trigger therefore makes every step unreadable at the same moment, and nobody has to find the steps first. Pure.
 """
 
 from __future__ import annotations
@@ -18,6 +22,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import SealingError
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.key_tree import LEVELS
 
 KEY_ID_CHARS_MAX: Final = 1_000
@@ -31,18 +36,29 @@ _KEY_ID_PATTERN: Final = re.compile(
     rf"(?P<tenant>[^/]+)/(?P<agent>[^/]+)/(?P<month>{MONTHS.pattern})/"
     rf"(?:(?P<job>[0-9a-f]{{{LEVELS}}})|"
     rf"{QUARANTINE}/(?P<held>[0-9a-f]{{{LEVELS}}})/(?P<request>[0-9a-f]{{{_REQUEST_DIGITS}}}))"
+    rf"(?:/run/(?P<run_agent>[^/]+)/(?P<run_month>{MONTHS.pattern})/(?P<run>[0-9a-f]{{{LEVELS}}}))?"
 )
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 class KeyId(msgspec.Struct, frozen=True):
-    """The parts of a key id. ``job`` and ``request`` are hex digits; only a quarantined output has a ``request``."""
+    """The parts of a key id.
+
+    ``job`` and ``request`` are hex digits; only a quarantined output has a ``request``. Only a step of a workflow run
+    has a ``trigger``, which is the key id of the run's trigger.
+    """
 
     tenant: str
     agent_id: str
     month: str
     job: str
     request: str = ""
+    trigger: KeyId | None = None
+
+    @property
+    def parts(self) -> tuple[KeyId, ...]:
+        """The keys that this key is made of. It is erased as soon as one of them is."""
+        return (self,) if self.trigger is None else (self, self.trigger)
 
     @property
     def key_class(self) -> str:
@@ -53,7 +69,10 @@ class KeyId(msgspec.Struct, frozen=True):
     def text(self) -> str:
         """The key id as text."""
         unit = f"{_escape(self.tenant)}/{_escape(self.agent_id)}/{self.month}"
-        return f"{unit}/{QUARANTINE}/{self.job}/{self.request}" if self.request else f"{unit}/{self.job}"
+        text = f"{unit}/{QUARANTINE}/{self.job}/{self.request}" if self.request else f"{unit}/{self.job}"
+        if self.trigger is None:
+            return text
+        return f"{text}/run/{_escape(self.trigger.agent_id)}/{self.trigger.month}/{self.trigger.job}"
 
 
 def to_month(at_ms: int) -> str:
@@ -88,7 +107,7 @@ def job_key(tenant: str, agent_id: str, at_ms: int, job_id: str) -> KeyId:
 
 def quarantine_key(job: KeyId, request_id: str) -> KeyId:
     """Return the key id of a job's raw output while it is quarantined."""
-    return KeyId(job.tenant, job.agent_id, job.month, job.job, request_digits(request_id))
+    return msgspec.structs.replace(job, request=request_digits(request_id))
 
 
 @lru_cache(maxsize=4_096)
@@ -97,7 +116,11 @@ def parse_key_id(text: str) -> KeyId:
     match = _KEY_ID_PATTERN.fullmatch(text) if len(text) <= KEY_ID_CHARS_MAX else None
     if match is not None:
         job, request = match["job"] or match["held"], match["request"] or ""
-        key_id = KeyId(_unescape(match["tenant"]), _unescape(match["agent"]), match["month"], job, request)
+        tenant, agent_id = _unescape(match["tenant"]), _unescape(match["agent"])
+        trigger = None
+        if match["run"] and agent_id.startswith(WORKFLOW):  # an agent must not make its keys depend on another's
+            trigger = KeyId(tenant, _unescape(match["run_agent"]), match["run_month"], match["run"])
+        key_id = KeyId(tenant, agent_id, match["month"], job, request, trigger)
         if key_id.text == text:
             return key_id
     raise SealingError(f"`{text[:80]}` is not a key id; write `tenant/agent/yyyy-mm/{'0' * LEVELS}`")

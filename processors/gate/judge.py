@@ -148,11 +148,13 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
 
 
 def judge_unless_stopped(ctx: GateContext, intent: Intent, job: Job) -> None:
-    """Grant or judge a job that has waited, unless it is revoked or paused meanwhile."""
+    """Grant or judge a job that has waited, unless it is revoked, erased or paused meanwhile."""
     if close_if_revoked(ctx, intent, job):
         return
     scope = find_paused_scope(ctx, intent, job)
-    if scope is not None:
+    if scope is not None and ctx.logic_version >= 2 and not _is_readable(ctx, intent):
+        close_erased(ctx, intent, job)  # it can never run, so its agent need not wait for the end of the pause
+    elif scope is not None:
         hold_job(ctx, intent, job, scope)
     elif job.permitted:
         grant_next_attempt(ctx, intent, job)

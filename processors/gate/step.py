@@ -137,10 +137,10 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     payload: Any = None
     if fault is None:
         payload, fault = check_content(intent, ctx.control)
-    if fault is not None and not _is_harmless_retry(ctx, intent, fault[0]):
+    existing = load_job(ctx, intent.job_id)
+    if fault is not None and not _is_harmless_retry(ctx, intent, existing, fault[0]):
         _refuse_intent(ctx, intent, *fault)
         return
-    existing = load_job(ctx, intent.job_id)
     if existing is not None:
         _handle_duplicate(ctx, intent, existing)
         return
@@ -165,7 +165,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     judge(ctx, intent, job, payload=payload)
 
 
-def _is_harmless_retry(ctx: GateContext, intent: Intent, code: str) -> bool:
+def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: Job | None, code: str) -> bool:
     """Return whether an intent that would be refused only repeats a known job, and must be answered as a duplicate.
 
     An agent reads a refusal as "this job has not run". After a retry that may be false, and the agent could then submit
@@ -173,7 +173,6 @@ def _is_harmless_retry(ctx: GateContext, intent: Intent, code: str) -> bool:
     """
     if ctx.logic_version < 2 or code not in ("intents_per_min_max", PAYLOAD_ERASED):
         return False
-    existing = load_job(ctx, intent.job_id)
     return existing is not None and existing.job_hash == intent.job_hash
 
 

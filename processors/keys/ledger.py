@@ -22,7 +22,7 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, NoSuchKey, Unavailable
 from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
-from sluicegate.schemas.ids import BY_RETENTION
+from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, job_key, to_month
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.topics import DAY_MS
@@ -135,19 +135,17 @@ class KeyManager:
 
     def is_missing(self, key_id: KeyId) -> bool:
         """Check whether the last sync found this key missing. Never blocks."""
-        return (key_id.agent_id, key_id.month) in self._missing
+        return any((part.agent_id, part.month) in self._missing for part in key_id.parts)
 
     def erase(self, erasure: Erasure, by: str) -> tuple[ErasedUnit, ...]:
         """Erase keys and record that in the log. Missing keys of a month are given up permanently. Raises BadInput."""
         check_erasure(erasure.reason, erasure.months)
-        if not erasure.agent_id and not erasure.job_id:
+        if erasure.agent_id in ("", WORKFLOW) and not erasure.job_id:
             raise BadInput("name an agent or a job, to say whose data is erased")
         with self._locked_and_synced():
             self._sync()  # a month may have begun for which keys were made in advance
             months = erasure.months or {month for _, month in self._logged_units}
-            missing = [
-                unit for unit in sorted(self._missing) if erasure.agent_id in ("", unit[0]) and unit[1] in months
-            ]
+            missing = [unit for unit in sorted(self._missing) if _is_of_agent(unit, erasure) and unit[1] in months]
             if missing and erasure.job_id:
                 raise BadInput(f"nothing was erased: {_describe_missing(missing[0])}")
             for agent_id, month in missing:
@@ -256,6 +254,13 @@ class KeyManager:
     def _has_begun(self, unit: Unit) -> bool:
         """Check whether a unit's month has begun; until then, keys made in advance are hidden from everybody."""
         return unit[1] <= to_month(self._clock() + AHEAD_MAX_MS)
+
+
+def _is_of_agent(unit: Unit, erasure: Erasure) -> bool:
+    """Return whether a unit belongs to the agent that an erasure names, which may be all agents or all workflows."""
+    if erasure.agent_id in ("", WORKFLOW):
+        return unit[0].startswith(erasure.agent_id)
+    return unit[0] == erasure.agent_id
 
 
 def _to_erasure_id(event: KeysErased) -> _ErasureId:

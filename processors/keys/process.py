@@ -30,6 +30,7 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
 from sluicegate.streams.keys.folder import MASTER, load_former_masters, load_master
 from sluicegate.streams.keys.identity import VerifierLookup
+from sluicegate.streams.keys.request import derive_key
 from sluicegate.streams.keys.store import KeyStore, get_key_store_path
 from sluicegate.streams.keys.tls import create_server_context
 from sluicegate.streams.process.network import Network
@@ -85,21 +86,21 @@ class RequestIndex:
     def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
         """Return the request once it meets a condition; None if it does not at the current end of the log."""
 
-        def matching() -> RequestState | None:
-            try:
-                state = None if self._follower.is_rebuilding else self._view.get(request_id)
-            except DamagedState:  # the wait below lasts until the view is rebuilt
-                return None
-            return state if state is not None and condition(state) else None
-
-        with self._follower.changed:
-            if (
-                not self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=matching)
-                or self._follower.is_rebuilding
-            ):
-                raise Unavailable("could not read all approval requests from Kafka in time; try again")
+        def find() -> RequestState | None:
             state = self._view.get(request_id)
             return state if state is not None and condition(state) else None
+
+        def is_found() -> bool:
+            try:
+                return not self._follower.is_rebuilding and find() is not None
+            except DamagedState:  # the wait below lasts until the view is rebuilt
+                return False
+
+        with self._follower.changed:
+            is_current = self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=is_found)
+            if not is_current or self._follower.is_rebuilding:
+                raise Unavailable("could not read all approval requests from Kafka in time; try again")
+            return find()
 
     def check(self) -> None:
         """Raise LoginRefused or NotPermitted, which a retry cannot fix."""
@@ -155,7 +156,7 @@ class ErasedRequestWatch:
     def _get_key(self, text: str) -> bytes | None:
         key_id = parse_key_id(text)
         # A missing key is not erased: it comes back when the key store is restored from a newer backup.
-        return None if self._manager.is_missing(key_id) else self._manager.get_seed(key_id).derive_key(key_id)
+        return None if self._manager.is_missing(key_id) else derive_key(key_id, self._manager.get_seed)
 
     def _tell_desk(self, event: RequestErased) -> None:
         self._writer.write(REQUESTS, event.desk, event, derive_id("erased", event.request_id))

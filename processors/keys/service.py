@@ -50,6 +50,7 @@ from sluicegate.streams.keys.request import (
     StoreStatus,
     TitleKeys,
     build_request_message,
+    derive_key,
     parse_request,
 )
 from sluicegate.streams.process.metrics import get_metrics
@@ -152,7 +153,7 @@ class KeyResponder:
             _check_pool(name, key_id, request)
         else:
             self._check_person(name, key_id, request)
-        key = KeyResponse(self._manager.get_seed(key_id, request.create).derive_key(key_id))
+        key = KeyResponse(derive_key(key_id, self._manager.get_seed, request.create))
         if kind == "person":
             self._manager.record_issued(
                 KeyIssued(
@@ -170,7 +171,7 @@ class KeyResponder:
             with suppress(SealingError):  # one key that is gone must not hide the other titles
                 key_id = parse_key_id(text)
                 if key_id.tenant == self._tenant and not key_id.request and not self._manager.is_missing(key_id):
-                    title_keys.keys[text] = title_key(self._manager.get_seed(key_id).derive_key(key_id))
+                    title_keys.keys[text] = title_key(derive_key(key_id, self._manager.get_seed))
         return title_keys
 
     def _check_fresh(self, by: str, request: KeyRequest) -> None:

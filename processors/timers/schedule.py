@@ -35,9 +35,11 @@ Write = tuple[bytes, bytes | None]
 def may_end_pause(event: Event | None) -> bool:
     """Whether a record of `control.commands` can let a paused job go on, or end it; None is one that cannot be read.
 
-    A new policy counts, because it may take away the tag by which a job is paused.
+    A new policy counts, because it may take away the tag by which a job is paused. An erasure counts,
+    because a paused job ends when it is erased.
     """
-    return event is None or (isinstance(event, Command) and event.kind in ("resume", "revoke", "activate", "sign_off"))
+    kinds = ("resume", "revoke", "activate", "sign_off", "erase")
+    return event is None or (isinstance(event, Command) and event.kind in kinds)
 
 
 def is_asleep(after_control_offset: int | None, wake_offset: int) -> bool:

@@ -53,9 +53,9 @@ from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION
-from sluicegate.streams.contract.engine import Headers, OutputRecord, Position, Record, Store, get_position
+from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
-from sluicegate.streams.keys.identity import ISSUED_AT
+from sluicegate.streams.keys.identity import get_signed_ms
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
 CHANGES_BYTES_MAX: Final = 4_000_000
@@ -187,10 +187,9 @@ class Erasures:
             parsed = parse_key_id(key_id)
         except SealingError:
             return False
-        return (
-            parsed.agent_id in self._agents
-            or parsed.job in self._jobs
-            or (parsed.agent_id, parsed.month) in self._months
+        return any(
+            part.agent_id in self._agents or part.job in self._jobs or (part.agent_id, part.month) in self._months
+            for part in parsed.parts
         )
 
 
@@ -281,7 +280,7 @@ class Replayer:
                 self._offers[event.agent_id, event.job_id] = event
             elif isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
-                    self._intents.setdefault((event.job_id, _get_signed_ms(record.headers)), event)
+                    self._intents.setdefault((event.job_id, get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
@@ -378,7 +377,7 @@ class Replayer:
             event = self._codec.decode(output.value)
             recorded: Intent | ApprovalRequest | None
             if isinstance(event, Intent):
-                recorded = self._intents.get((event.job_id, _get_signed_ms(output.headers)))
+                recorded = self._intents.get((event.job_id, get_signed_ms(output.headers)))
             elif isinstance(event, ApprovalRequest):
                 recorded = self._requests.get(event.request_id)
             else:
@@ -410,9 +409,3 @@ class Replayer:
                     else None
                 )
         return None
-
-
-def _get_signed_ms(headers: Headers) -> int:
-    """Return the time in a record's signature, which for a workflow's intent is that of its step; 0 without one."""
-    text = dict(headers).get(ISSUED_AT, b"")
-    return int(text) if text.isdigit() and len(text) < 19 else 0

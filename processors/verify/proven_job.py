@@ -37,7 +37,7 @@ from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
 from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS
-from sluicegate.streams.keys.identity import ISSUED_AT, STALE_AFTER_MS, Ed25519Verifier
+from sluicegate.streams.keys.identity import STALE_AFTER_MS, Ed25519Verifier, get_signed_ms
 from sluicegate.streams.views.jobs import JobView, apply
 
 _SIGNED_FIELDS: Final = (
@@ -279,7 +279,7 @@ class JobChecker:
             self._fail(f"{name} was counted as something else than they signed")
         elif verdict.job_hash not in (None, "", request.job_hash):
             self._fail(f"{name} is about another job than its request")
-        elif record.timestamp_ms - _get_signed_ms(record) > STALE_AFTER_MS:
+        elif record.timestamp_ms - get_signed_ms(record.headers) > STALE_AFTER_MS:
             self._fail(f"{name} was signed more than a day before the log has it")
         elif is_barred(request, accepted.approver_id):
             self._fail(f"{name} is about their own job")
@@ -287,8 +287,8 @@ class JobChecker:
             self._fail(f"{name} counts for {accepted.acting_for}, who had not made them their deputy")
         else:
             # No fault: their clocks may differ, and the desk counts a verdict that was on its way.
-            delegated_ms = [_get_signed_ms(one) for one, _ in list_delegations(self._records, accepted)]
-            if min(delegated_ms, default=0) > _get_signed_ms(record):
+            delegated_ms = [get_signed_ms(one.headers) for one, _ in list_delegations(self._records, accepted)]
+            if min(delegated_ms, default=0) > get_signed_ms(record.headers):
                 self._report.not_proven.append(
                     f"that {accepted.approver_id} was a deputy: by the signers' clocks, "
                     f"{accepted.acting_for} delegated AFTER the verdict"
@@ -383,8 +383,3 @@ class JobChecker:
             self._report.not_proven.append(
                 "every refusal, alarm and look at a request: the proof has only the first ones"
             )
-
-
-def _get_signed_ms(record: Record) -> int:
-    """Return when a record with a valid signature was signed, by its signer's clock."""
-    return int(dict(record.headers)[ISSUED_AT])

@@ -14,7 +14,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import CheckpointSigned, KeysListed, TreeExtended
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import OUTPUTS, TREE, get_topic_spec
-from sluicegate.streams.keys.identity import ISSUED_AT
+from sluicegate.streams.keys.identity import get_signed_ms
 from sluicegate.streams.log.merkle import hash_record
 from sluicegate.streams.log.notes import NoteKey, TreeHead, open_checkpoint
 from sluicegate.streams.log.scratch import StoredRecords
@@ -76,11 +76,6 @@ def check_expiry(report: VerifyReport, now_ms: int) -> None:
         report.add_fault("removed", _WHOLE_TREE, f"{message}; check the topics' retention, and `archive_dir`")
 
 
-def _get_signed_time(record: Record) -> int:
-    """Return when a record of the tree was signed. No signature covers its append time."""
-    return int(dict(record.headers)[ISSUED_AT])
-
-
 class TreeChecker:
     """Checks one log once. Faults go into ``report``.
 
@@ -139,7 +134,7 @@ class TreeChecker:
         if event is None:
             self._report.add_fault("foreign", record, "this record is not signed with the log's key of that time")
         elif isinstance(event, TreeExtended) and state.can_extend(event):
-            self._extend(event, _get_signed_time(record))
+            self._extend(event, get_signed_ms(record.headers))
         elif isinstance(event, TreeExtended) and event.first_leaf >= state.size:  # an earlier one only came too late
             self._report.add_fault("tree", record, f"this batch does not continue the tree of {state.size} records")
         elif isinstance(event, CheckpointSigned):
@@ -150,7 +145,7 @@ class TreeChecker:
             self._report.add_fault("tree", record, "this checkpoint is not that of the records before it")
         elif head.size >= self._state.signed_size:
             self._state.checkpoint, self._state.signed_size = note, head.size
-            self._counts.signed_at_ms = _get_signed_time(record)
+            self._counts.signed_at_ms = get_signed_ms(record.headers)
 
     def _extend(self, batch: TreeExtended, signed_ms: int) -> None:
         state, leaves = self._state, iter_leaves(batch)

@@ -76,9 +76,7 @@ from sluicegate.streams.log.scratch import DiskDict, StoredRecords, TempFolder, 
 
 PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
-    spec.name
-    for spec in TOPICS
-    if spec.writers <= {processor.name for processor in PROCESSORS} or spec.name == REQUESTS
+    spec.name for spec in TOPICS if spec.main_writers <= {processor.name for processor in PROCESSORS}
 )
 """The topics whose records are all recomputed. The one exception is the key service's `RequestErased`."""
 READ_WHOLE: Final = (COMMANDS, SNAPSHOTS, KEY_EVENTS)

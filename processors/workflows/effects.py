@@ -28,7 +28,7 @@ from sluicegate.schemas.events import (
     Withdrawal,
 )
 from sluicegate.schemas.ids import WORKFLOW, derive_id
-from sluicegate.schemas.key_ids import job_key
+from sluicegate.schemas.key_ids import job_key, parse_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES, job_hash
 
 if TYPE_CHECKING:
@@ -108,6 +108,18 @@ def _get_agent_id(loaded: LoadedRun, step: str) -> str:
     return WORKFLOW + (loaded.start.workflow if step_definition is None else step_definition.workflow)
 
 
+def _build_key_id(loaded: LoadedRun, agent_id: str, job_id: str) -> str:
+    """Return the key id for a job or an approval request of the run.
+
+    Both hold a copy of the run's trigger, so their key depends on the trigger's key and is erased with it.
+    """
+    ctx, trigger = loaded.ctx, loaded.start.trigger
+    key_id = job_key(ctx.control.tenant, agent_id, ctx.at_ms, job_id)
+    if ctx.logic_version < 2 or trigger.algorithm == NONE:
+        return key_id.text
+    return msgspec.structs.replace(key_id, trigger=parse_key_id(trigger.key_id)).text
+
+
 # --- intents
 
 
@@ -168,7 +180,7 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
         )
     names = loaded.values.build_names(loaded.run, step)
     confidence = None if step.confidence is None else float(step.confidence.value(names))
-    key, key_id = control.agent_key(agent_id), job_key(control.tenant, agent_id, loaded.ctx.at_ms, job_id).text
+    key, key_id = control.agent_key(agent_id), _build_key_id(loaded, agent_id, job_id)
     salt, context_id = key.salt(job_id), f"{job_id}#context"
     try:
         return IntentParts(
@@ -291,7 +303,7 @@ def seal_request_payload(
     """Return the sealed payload of a run's own approval request, and its hash."""
     control = loaded.ctx.control
     content, salt = _build_context(loaded, step), control.agent_key(agent_id).salt(request_id)
-    key_id = job_key(control.tenant, agent_id, loaded.ctx.at_ms, request_id).text
+    key_id = _build_key_id(loaded, agent_id, request_id)
     return control.keys.seal(content, salt, key_id, request_id), job_hash(content, topic, agent_id, [], salt)
 
 

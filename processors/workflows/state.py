@@ -85,7 +85,7 @@ class LoadedRun:
 
     def request_id(self, step: str, attempt: int) -> str:
         """Return the id of the run's own approval request for a step."""
-        return derive_id("request", "step", self.ctx.key, step, attempt)
+        return request_id(self.ctx.key, step, attempt)
 
     def find_step(self, job: str) -> tuple[str, int] | None:
         """Return the step and attempt of a job; None unless it is the last attempt of its step."""
@@ -109,6 +109,11 @@ def job_id(run_id: str, step: str, attempt: int) -> str:
     """Return the id of the job for one attempt of a step: readable, unless that would be too long."""
     text = f"{run_id}/{step}/{attempt}"
     return text if len(text) <= ID_CHARS_MAX else derive_id("job", run_id, step, attempt)
+
+
+def request_id(run_id: str, step: str, attempt: int) -> str:
+    """Return the id of a run's own approval request for one attempt of a step."""
+    return derive_id("request", "step", run_id, step, attempt)
 
 
 def result_name(step: str) -> str:

@@ -96,7 +96,12 @@ class TopicSpec:
     @property
     def is_internal(self) -> bool:
         """Whether only processors of Sluicegate write to the topic, and no program of a user."""
-        return self.writers <= INTERNAL_WRITERS or self.name == REQUESTS
+        return self.main_writers <= INTERNAL_WRITERS
+
+    @property
+    def main_writers(self) -> frozenset[Role]:
+        """The writers, without the key service on `approval.requests`, where it only reports erased requests."""
+        return self.writers - {"keys"} if self.name == REQUESTS else self.writers
 
     def config(self) -> dict[str, str]:
         """The Kafka settings of the topic; `up` refuses to run if they differ."""

@@ -199,6 +199,18 @@ VerifierLookup = Callable[[str], "Verifier | None"]
 """Finds the verifier of a key id; None for an unknown one."""
 
 
+def get_signed_ms(headers: Headers) -> int:
+    """Return when a record says that it was signed, in ms since the epoch by its signer's clock; 0 if it does not say.
+
+    The signature covers this time, unlike the append time, but it is not checked here.
+    """
+    try:
+        signed_ms = int(dict(headers).get(ISSUED_AT, b""))
+    except ValueError:
+        return 0
+    return signed_ms if abs(signed_ms) < 2**63 else 0  # `verify` stores the time as a 64-bit number
+
+
 def verify_record(
     headers: Headers, topic: str, key: bytes, value: bytes, appended_at_ms: int, keys: VerifierLookup
 ) -> SignatureCheck:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hmac
 import secrets
+from collections.abc import Callable
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -41,12 +42,20 @@ Verb = Literal["key", "seed", "titles", "status", "erase", "backup"]
 
 
 class Erasure(msgspec.Struct, forbid_unknown_fields=True):
-    """What to erase: a job, all jobs of an agent, or one job of one agent; in these months, or in all."""
+    """What to erase: a job, all jobs of an agent, or one job of one agent; in these months, or in all.
+
+    With a ``job_id``, the ``agent_id`` may be just `workflow/`, which stands for all workflows.
+    """
 
     agent_id: str
     job_id: str
     months: list[str]
     reason: str
+
+    @property
+    def scope(self) -> str:
+        """The scope of the `erase` command that records it in the log."""
+        return f"job:{self.job_id}" if self.job_id else f"agent:{self.agent_id}"
 
 
 class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
@@ -94,8 +103,8 @@ class Seed(msgspec.Struct, frozen=True):
     erased: str = ""
     erased_at_ms: int | None = None
 
-    def derive_key(self, key_id: KeyId) -> bytes:
-        """A key below this node, 32 bytes. Raises KeyErased."""
+    def derive_leaf(self, key_id: KeyId) -> bytes:
+        """Return a key below this node, 32 bytes, without the trigger's part (see `derive_key`). Raises KeyErased."""
         if self.seed is None:
             raise KeyErased(f"key `{key_id.text}` was erased {self.erased}", self.erased_at_ms)
         job_key = leaf({self.prefix: self.seed}, key_id.job)
@@ -105,6 +114,25 @@ class Seed(msgspec.Struct, frozen=True):
             return job_key
         # The key of one quarantined output reveals nothing about other outputs.
         return hmac.digest(job_key, join_framed(b"sluicegate.quarantine.v1", key_id.request.encode()), "sha256")
+
+
+def derive_key(key_id: KeyId, get_seed: Callable[[KeyId, bool], Seed], create: bool = False) -> bytes:
+    """Return the key with an id, 32 bytes.
+
+    Args:
+        key_id: The id of the key.
+        get_seed: Finds the seed above a key. Its second argument allows it to make the keys of a new month.
+        create: Whether the keys of a new month may be made. Those of a run's trigger never are.
+
+    Raises:
+        KeyErased: The key was erased, or it belongs to a step of a workflow run whose trigger was erased.
+        SluicegateError: From ``get_seed``.
+    """
+    key = get_seed(key_id, create).derive_leaf(key_id)
+    if key_id.trigger is None:
+        return key
+    trigger_key = get_seed(key_id.trigger, False).derive_leaf(key_id.trigger)  # a callable's argument
+    return hmac.digest(key, join_framed(b"sluicegate.step.v1", trigger_key), "sha256")
 
 
 class StoreStatus(msgspec.Struct):

@@ -21,7 +21,7 @@ from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring, open_wit
 from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
-from sluicegate.streams.keys.request import Seed
+from sluicegate.streams.keys.request import Seed, derive_key
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -63,9 +63,7 @@ class SeedKeyring(LeafKeyring):
             if len(self._leaves) >= CACHE_SIZE_MAX:
                 self._leaves.clear()
             parsed = parse_key_id(key_id)
-            self._leaves[key_id] = self._get_seed(parsed, create and parsed.agent_id.startswith(WORKFLOW)).derive_key(
-                parsed
-            )
+            self._leaves[key_id] = derive_key(parsed, self._get_seed, create and parsed.agent_id.startswith(WORKFLOW))
         return self._leaves[key_id]
 
     def leaf_to_seal(self, key_id: str) -> bytes:

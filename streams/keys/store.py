@@ -20,12 +20,13 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, NoSuchKey
 from sluicegate.schemas.events import KeysErased
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.key_ids import CLASSES, QUARANTINE, KeyId, job_digits, parse_key_id, validate_month
 from sluicegate.schemas.key_tree import ROOT, SEED_BYTES, prefixes, puncture
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.file import KeyFile
-from sluicegate.streams.keys.request import ErasedUnit, Seed
+from sluicegate.streams.keys.request import ErasedUnit, Seed, derive_key
 from sluicegate.streams.keys.wrapping import SeedWrapper
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ REASON_CHARS_MAX: Final = 1_000
 _NODES: Final = "SELECT prefix, seed FROM seeds WHERE unit = ? AND class = ? AND prefix IN (?,?,?,?,?,?,?,?,?,?,?)"
 _ADD_UNIT: Final = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES(?,?,?,?) ON CONFLICT DO NOTHING"
 _ADD_ERASURE: Final = "INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)"
+_UNITS: Final = """SELECT id, agent, month FROM units WHERE tenant = ?1 AND (?2 IS NULL OR agent = ?2 OR agent GLOB ?3)
+ORDER BY agent, month"""
 _ERASURES: Final = """SELECT agent, month, class, job, reason, by_whom, at_ms FROM erased JOIN units ON id = unit
 WHERE tenant = ? ORDER BY at_ms"""
 _FIRST_ERASURE: Final = """SELECT at_ms, by_whom, reason, job FROM erased WHERE unit = ? AND (job IS NULL OR job = ?)
@@ -91,8 +94,7 @@ class KeyStore:
 
         Raises KeyErased, which says when, by whom and why; NoSuchKey for a missing unit.
         """
-        parsed = parse_key_id(key_id)
-        return self.seed(parsed, create).derive_key(parsed)
+        return derive_key(parse_key_id(key_id), self.seed, create)
 
     def seed(self, key_id: KeyId, create: bool = False) -> Seed:
         """The node of the key tree above a key. Raises NoSuchKey for a missing unit, unless ``create`` makes it."""
@@ -282,11 +284,10 @@ class KeyStore:
         self, connection: sqlite3.Connection, tenant: str, agent_id: str | None, months: Collection[str]
     ) -> list[_Unit]:
         rows = connection.execute(
-            "SELECT id, agent, month FROM units WHERE tenant = ? AND (?2 IS NULL OR agent = ?2) ORDER BY agent, month",
-            (tenant, agent_id),
+            _UNITS, (tenant, agent_id, f"{WORKFLOW}*" if agent_id == WORKFLOW else None)
         ).fetchall()
         units = [unit for unit in [_Unit(*row) for row in rows] if not months or unit.month in months]
-        if not units:
+        if not units and agent_id != WORKFLOW:  # a step that failed before its job was made has left no key
             agent_text = "any agent" if agent_id is None else f"agent `{agent_id}`"
             months_text = f" in {', '.join(sorted(months))}" if months else ""
             raise BadInput(

@@ -10,11 +10,12 @@ import base64
 import hashlib
 import json
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
 import yaml
 from memory_faults import Crashed, Faults, FaultyEngine, FaultyLog
+from msgspec.structs import replace
 from world import CODEC, TENANT, World
 
 from sluicegate.admin.active_policy import compare_with_active
@@ -25,7 +26,7 @@ from sluicegate.processors.timers.schedule import Timer, TimerSchedule, may_end_
 from sluicegate.processors.verify.verifier import PROCESSORS
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyErased
-from sluicegate.schemas.key_ids import job_digits, to_month
+from sluicegate.schemas.key_ids import job_digits, parse_key_id, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, LeafKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Record
@@ -153,12 +154,18 @@ class ErasableKeys(LeafKeyring):
 
     def leaf(self, key_id: str) -> bytes:
         for prefix, at_ms in self.erased_at_ms.items():
-            if key_id.startswith(prefix):
+            if any(part.startswith(prefix) for part in _list_parts(key_id)):
                 raise KeyErased("erased", at_ms=at_ms)
         return hashlib.sha256(key_id.encode()).digest()
 
     def is_erased(self, key_id: str) -> bool:
-        return key_id.startswith(tuple(self.erased_at_ms))
+        return any(part.startswith(tuple(self.erased_at_ms)) for part in _list_parts(key_id))
+
+
+@lru_cache(maxsize=1_024)
+def _list_parts(key_id: str) -> list[str]:
+    """Return the id of a job's key, also for its held output, and for a workflow step the id of its trigger's key."""
+    return [replace(part, request="", trigger=None).text for part in parse_key_id(key_id).parts]
 
 
 class RecordingLog(FaultyLog):

@@ -15,7 +15,6 @@ from sluicegate.streams.keys.logins import OPERATOR
 
 if TYPE_CHECKING:
     from sluicegate.streams.keys.request import ErasedUnit
-    from sluicegate.streams.settings import Settings
 
 ERASED_TEXT: Final = (
     "payload, context, raw output and result, in every copy: the encrypted bytes remain, but nobody can read them"
@@ -23,7 +22,6 @@ ERASED_TEXT: Final = (
 REMAINING_TEXTS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "the names of the fields that review redacted or a reviewer edited",
-    "after erasing an agent, what the steps of its workflow runs have copied: erase each run with `--job run:ID`",
     "what a handler did outside, and what an agent or a person has read and written down",
     "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
     "titles in notifications that were sent, and in evidence that was written",
@@ -32,7 +30,7 @@ REMAINING_TEXTS: Final = (
 
 
 def erase(
-    agent: Annotated[str, Option(help="The agent. Without --job: all its jobs.")] = "",
+    agent: Annotated[str, Option(help="The agent. Without --job: all its jobs and workflow runs.")] = "",
     job: Annotated[str, Option(help="The job, or a workflow run with all its steps.")] = "",
     month: Annotated[list[str] | None, Option(metavar="YYYY-MM", help="Only this month; repeatable.")] = None,
     reason: ReasonOption = "",
@@ -46,6 +44,7 @@ def erase(
     Hashes and decisions stay. The key service deletes the keys first, then the erasure is logged. If the command fails
     in between, run it again.
     """
+    from sluicegate.admin.erasure import list_steps_with_own_keys
     from sluicegate.clients.operator import Operator
     from sluicegate.streams.keys.client import create_key_client
     from sluicegate.streams.keys.folder import load_operator_signer
@@ -58,7 +57,6 @@ def erase(
     out = Output(as_json)
     settings = load_settings()
     job = job.removeprefix("run:")
-    scope = f"job:{job}" if job else f"agent:{agent}"
     months = sorted(set(month or ()))
     target = _describe_target(agent, job, months)
     if not yes:
@@ -71,41 +69,22 @@ def erase(
 
         def erase_and_record(erasure: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
             erased = client.request(ErasureResult, verb="erase", erasure=erasure).units
-            own_scope = f"job:{erasure.job_id}" if erasure.job_id else scope
             try:
-                return erased, operator_client.command("erase", own_scope, logged_reason)
+                return erased, operator_client.command("erase", erasure.scope, logged_reason)
             except SluicegateError:
                 out.note(
                     f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
                 )
                 raise
 
-        logged_reason = f"{reason} ({target})" if months or (agent and job) else reason
-        units, command_id = erase_and_record(Erasure(agent, job, months, reason), logged_reason)
+        erasure = Erasure(agent, job, months, reason)
+        units, command_id = erase_and_record(erasure, f"{reason} ({target})" if months or (agent and job) else reason)
         # The steps are read after the trigger is erased, so that no later step can still copy the trigger.
-        steps = _list_run_steps(settings, agent, job) if job else {}
-        for step_id, step_months in steps.items():
-            erase_and_record(Erasure("", step_id, step_months, reason), f"{reason} (a step of run {escape_line(job)})")
-    target += f", and the {len(steps)} jobs and requests of its workflow run" if steps else ""
-    _print_result(out, target, {"scope": scope, "by": by, "reason": reason, "command_id": command_id}, units)
-
-
-def _list_run_steps(settings: Settings, agent: str, run_id: str) -> dict[str, list[str]]:
-    """Return the ids of a workflow run's jobs and approval requests, each with the months in which the run was active.
-
-    Each of them has a key of its own, and a copy of the run's trigger and of earlier results. The result is empty if
-    there is no such run, or if ``agent`` is given and another agent has started it.
-    """
-    from sluicegate.clients.runs import follow_run
-    from sluicegate.schemas.events import RunStarted, StepChanged
-    from sluicegate.schemas.key_ids import to_month
-
-    events = follow_run(settings, run_id, None)
-    if not any(isinstance(event, RunStarted) and agent in ("", event.agent_id) for event in events):
-        return {}
-    months = sorted({to_month(event.at_ms) for event in events})
-    changes = [event for event in events if isinstance(event, StepChanged) and event.attempt]
-    return {step_id: months for change in changes for step_id in (change.job_id, change.request_id) if step_id}
+        steps = list_steps_with_own_keys(settings, erasure)
+        for step in steps:
+            erase_and_record(step, f"{reason} (a workflow step with a copy of {target})")
+    target += f", and {len(steps)} workflow steps from before `control upgrade`" if steps else ""
+    _print_result(out, target, {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}, units)
 
 
 def _describe_target(agent: str, job: str, months: list[str]) -> str:

@@ -25,8 +25,6 @@ from sluicegate.processors.keys.erased_requests import RECHECK_MS, ErasedRequest
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ApprovalRequest, Closed, Refused, RequestErased, Resolved, Result
 from sluicegate.schemas.sealing import AES_256_GCM
-from sluicegate.streams.contract.topics import DAY_MS
-from sluicegate.streams.contract.wall_clock import now_ms
 
 
 @pytest.fixture
@@ -134,18 +132,3 @@ def test_the_desk_is_told_until_it_has_worked_and_then_only_rarely(world: Erasur
         finder.check(requests, "one erased", at_ms)
         counts.append(len(told))
     assert counts == [2, 2, 3]
-
-
-def test_a_run_that_continues_long_after_an_erasure_verifies(tmp_path: Path) -> None:
-    """`verify` said that the next step had used the erased trigger, although it had gone on without it."""
-    world = erasing_flow(tmp_path)
-    steps = "{ a: { type: action, topic: job.crm.read }, b: { type: approval, reason: look, depends_on: [a] } }"
-    world.activate(policy_files() | {"two.yaml": f"{{ name: two, trigger: two, steps: {steps} }}"}, sealing=AES_256_GCM)
-    world.log.clock_ms = now_ms()  # the key store notes the real time of an erasure
-    world.begin("r1", "two")
-    world.erase("r1")
-    world.log.advance(DAY_MS)
-    world.lapse(world.grants("r1/a/1")[0])
-    world.work("r1", "a", {"found": 1})
-    assert world.step_events("r1")[-1] == "b requested"
-    assert world.verify().faults == []

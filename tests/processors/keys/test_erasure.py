@@ -28,11 +28,13 @@ def world(tmp_path: Path) -> ErasureWorld:
     return make_erasure_world(tmp_path)
 
 
-def test_a_held_job_ends_when_it_would_be_judged(world: ErasureWorld) -> None:
+@pytest.mark.parametrize("is_resumed", [True, False])
+def test_a_held_job_ends_with_or_without_the_pause(world: ErasureWorld, is_resumed: bool) -> None:
     """The erased job cannot be judged, so it is withdrawn without retries and without an incident."""
     make_held_job(world)
     world.erase("j1")
-    world.command("resume", "agent:deployer")
+    if is_resumed:
+        world.command("resume", "agent:deployer")
     world.advance(6)
     closed = world.last("job.decisions", Closed)
     assert (closed.job_id, closed.outcome, closed.by) == ("j1", "withdrawn", "gate")

@@ -23,7 +23,7 @@ from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
-from sluicegate.streams.keys.request import Erasure, Seed
+from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
 from sluicegate.streams.keys.store import KeyStore
 
@@ -46,7 +46,7 @@ class Service:
 
     def key(self, job: str = "j", agent: str = "deployer", at_ms: int = 0) -> bytes:
         key_id = job_key("default", agent, at_ms or self.now_ms, job)
-        return self.ledger.get_seed(key_id, create=True).derive_key(key_id)
+        return derive_key(key_id, self.ledger.get_seed, create=True)
 
     def erase(self, job: str = "") -> None:
         self.ledger.erase(Erasure("deployer", job, [], "asked to"), "operator/omar")
