@@ -165,6 +165,8 @@ class ErasableKeys(LeafKeyring):
 @lru_cache(maxsize=1_024)
 def _list_parts(key_id: str) -> list[str]:
     """Return the id of a job's key, also for its held output, and for a workflow step the id of its trigger's key."""
+    if not key_id:  # the envelope is not encrypted
+        return []
     return [replace(part, request="", trigger=None).text for part in parse_key_id(key_id).parts]
 
 
