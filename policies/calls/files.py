@@ -32,6 +32,11 @@ _PACKED_ENDING: Final = re.compile(r"(?:[.-]g?z|_z)\Z")
 """`gunzip` writes the file without it."""
 _INSTRUCTION_FILES: Final = ("claude.md", "claude.local.md", "agents.md")
 """Protected files that a plain `*.md` finds."""
+_GIT_FOLDER: Final = ".git"
+_GIT_MARKER: Final = "head"
+"""Git takes any folder with a file `HEAD` for a repository, and runs the commands in its `config` and `hooks`."""
+_MISLEADING_WORD: Final = re.compile(r"[.~].*|-.+|.*[*?\[].*")
+"""A word that is a parent, a hidden file, the home folder, an option or a wildcard once it stands alone."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
@@ -211,6 +216,8 @@ class FileRules:
             return [*kinds, "run_code" if self.is_own(path, place) else "run_outside"]
         if access.startswith("write") and "/-" in (name if place.contains(path) else _CLAUDE_FOLDER.sub("", folded)):
             kinds.append("option_name")
+        if access.startswith("write") and self._is_misleading(name, place):
+            return ["unknown_value"]
         if self._gate_settings.covers(folded):
             kinds.append("gate_settings")
         deletes = access.startswith("delete")
@@ -226,6 +233,24 @@ class FileRules:
         if is_lost and not self._rebuilt.match(name):
             return [*kinds, "delete"]
         return [*kinds, "clean_up" if deletes else "write"]
+
+    def _is_misleading(self, folded: str, place: Place) -> bool:
+        """Return whether `xargs` or `$(...)` would later turn a new path into other paths or into options.
+
+        For example, `find . -name '*.py' | xargs grep -r x` searches the parent folder if a file is named `a .. b.py`.
+        """
+        if '"' in folded or "\\" in folded or folded.count("'") > 1:  # `xargs` removes quotes
+            return True
+        run_names = {name for folder in self.list_run_folders(place) for name in fold_path(folder.path).split("/")}
+        for name in folded.split("/"):
+            words = name.split()
+            if name != name.strip():  # the slash before or after it would end or start a path
+                return True
+            if len(words) > 1 and any(
+                _MISLEADING_WORD.fullmatch(word) or word in run_names or self._secret.match(word) for word in words
+            ):
+                return True
+        return False
 
     def is_disposable(self, path: str, place: Place) -> bool:
         """Return whether a path in normal form may be deleted with all below it, as a matter of routine."""
@@ -248,6 +273,9 @@ class FileRules:
         searches_root = name.startswith(f"./{ANY_DEPTH}") and access.startswith("write")
         finds_hidden = searches_root and any(fnmatchcase(n, name.rpartition("/")[2]) for n in _NAMES_IN_HIDDEN_FOLDERS)
         is_protected = self._protected.may_match(name) or self._protected.is_parent(name)
+        last_name = name.rpartition("/")[2]
+        if access.startswith("write") and fnmatchcase(_GIT_MARKER, last_name) and last_name.strip("*"):
+            return ["protected"]
         return ["protected"] if is_protected or finds_hidden or (is_root and access == "write_tree") else []
 
     def _is_scratch(self, folded: str, place: Place, *, deletes: bool) -> bool:
@@ -274,6 +302,16 @@ def may_be_instructions(path: str) -> bool:
     name = fold_path(path).rpartition("/")[2]
     is_pattern = _WILDCARD.search(name) is not None and not _is_unclear(path)
     return is_pattern and any(fnmatchcase(file, name) for file in _INSTRUCTION_FILES)
+
+
+def may_be_in_git_folder(path: str) -> bool:
+    """Return whether a path in normal form can be a `.git` folder or its `HEAD`, of which a copy makes a repository."""
+    if _is_unclear(path):
+        return True
+    *folders, last_name = fold_path(path).split("/")
+    if ANY_DEPTH in (*folders, last_name):  # `find` also walks through hidden folders
+        return fnmatchcase(_GIT_FOLDER, last_name) or fnmatchcase(_GIT_MARKER, last_name) or _GIT_FOLDER in folders
+    return any(name.startswith((".", "[")) and fnmatchcase(_GIT_FOLDER, name) for name in (*folders, last_name))
 
 
 def may_be_parent(name: str) -> bool:

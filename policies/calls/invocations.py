@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Final, NamedTuple, cast, get_args
 
-from sluicegate.policies.calls.files import Access, Place, may_be_instructions
+from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
@@ -55,8 +55,6 @@ _COMMAND_LIKE: Final = re.compile(
     r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
 )
 _URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
-_MISLEADING_NAME: Final = re.compile(r"\s[/~-]|\s\.\./")
-"""A file that a later `xargs` would turn into an option or into another path."""
 _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
 """Commands of frameworks that run the code that they are given."""
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
@@ -144,10 +142,7 @@ class InvocationReader:
         if not value.text or (value.text == "-" and not access.startswith("delete")):
             return
         for path in sorted(self.resolve(value.text, folders), key=str):
-            if path is None or (
-                access.startswith("write")
-                and _MISLEADING_NAME.search(path[len(self._place.workspace or "") * self._place.contains(path) :])
-            ):
+            if path is None:
                 self.add("unknown_value", value)
                 continue
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
@@ -390,6 +385,9 @@ class InvocationReader:
             other.value.text for other in match.uses if other.role in ("move", "read", "search", "write", "link")
         ):
             name = source.rstrip("/").rpartition("/")[2]
+            # Outside `.git`, the copy's configuration and hooks would not be protected.
+            if any(path and may_be_in_git_folder(path) for path in self.resolve(source, folders)):
+                self.add("protected", value)
             if name in (".", "..") or source.endswith("/"):  # the content of a folder, with its hidden files
                 self.touch("write_tree", value, folders)
             if name not in (".", "..") and value.text != "/dev/null":

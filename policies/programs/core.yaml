@@ -39,6 +39,8 @@ files:
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
     # Claude Code reads these, and each file that they name with `@`, without any hook.
     CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
+    # Claude Code copies the ignored files that this one names into each new worktree, also out of the run folder.
+    .worktreeinclude,
   ]
   scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
   rebuilt: [

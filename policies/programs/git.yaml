@@ -197,8 +197,9 @@ programs:
       - { with: "-r", arguments: delete_tree... }
   - commands: ["git init"]
     effect: write
-    options: -q -b= --quiet --bare --initial-branch=
+    options: -q -b= --quiet --initial-branch=
     arguments: write
+    variants: [{ with: "--bare", effect: protected }]  # its configuration and hooks would not be under `.git`
   - commands: ["git worktree add"]
     effect: write
     options: -b= -q --detach

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from sluicegate.admin.active_policy import to_bundle
 from sluicegate.admin.folder_record import Documents, FolderRecord
+from sluicegate.admin.observe_mode import find_observed_files
 from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, resolve_policy_folder, write_texts
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.streams.contract import wall_clock
@@ -64,7 +65,7 @@ class FolderSync:
 
     def __init__(self, settings: Settings, state: ControlState, folder: Path, bundle: Bundle) -> None:
         self.settings, self.state, self.folder = settings, state, folder
-        self._digest = bundle.snapshot_digest
+        self._bundle, self._digest = bundle, bundle.snapshot_digest
         self._record = record = FolderRecord.load(settings)
         # A key that was created in the meantime is not an edit, so it is added to every version that is compared.
         self.written = add_public_keys(settings, bundle.documents)
@@ -96,6 +97,26 @@ class FolderSync:
             return f"undoes what was published in another way in {', '.join(files)}"
         if self.pending is not None and self.proposed not in (self.base, self.written):
             return f"discards the proposal {self.pending.snapshot.name}, which waits for its sign-off"
+        return None
+
+    def describe_step_back(self) -> str | None:
+        """Say how the folder goes back behind the active policy, as text that follows its name; None if it does not.
+
+        `git stash`, a checkout or another branch puts back an older folder, although nobody has decided to loosen the
+        policy. Such a folder is a version that was active before, or it only observes what is enforced now.
+        """
+        from sluicegate.policies.changes.difference import WIDER_PREFIX, diff_bundles
+
+        if self.state.active is None or not self.has_own_policy:
+            return None
+        enforced = {Path(file).stem for file in self.active} - find_observed_files(self.active).keys()
+        enforced |= {"bundle"} - find_observed_files(self.active).keys()  # a policy need not have that file
+        if files := [file for stem, file in find_observed_files(self.written).items() if stem in enforced]:
+            return f"only observes in {', '.join(files)}, where the active policy enforces"
+        if self._digest in self.state.activated:
+            changes = diff_bundles(to_bundle(self.state.active), self._bundle)
+            if any(change.startswith(WIDER_PREFIX) for change in changes):
+                return "is an earlier version of the policy, which allows more than the active one"
         return None
 
     def export_active(self) -> str:

@@ -180,6 +180,11 @@ def choose_policy_source(out: Reporter, sync: FolderSync) -> PolicySource:
         out.note(f"{sync.export_active()}; `--prefer folder` publishes the folder instead")
         return "active"
     loss = sync.describe_loss()
+    if loss is None and (step_back := sync.describe_step_back()) is not None:
+        # A start often runs unattended, so it must neither fail here nor turn enforcement off.
+        out.note(f"warning: the active policy stays, because `{sync.folder}` {escape_line(step_back)}")
+        out.note(f"{sync.export_active()}; if you want the change, run `sluicegate policy publish`")
+        return "active"
     if loss is None:
         return "folder"
     conflict = f"`{sync.folder}` has changes, but publishing it {escape_line(loss)}\n{sync.export_active()}"

@@ -94,6 +94,15 @@ def write_private(path: Path, content: bytes, *, replace: bool = True) -> bool:
     return write_atomically(path, content, replace=replace)
 
 
+def write_key(settings: Settings, path: Path, content: bytes) -> bool:
+    """Write a new secret into the run folder, after making sure that git will not commit it.
+
+    An existing file stays, and the result is then False.
+    """
+    hide_run_folder(settings)
+    return write_private(path, content, replace=False)
+
+
 def hide_run_folder(settings: Settings) -> None:
     """Make git and ripgrep skip the run folder. The gate relies on this when it lets a search of the workspace run.
 
@@ -167,7 +176,7 @@ def _decode_key(path: Path, text: str) -> bytes:
 
 def make_master(settings: Settings) -> bytes:
     """Make the tenant's master key for agents if there is none, and return it."""
-    write_private(get_keys_dir(settings) / MASTER, generate_key(), replace=False)
+    write_key(settings, get_keys_dir(settings) / MASTER, generate_key())
     return load_master(settings)
 
 
@@ -194,7 +203,7 @@ def load_names_key(settings: Settings) -> bytes:
 
 def make_audit_master(settings: Settings) -> bytes:
     """Make the tenant's master key for audits if there is none, and return it."""
-    write_private(get_keys_dir(settings) / AUDIT_MASTER, generate_key(), replace=False)
+    write_key(settings, get_keys_dir(settings) / AUDIT_MASTER, generate_key())
     return load_audit_master(settings)
 
 
@@ -224,14 +233,14 @@ def _load_master(settings: Settings, name: str) -> bytes:
 def create_agent_key(settings: Settings, agent_id: str) -> None:
     """Derive the HMAC key of an agent from the master key and write it to a file, always the same."""
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
-    write_private(path, base64.b64encode(derive_agent_secret(load_master(settings), agent_id)), replace=False)
+    write_key(settings, path, base64.b64encode(derive_agent_secret(load_master(settings), agent_id)))
 
 
 def create_agent_ed25519_key(settings: Settings, agent_id: str) -> str:
     """Make an Ed25519 key for an agent; return its base64 public key, for `agents.yaml`."""
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     content = ED25519_PREFIX.encode() + base64.b64encode(generate_key())
-    if not write_private(path, content, replace=False):
+    if not write_key(settings, path, content):
         raise BadInput(f"agent `{agent_id}` already has a key in `{path}`; delete that file first to make a new one")
     return base64.b64encode(_parse_ed25519(path, f"agent/{agent_id}", content.decode()).public()).decode()
 
@@ -268,7 +277,7 @@ def _load_signer(settings: Settings, kind: str, name: str) -> Ed25519Signer:
 
 def _create_key(settings: Settings, kind: str, name: str) -> str:
     path = get_keys_dir(settings) / f"{kind}.{_validate_id(name)}.key"
-    write_private(path, base64.b64encode(generate_key()), replace=False)
+    write_key(settings, path, base64.b64encode(generate_key()))
     return base64.b64encode(_load_signer(settings, kind, name).public()).decode()
 
 

@@ -74,6 +74,18 @@ class History:
     def edit(self) -> None:
         write_texts(self.folder, {"rules.yaml": read_folder(self.folder)["rules.yaml"].replace("job.a", "job.aa")})
 
+    def observe(self) -> None:
+        write_texts(self.folder, {"rules.yaml": f"mode: observe\n{RULE}"})
+
+    def draft(self) -> None:
+        write_texts(self.folder, {"new-agent.yaml": f"mode: observe\n{RULE}"})
+
+    def tighten(self) -> None:
+        write_texts(self.folder, STRICTER)
+
+    def stash(self) -> None:
+        (self.folder / "incident.yaml").unlink()
+
     def comment(self) -> None:
         write_texts(self.folder, {"rules.yaml": f"# why\n{RULE}"})
 
@@ -110,6 +122,12 @@ def history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> History:
     [
         ("edit", "folder"),
         ("make_key", "folder"),
+        ("observe", "active"),
+        ("draft", "folder"),
+        ("observe publish edit", "folder"),
+        ("tighten publish stash", "active"),
+        ("tighten publish stash edit", "folder"),
+        ("tighten publish stash publish tighten", "folder"),
         ("publish_on_page", "active"),
         ("publish_on_page comment make_key", "active"),
         ("publish_on_page move", "active"),

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+import shlex
 import subprocess
 import tempfile
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -18,7 +20,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.session import Session
-from sluicegate.streams.keys.folder import hide_run_folder
+from sluicegate.streams.keys.folder import create_person_key, make_master
 from sluicegate.streams.settings import Settings
 
 Call = str | dict[str, str]
@@ -164,10 +166,40 @@ def test_a_run_folder_needs_its_whole_path() -> None:
         parse_bundle({"a.yaml": "files: { run_folder: [data] }"})
 
 
-def test_git_skips_the_run_folder(tmp_path: Path) -> None:
-    """A `.gitignore` in the workspace cannot undo that."""
+@each_profile
+def test_a_name_that_xargs_would_turn_into_other_paths_waits(profile: str) -> None:
+    """After it, `find . -name '*.py' | xargs grep -r x` would read the run folder."""
+    names = [
+        "a .. b.py", "a . b.py", ".. b.py", " b.py", "a /etc/b.py", "a .sluicegate b.py", "a data b.py", "data b.py",
+        "a -uu b.py", "a * b.py", "a\t..\tb.py", "a id_rsa b.py", '.""./a.py', ".''./a.py", ".\\./a.py",
+    ]  # fmt: skip
+    harmless = ["Meeting notes - May.md", "Ann's notes.md", "My Documents/a b.py", "app/[id]/page.tsx"]
+    policy = draft(profile, f"run_folder: [{WORKSPACE}/data]")
+    for make_call in (lambda name: {"file_path": f"{WORKSPACE}/{name}"}, lambda name: f"touch {shlex.quote(name)}"):
+        assert list_running([*map(make_call, names + harmless)], policy) == [*map(make_call, harmless)]
+
+
+@each_profile
+def test_a_repository_outside_a_git_folder_waits(profile: str) -> None:
+    """Git would run the commands in its unprotected `config`, such as `core.fsmonitor` at `git -C x status`."""
+    calls: list[Call] = [
+        "echo 'ref: refs/heads/main' > x/HEAD", {"file_path": f"{WORKSPACE}/x/HEAD"}, {"file_path": f"{TMP}/x/head"},
+        "mv a x/HEAD", "cp -r .git x", "cp -a .git/. x", "cp -r .git/* x/", "cp -r .g?t x", "cd .git && cp * ../x/",
+        "cp -r .git/refs/remotes/origin x", "find . -name 'H*' -exec cp {} x/ ';'", "git init --bare x",
+        "gunzip x/HEAD.gz", {"file_path": f"{WORKSPACE}/.worktreeinclude"},
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "git init x", "mkdir config", "cp src/* x/", "cat .git/HEAD", "find src -name '*.py' -exec cp {} x/ ';'",
+        {"file_path": f"{WORKSPACE}/src/Head/index.tsx"},
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft(profile, "secret: []")) == harmless
+
+
+@pytest.mark.parametrize("make_key", [make_master, lambda settings: create_person_key(settings, "ann")])
+def test_git_skips_the_run_folder(tmp_path: Path, make_key: Callable[[Settings], object]) -> None:
+    """This holds from its first key on, as after `policy draft`. A `.gitignore` in the workspace cannot undo it."""
     settings = Settings(run_dir=tmp_path / "data")
-    hide_run_folder(settings)
+    make_key(settings)
     (settings.run_dir / "logins.json").write_text("{}")
     (tmp_path / ".gitignore").write_text("!*\n!data/**\n")
     subprocess.run(["git", "init", "-q", tmp_path], check=True)

@@ -21,6 +21,7 @@ from sluicegate.streams.keys.folder import (
     load_operator_signer,
     load_service_signer,
     read_private,
+    write_key,
     write_private,
 )
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
@@ -108,7 +109,7 @@ def restore(
                 f"nothing was restored: `{conflicts[0]}` is in the way; stop the processes, and move it away"
             )
         for path, content in contents.items():
-            write_private(path, content, replace=False)
+            write_key(settings, path, content)
     except OSError as error:
         raise BadInput(
             f"cannot restore into `{settings.run_dir}` ({error.strerror}); mend that and try again"
