@@ -114,7 +114,7 @@ class CheckpointedFold:
             content = read_private(self.path, "the control log is read from its beginning")
             mac, body = content[:_MAC_BYTES], content[_MAC_BYTES:]
             if not hmac.compare_digest(mac, hmac.digest(self._key, body, "sha256")):
-                raise InvariantBroken("it is damaged, or was made by another version or with other keys")
+                raise InvariantBroken("it was not written by this version with these keys")
             saved = msgspec.msgpack.decode(body, type=_Checkpoint)
             last = self._read_at({topic: offset for topic, (offset, _) in saved.last_records.items()})
             if _fingerprints(last) != saved.last_records:

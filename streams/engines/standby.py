@@ -10,7 +10,6 @@ Every instance copies all partitions, because Kafka's `range` assignment cannot 
 from __future__ import annotations
 
 import logging
-import shutil
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -24,7 +23,7 @@ from quixstreams.state.rocksdb import RocksDBStore, RocksDBStorePartition
 from rocksdict import WriteBatch
 
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX
-from sluicegate.streams.engines.state_files import find_damage
+from sluicegate.streams.engines.state_files import delete_partition, find_damage
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.process.derived_state import set_aside
 
@@ -41,8 +40,7 @@ def drop_outdated_state(state_dir: Path) -> None:
     for folder in [file.parent for file in state_dir.rglob("CURRENT")]:  # each RocksDB has this file
         if time.time() - max(file.stat().st_mtime for file in folder.iterdir()) > UNUSED_SEC_MAX:
             log.info("the state of partition %s is too old to catch up; it is read from Kafka again", folder.name)
-            (folder / "CURRENT").unlink()  # first, so that a crash cannot leave a partial store that looks complete
-            shutil.rmtree(folder)
+            delete_partition(folder)
 
 
 class Standby:
