@@ -20,13 +20,11 @@ from sluicegate.streams.log.tables import (
     POSITION_COLUMNS,
     Table,
     get_tables,
+    list_indices,
     quote_string,
     render_column,
 )
 
-_BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
-_INDEXED_COLUMNS: Final = ("job_id", "request_id")
-"""Ids that people search for; these columns get a skip index."""
 _ABSENCE_VIEWS: Final = {
     "executions_without_grant": "log_timestamp",
     "approved_never_run": "approved_at",
@@ -73,10 +71,7 @@ def _build_replication_check(database: str) -> str:
 
 
 def _build_indices(names: list[str]) -> list[str]:
-    """Index each id twice: a filter on a view compares the escaped id, and only an index of that expression fits it."""
-    columns = [name for name in _INDEXED_COLUMNS if name in names]
-    exact = [f"    INDEX `{name}_skip` `{name}` {_BLOOM}" for name in columns]
-    return exact + [f"    INDEX `{name}_escaped_skip` {build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns]
+    return [f"    INDEX `{name}` {definition}" for name, definition in list_indices(names).items()]
 
 
 def _build_events_table(database: str, engine_prefix: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import logging
 import re
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,8 +29,18 @@ from clickhouse_connect.driver.httputil import get_pool_manager
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 from sluicegate.schemas.urls import mask_passwords, mask_url
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
-from sluicegate.streams.log.tables import EVENTS, LOG_ENDS, PERMANENT_TOPICS, get_tables, quote_string, render_column
+from sluicegate.streams.log.tables import (
+    EVENTS,
+    LOG_ENDS,
+    PERMANENT_TOPICS,
+    get_tables,
+    list_indices,
+    quote_string,
+    render_column,
+)
 from sluicegate.streams.process.loopback import LOOPBACK
+
+log = logging.getLogger(__name__)
 
 RAW_SUFFIX: Final = "_raw"
 """Added to the name of the database with the views, it names the one with the events."""
@@ -145,6 +156,8 @@ def _shorten_error(error: Exception | str) -> str:
 
 _NONEMPTY_TABLES: Final = "SELECT name FROM system.tables WHERE database = {database:String} AND total_rows > 0"
 _COLUMNS: Final = "SELECT table, groupArray(name) FROM system.columns WHERE database = {database:String} GROUP BY table"
+_INDICES: Final = """SELECT table, name, data_compressed_bytes FROM system.data_skipping_indices
+WHERE database = {database:String}"""
 _ENGINES: Final = "SELECT name, engine_full FROM system.tables WHERE database = {database:String}"
 _STORE_ID: Final = f"SELECT uuid FROM system.tables WHERE database = {{database:String}} AND name = '{EVENTS}'"
 
@@ -181,6 +194,11 @@ class AuditStore:
         """Call `find_damage`, unless damage is known already. Raises DamagedState."""
         self._damage = self._damage or self.find_damage()
         self.raise_if_damaged()
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether any thread has found damage."""
+        return bool(self._damage)
 
     def raise_if_damaged(self) -> None:
         """Raise DamagedState if any thread has found damage."""
@@ -238,6 +256,28 @@ class AuditStore:
                 f"ClickHouse does not make the tables of `{self.database}` ({_shorten_error(error)}); "
                 "on a server, its administrator first runs what `sluicegate clickhouse plan` prints"
             ) from None
+        try:
+            self._add_indices()
+        except ClickHouseError as error:
+            self.check_files()
+            log.warning(
+                "searches by id are slow, because ClickHouse does not add an index (%s); on a server, have its "
+                "administrator run what `sluicegate clickhouse plan` prints, and restart the projector",
+                self._mask_error(error),
+            )
+
+    def _add_indices(self) -> None:
+        """Give tables of an earlier version the new indices. ClickHouse indexes their old rows in the background."""
+        parameters, has_rows = {"database": self.raw_database}, self.list_nonempty_tables()
+        sizes = {(row[0], row[1]): row[2] for row in self._writer.query(_INDICES, parameters=parameters).result_rows}
+        own_tables = {EVENTS, *(table.name for table in get_tables().values())}
+        for table, columns in self._writer.query(_COLUMNS, parameters=parameters).result_rows:
+            alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
+            for name, definition in list_indices(columns if table in own_tables else ()).items():
+                if (table, name) not in sizes:
+                    self._writer.command(f"{alter} ADD INDEX IF NOT EXISTS `{name}` {definition}")
+                if table in has_rows and not sizes.get((table, name)):  # also after a crash between the two statements
+                    self._writer.command(f"{alter} MATERIALIZE INDEX `{name}`")
 
     def _add_columns(self) -> None:
         """Give tables of an earlier version the columns of new fields."""

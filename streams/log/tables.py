@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cache
 from operator import itemgetter
@@ -18,6 +18,7 @@ import msgspec
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.events import EVENT_TYPES, Event, TreeExtended
+from sluicegate.schemas.spreadsheets import build_escape_sql
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 
 EVENTS: Final = "events"
@@ -29,6 +30,10 @@ MISPLACED: Final = "misplaced"
 """The type of an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
 PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
 """Their rows outlive the retention: a policy or command from years ago may still apply."""
+
+_BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
+_INDEXED_COLUMNS: Final = ("job_id", "request_id")
+"""Ids that people search for; these columns get a skip index."""
 
 SEALED: Final = "Sealed"
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
@@ -70,6 +75,16 @@ def quote_string(text: str) -> str:
 def render_column(name: str, kind: str, doc: str) -> str:
     """Render a column definition for CREATE or ALTER TABLE."""
     return f"`{name}` {kind} COMMENT {quote_string(doc)}"
+
+
+def list_indices(column_names: Collection[str]) -> dict[str, str]:
+    """Return the skip indices of a table with these columns: each name, and the SQL that follows it.
+
+    Each id is indexed twice: a filter on a view compares the escaped id, and only an index of that expression fits it.
+    """
+    columns = [name for name in _INDEXED_COLUMNS if name in column_names]
+    exact = {f"{name}_skip": f"`{name}` {_BLOOM}" for name in columns}
+    return exact | {f"{name}_escaped_skip": f"{build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns}
 
 
 EVENT_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (

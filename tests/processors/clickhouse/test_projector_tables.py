@@ -3,14 +3,18 @@ from __future__ import annotations
 import hashlib
 import json
 import sys
+from pathlib import Path
 from typing import Final
 
-from fixtures_clickhouse import SECRET, project, record, rows, sample
+import pytest
+from fixtures_clickhouse import SECRET, embedded_store, project, record, rows, sample
+from waiting import until
 
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
+from sluicegate.streams.log import clickhouse_plan
 from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.log.tables import get_table_name, get_tables
 
@@ -158,6 +162,36 @@ def test_look_ups_by_job_have_a_skip_index(audit_store: AuditStore) -> None:
     named = {table.name for table in get_tables().values() if any(column.name == "job_id" for column in table.columns)}
     assert {(kind, granularity) for _, kind, granularity in actual} == {("bloom_filter(0.001)", 1)}
     assert {table for table, _, _ in actual} == named | {"events"}
+
+
+@pytest.mark.parametrize("was_interrupted", [False, True])
+def test_an_upgrade_adds_new_indices_also_for_old_rows(audit_store: AuditStore, *, was_interrupted: bool) -> None:
+    """Version 0.3.0 had no index on escaped ids. An upgrade may also stop after it has only declared the index."""
+    raw, command = audit_store.raw_database, audit_store._writer.command
+    indices = f"SELECT table, name, expr, type_full FROM system.data_skipping_indices WHERE database = '{raw}'"
+    expected = sorted(rows(audit_store, indices))
+    for table in ("events", "decisions"):
+        command(f"ALTER TABLE `{raw}`.{table} DROP INDEX job_id_escaped_skip")
+    project(audit_store, [record("job.decisions", 0, sample("Decision", job_id="old"))])
+    if was_interrupted:
+        expression, kind = next(row[2:] for row in expected if row[:2] == ["events", "job_id_escaped_skip"])
+        command(f"ALTER TABLE `{raw}`.events ADD INDEX job_id_escaped_skip {expression} TYPE {kind}")
+    audit_store.prepare(build_ddl(audit_store.database))
+    assert sorted(rows(audit_store, indices)) == expected
+    estimate = f"EXPLAIN ESTIMATE SELECT * FROM `{audit_store.database}`.job_timeline WHERE job_id = 'other'"
+    until(lambda: not any(row[3] for row in audit_store._writer.query(estimate).result_rows))
+
+
+def test_a_projector_without_the_right_to_add_indices_still_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A server has the rights of 0.3.0 until its administrator applies the new plan. Queries are only slower."""
+    rights = [right for right in clickhouse_plan.PROJECTOR_RIGHTS.split(", ") if "INDEX" not in right]
+    monkeypatch.setattr(clickhouse_plan, "PROJECTOR_RIGHTS", ", ".join([*rights, "ALTER DROP INDEX"]))
+    with embedded_store(tmp_path) as store:
+        store._writer.command(f"ALTER TABLE `{store.raw_database}`.events DROP INDEX job_id_escaped_skip")
+        store.prepare(build_ddl(store.database))
+    assert "`sluicegate clickhouse plan`" in caplog.text
 
 
 def test_views_answer_on_an_empty_store(audit_store: AuditStore) -> None:
