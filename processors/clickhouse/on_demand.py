@@ -160,6 +160,8 @@ class OnDemandStore:
                 return Reply(response.status, response.read(), own)
         except (ValueError, http.client.InvalidURL):
             raise BadInput("the address or a header has a character that HTTP does not allow; encode it") from None
+        except FileNotFoundError:  # the process deletes its address when it stops
+            raise Unavailable("ClickHouse is stopping; try again, or see the log of the projector") from None
         except (OSError, http.client.HTTPException) as error:
             raise Unavailable(f"ClickHouse stopped ({error}); try again, or see the log of the projector") from None
 

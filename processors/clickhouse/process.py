@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+import time
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
@@ -16,6 +20,9 @@ from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.service import (
     AuditBackend,
     AuditService,
+    Reply,
+    Request,
+    build_failure_reply,
 )
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
@@ -31,6 +38,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RETRY_SEC: Final = 10.0
+REPLACE_SEC_MAX: Final = 20.0
+"""How long a request waits for the ClickHouse that replaces a damaged one to start."""
 FOLDER: Final = "clickhouse"
 REBUILDING_FILE: Final = "rebuilding"
 """In the folder of the embedded ClickHouse, from when it begins empty until it has caught up with the log."""
@@ -38,6 +47,45 @@ REBUILDING_FILE: Final = "rebuilding"
 
 class ClickHouseKilled(Unavailable):
     """The embedded ClickHouse was stuck and had to be killed. A new one can be started at once."""
+
+
+class _LastingService:
+    """The audit service of `serve`. It keeps listening while a damaged store is replaced, and its requests wait."""
+
+    def __init__(self, settings: Settings, tree: AuditBackend | None) -> None:
+        self._settings, self._tree = settings, tree
+        self._service: AuditService | None = None
+        self._replaced = threading.Condition()
+        self._store: AuditStore
+        self._queries: AuditQueries
+
+    def answer_from(self, store: AuditStore, queries: AuditQueries) -> None:
+        """Use this store from now on. The first call starts to listen, and raises as `AuditService`."""
+        with self._replaced:
+            self._store, self._queries = store, queries
+            self._replaced.notify_all()
+        if self._service is None:
+            self._service = AuditService(self, self._settings, self._tree)
+            self._service.start()
+
+    def answer(self, request: Request) -> Reply:
+        """Answer an authorised request. One that meets damage only reads, so it is repeated on the new store."""
+        request = msgspec.structs.replace(request, body=cache(request.body))
+        deadline = time.monotonic() + REPLACE_SEC_MAX
+        while True:
+            with self._replaced:
+                if not self._replaced.wait_for(lambda: not self._store.is_damaged, deadline - time.monotonic()):
+                    error = DamagedState("ClickHouse was damaged, and is being rebuilt from the log; try again later")
+                    return build_failure_reply(request, error)
+                store, queries = self._store, self._queries
+            reply = queries.answer(request)
+            if reply.status == HTTPStatus.OK or not store.is_damaged:
+                return reply
+
+    def close(self) -> None:
+        """Stop listening."""
+        if self._service is not None:
+            self._service.stop()
 
 
 def serve(
@@ -55,23 +103,20 @@ def serve(
     stuck, and what opening the store, the broker or the projection raises; starting again is always safe.
     """
     folder, was_damaged = settings.run_dir / FOLDER, False
-    while not stop.is_set():
-        try:
-            _serve_store(settings, stop, on_start, service_settings, tree)
-            return
-        except DamagedState as error:
-            set_aside(folder, error)
-            if was_damaged:  # the disk may be failing, so the caller decides when to try again
-                raise
-            was_damaged = True
+    with contextlib.closing(_LastingService(service_settings or settings, tree)) as service:
+        while not stop.is_set():
+            try:
+                _serve_store(settings, stop, on_start, service)
+                return
+            except DamagedState as error:
+                set_aside(folder, error)
+                if was_damaged:  # the disk may be failing, so the caller decides when to try again
+                    raise
+                was_damaged = True
 
 
 def _serve_store(
-    settings: Settings,
-    stop: threading.Event,
-    on_start: Callable[[Projector], object],
-    service_settings: Settings | None,
-    tree: AuditBackend | None,
+    settings: Settings, stop: threading.Event, on_start: Callable[[Projector], object], service: _LastingService
 ) -> None:
     folder, rebuilding = settings.run_dir / FOLDER, None
     if not settings.clickhouse_dsn and not (folder / "metadata").exists():
@@ -101,19 +146,17 @@ def _serve_store(
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
         projector = Projector(connection, settings.tenant, store, codec, lease, settings.archive_path)
-        queries = AuditQueries(store, projector, rebuilding)
-        with AuditService(queries, service_settings or settings, tree) as service:
-            service.start()
-            on_start(projector)
+        service.answer_from(store, AuditQueries(store, projector, rebuilding))
+        on_start(projector)
 
-            def was_killed() -> bool:
-                return stuck.is_set() and not settings.clickhouse_dsn
+        def was_killed() -> bool:
+            return stuck.is_set() and not settings.clickhouse_dsn
 
-            try:
-                projector.run(stop, was_killed)
-            finally:
-                if was_killed():
-                    raise ClickHouseKilled("ClickHouse was killed, because a query hung or took too much memory")
+        try:
+            projector.run(stop, was_killed)
+        finally:
+            if was_killed():
+                raise ClickHouseKilled("ClickHouse was killed, because a query hung or took too much memory")
 
 
 def serve_through_outages(

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import closing, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -143,3 +144,33 @@ def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory)
             garbage(path)
         assert until(read_topics, wait_sec=300) == expected
         assert [path.parent.name for path in settings.run_dir.glob("*/mark")] == ["clickhouse.damaged"]
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("is_on_demand", [True, False])
+def test_queries_during_a_rebuild_wait_or_say_so(tenant: TenantFactory, *, is_on_demand: bool) -> None:
+    """The files are damaged while ClickHouse runs. Until the new one has started, no error may say anything else."""
+    settings, stop, errors = tenant(services=("projector", "gate")), threading.Event(), set[str]()
+    Publisher(settings, "gate").publish("job.decisions", b"key", b"no event", ())
+
+    def read_keys() -> object:
+        try:
+            return [row[:1] for row in Auditor(settings).query("SELECT key, * FROM events", raw=True).rows]
+        except Unavailable as error:
+            errors.add(str(error))
+        return None
+
+    with ExitStack() as stack:
+        if is_on_demand:
+            stack.enter_context(AuditService(stack.enter_context(closing(OnDemandStore(settings))), settings)).start()
+        else:
+            stack.enter_context(ThreadPoolExecutor()).submit(process.serve, settings, stop)
+            stack.callback(stop.set)
+        until(read_keys, wait_sec=300)
+        errors.clear()
+        (settings.run_dir / "clickhouse" / settings.tenant).touch()
+        for path in list((settings.run_dir / "clickhouse").rglob("data.bin")):
+            garbage(path)
+        assert until(read_keys, wait_sec=300) == [["key"]]
+    assert (settings.run_dir / "clickhouse.damaged" / settings.tenant).exists()
+    assert [error for error in errors if "is being rebuilt" not in error] == []
