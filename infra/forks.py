@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import platform
 import signal
+import socket
 import sys
 import tempfile
 import threading
@@ -21,6 +22,8 @@ from multiprocessing import forkserver, util
 from multiprocessing.connection import wait
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from sluicegate.streams.process.ports import inherit_listeners
 
 if TYPE_CHECKING:
     from multiprocessing.process import BaseProcess
@@ -60,8 +63,16 @@ class ForkedProcess:
     OSError or EOFError if it cannot start.
     """
 
-    def __init__(self, module: str, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
-        child_args = (module, tuple(arguments), dict(environment), log)
+    def __init__(
+        self,
+        module: str,
+        arguments: Sequence[str],
+        environment: Mapping[str, str],
+        log: Path,
+        listeners: Mapping[str, socket.socket] | None = None,
+    ) -> None:
+        """The servers of the process inherit ``listeners``, as `inherit_listeners` describes."""
+        child_args = (module, tuple(arguments), dict(environment), log, dict(listeners or {}))
         self._process: BaseProcess = _CONTEXT.Process(target=_run_child, args=child_args, daemon=True)
         with _LOCK:
             start_fork_server()
@@ -89,7 +100,9 @@ class ForkedProcess:
         return self.exit_code
 
 
-def _run_child(module: str, arguments: tuple[str, ...], environment: dict[str, str], log: Path) -> None:
+def _run_child(
+    module: str, arguments: tuple[str, ...], environment: dict[str, str], log: Path, listeners: dict[str, socket.socket]
+) -> None:
     os.setpgid(0, 0)
     with suppress(OSError):  # only Linux has it
         Path("/proc/self/comm").write_text(log.stem)  # what `top` and `ps -e` show
@@ -105,6 +118,7 @@ def _run_child(module: str, arguments: tuple[str, ...], environment: dict[str, s
         sys.stdout.reconfigure(line_buffering=True)  # otherwise lines reach the log late, or never after a kill
     os.environ.clear()
     os.environ.update(environment)
+    inherit_listeners(listeners)
     sys.argv[1:] = arguments
     import_module(module).main()
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import socket
 import threading
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -25,6 +26,7 @@ from sluicegate.streams.contract.services import SERVICES, get_ready_path
 from sluicegate.streams.process.disk import is_disk_full, is_out_of_space
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
+from sluicegate.streams.process.ports import drop_waiting_connections
 from sluicegate.streams.settings import Settings, settings_to_env
 
 PROCESSORS: Final = tuple(service.name for service in SERVICES.values() if service.is_required)
@@ -85,6 +87,7 @@ class _Child:
         self.name, self.names = names[0], names
         self.instance = instance
         self.metrics_port = metrics_port
+        self.listeners: dict[str, socket.socket] = {}
         self.should_run = True
         self.process: ForkedProcess | None = None
         self.started_at = 0.0
@@ -141,7 +144,8 @@ class Supervisor:
     """Runs the named services, ``instances`` of each (default one). Tests can replace the ``module``.
 
     ``shared`` says which services run in the first process of another one, unless they have several instances. The
-    processes of the services in ``later`` start `LATER_SEC` after all others are ready.
+    processes of the services in ``later`` start `LATER_SEC` after all others are ready. ``listeners`` has, by
+    ``<name>.<instance>``, the listening sockets that each run of a service inherits; the caller closes them.
     """
 
     def __init__(
@@ -152,6 +156,7 @@ class Supervisor:
         instances: Mapping[str, int] | None = None,
         shared: Mapping[str, Sequence[str]] | None = None,
         later: Collection[str] = (),
+        listeners: Mapping[str, Mapping[str, socket.socket]] | None = None,
         environment: Mapping[str, str] | None = None,
         module: str = "sluicegate.cli.main",
     ) -> None:
@@ -178,6 +183,8 @@ class Supervisor:
         self._services = {
             f"{name}.{child.instance}": child for child in self._children.values() for name in child.names
         }
+        for label, sockets in (listeners or {}).items():
+            self._services[label].listeners.update(sockets)
 
     def start(self) -> None:
         """Start the processes without waiting. Raises BadInput if they were already started."""
@@ -296,6 +303,8 @@ class Supervisor:
                     is_allowed = child.name not in self._later or time.monotonic() >= later_at
                     if idle and is_allowed and time.monotonic() >= child.start_at:
                         self._spawn(child)
+                    for listener in () if child.process else child.listeners.values():
+                        drop_waiting_connections(listener)
                     if is_check_due or not child.ready_at:
                         self._kill_if_stalled(child)
                     if is_check_due:
@@ -334,7 +343,7 @@ class Supervisor:
         environment = {**self._environment, "SLUICEGATE_METRICS_PORT": str(child.metrics_port)}
         arguments = ("run", *child.names, "--instance", child.instance)
         try:
-            child.process = ForkedProcess(self._module, arguments, environment, child.log)
+            child.process = ForkedProcess(self._module, arguments, environment, child.log, child.listeners)
         except (OSError, EOFError) as error:
             child.failed = not (is_out_of_space(error) or is_disk_full(self._run_dir))
             child.start_at = time.monotonic() + CHECK_SEC

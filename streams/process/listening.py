@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.ports import (
-    advise_on_taken_port,
     find_free_port,
+    open_listener,
     read_last_address,
     read_last_port,
     remember_address,
+    take_inherited_listener,
 )
 
 if TYPE_CHECKING:
@@ -60,14 +61,10 @@ def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", sch
 
     It writes the address to ``endpoint``. Raises Unavailable, which names the ``setting``, if the port is taken.
     """
-    port = port or read_last_port(endpoint) or find_free_port()
-    try:
-        listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
-    except OSError as error:
-        reason = str(error.strerror).partition(" (")[0].lower()
-        raise Unavailable(
-            f"cannot listen on `{host}:{port}` ({reason}); {advise_on_taken_port(port, setting)}"
-        ) from None
+    listener = take_inherited_listener(setting.removesuffix("_port")) or open_listener(
+        host, port or read_last_port(endpoint) or find_free_port(), setting
+    )
+    port = listener.getsockname()[1]
     # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host

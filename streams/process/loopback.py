@@ -51,17 +51,28 @@ class LoopbackServer(ThreadingHTTPServer):
     """How often the server checks for a stop request, in case `stop` cannot wake it."""
 
     def __init__(
-        self, handler: type[Handler], port: int, taken: str, endpoint_file: Path | None = None, host: str = LOOPBACK
+        self,
+        handler: type[Handler],
+        port: int,
+        taken: str,
+        endpoint_file: Path | None = None,
+        host: str = LOOPBACK,
+        listener: socket.socket | None = None,
     ) -> None:
         """``port`` 0 picks a free one. Raises Unavailable with the template ``taken`` if the port is in use.
 
         ``endpoint_file`` is where the caller publishes `endpoint`. It is deleted at the end, if it is still ours.
+        ``listener`` is a socket that already listens on ``host``; it replaces ``port``.
         """
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            super().__init__((host, port), handler)
+            super().__init__((host, port), handler, bind_and_activate=listener is None)
         except OSError as error:
             raise Unavailable(taken.format(host=host, port=port, reason=error.strerror)) from None
+        if listener is not None:
+            self.socket.close()
+            self.socket, self.server_address = listener, listener.getsockname()
+            self.server_activate()
         self.port = int(self.server_address[1])
         self.endpoint = build_local_url(host, self.port)
         self._endpoint_file = endpoint_file

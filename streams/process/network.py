@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
-from sluicegate.streams.process.ports import advise_on_taken_port
+from sluicegate.streams.process.ports import NETWORK_SUFFIX, advise_on_taken_port, take_inherited_listener
 
 ANONYMOUS_MAX: Final = 256
 """Maximum number of open connections that are not authenticated yet."""
@@ -143,9 +143,11 @@ class Service(_Listener):
         self._network_listener: _Listener | None = None
         self.network_port = 0
         if network is not None:
-            self._network_listener = _Listener(handler, port, port_error, host=network.host)
+            inherited = take_inherited_listener(name + NETWORK_SUFFIX)
+            self._network_listener = _Listener(handler, port, port_error, host=network.host, listener=inherited)
             self._network_listener.tls, self.network_port = network.tls, self._network_listener.port
-        super().__init__(handler, port if network is None else 0, port_error, endpoint_file)
+        inherited = take_inherited_listener(name)
+        super().__init__(handler, port if network is None else 0, port_error, endpoint_file, listener=inherited)
 
     def start(self) -> None:
         super().start()

@@ -1,13 +1,16 @@
 """Ports that stay the same between starts.
 
 Hooks, browsers and scripts keep the address that they were given, and send their tokens to whoever listens there. So
-a server whose port is taken refuses to start. It never moves to another port by itself.
+a server whose port is taken refuses to start. It never moves to another port by itself. Under `up` the supervisor
+holds the listening sockets and its processes inherit them, so no port is free while a server is restarted.
 """
 
 from __future__ import annotations
 
 import random
 import socket
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -17,7 +20,12 @@ from sluicegate.streams.process.loopback import LOOPBACK
 
 PORTS: Final = range(20_000, 32_000)
 """Lower than the ports of outgoing connections, which could otherwise occupy the port of a stopped server."""
+NETWORK_SUFFIX: Final = "-network"
+"""Added to the name of a server, it names its socket for other hosts."""
 _TRIES_MAX: Final = 200
+_WAITING_MAX: Final = 4_096
+"""The most connections that Linux lets wait at a socket."""
+_inherited: Final[dict[str, socket.socket]] = {}
 
 
 def is_port_free(port: int, host: str = LOOPBACK) -> bool:
@@ -71,12 +79,50 @@ def keep_port(run_dir: Path, name: str, port: int) -> int:
     return port
 
 
-def check_kept_port(run_dir: Path, name: str, host: str, port: int) -> None:
-    """Raise Unavailable if the service could not listen on the port that `keep_port` gives it."""
-    host, port = host or LOOPBACK, port or keep_port(run_dir, name, 0)
-    if not is_port_free(port, host):
-        advice = advise_on_taken_port(port, f"{name}_port")
-        raise Unavailable(f"cannot listen on `{host}:{port}`; {advice}; or change `{name}_host`")
+def open_listener(host: str, port: int, setting: str) -> socket.socket:
+    """Listen on a port. Raises Unavailable, which names the ``setting`` of the port, if that is not possible."""
+    try:
+        return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    except OSError as error:
+        reason, host_setting = str(error.strerror).partition(" (")[0].lower(), setting.replace("_port", "_host")
+        advice = advise_on_taken_port(port, setting)
+        raise Unavailable(
+            f"cannot listen on `{host}:{port}` ({reason}); {advice}; or change `{host_setting}`"
+        ) from None
+
+
+def open_service_listeners(run_dir: Path, name: str, host: str, port: int) -> dict[str, socket.socket]:
+    """Open the sockets of the `Service` with this name, by their names for `inherit_listeners`. Raises Unavailable.
+
+    ``host`` and ``port`` are its settings. With a ``host`` it has a second socket, on any port of loopback.
+    """
+    listener = open_listener(host or LOOPBACK, keep_port(run_dir, name, port), f"{name}_port")
+    if not host:
+        return {name: listener}
+    return {name + NETWORK_SUFFIX: listener, name: open_listener(LOOPBACK, 0, f"{name}_port")}
+
+
+def inherit_listeners(listeners: Mapping[str, socket.socket]) -> None:
+    """Make the servers of this process use these sockets of its supervisor, by the names of the servers."""
+    _inherited.update(listeners)
+
+
+def take_inherited_listener(name: str) -> socket.socket | None:
+    """Return a copy of a server's inherited socket, or None if there is none. Closing the copy keeps the port."""
+    if name not in _inherited:
+        return None
+    drop_waiting_connections(_inherited[name])
+    listener = _inherited[name].dup()
+    listener.setblocking(True)
+    return listener
+
+
+def drop_waiting_connections(listener: socket.socket) -> None:
+    """Close the connections that wait at a socket without a server, so that their clients fail as at a closed port."""
+    listener.setblocking(False)
+    with suppress(OSError):  # none is left
+        for _ in range(_WAITING_MAX):
+            listener.accept()[0].close()
 
 
 def advise_on_taken_port(port: int, setting: str) -> str:

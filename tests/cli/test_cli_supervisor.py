@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -100,6 +101,16 @@ def test_ready_means_that_this_very_process_said_so(make: Make, settings: Settin
     assert supervisor.status()[1].state == "starting"
     with pytest.raises(Unavailable, match=r"`mute\.0` is not ready"):
         supervisor.wait_ready(0.2)
+
+
+def test_the_port_of_a_service_that_is_down_stays_taken_and_keeps_nobody_waiting(make: Make) -> None:
+    """A hook must fail at once, as it does at a closed port, and not after its long timeout."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        supervisor = make("unusable", listeners={"unusable.0": {"api": listener}})
+        until(lambda: supervisor.status()[0].state == "failed")
+        with socket.create_connection(listener.getsockname(), timeout=30) as client:
+            assert client.recv(1) == b""
+        supervisor.stop()
 
 
 def test_a_process_that_is_busy_may_take_longer_than_the_limit(make: Make) -> None:

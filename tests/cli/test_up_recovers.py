@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -19,6 +20,8 @@ import pytest
 from damage import FILE_DAMAGES
 from fixtures_api import POLICIES
 from waiting import until
+
+from sluicegate.streams.process.ports import is_port_free
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -88,6 +91,29 @@ def disk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SmallDisk]:
             yield disk
         finally:
             disk.run("down")
+
+
+def test_no_port_is_free_while_its_service_is_restarted(disk: SmallDisk) -> None:
+    """A program that took one would get the tokens of hooks, browsers and auditors, and the requests for keys."""
+    keys_file = disk.run_dir / "keys-endpoint"
+    addresses = [*(disk.ready[name] for name in ("api", "page", "clickhouse")), keys_file.read_text().strip()]
+    ports, free = [int(address.rpartition(":")[2]) for address in addresses], set[int]()
+    old_pids = {name: disk.ready["processes"][f"{name}.0"]["pid"] for name in ("api", "web", "projector", "keys")}
+    for pid in set(old_pids.values()):
+        os.kill(pid, signal.SIGKILL)
+
+    def has_restarted(name: str) -> bool:
+        free.update(filter(is_port_free, ports))
+        with suppress(OSError, ValueError):
+            report = json.loads((disk.run_dir / "run" / f"{name}.0.json").read_text())
+            return bool(report["ready"] and report["pid"] != old_pids[name])
+        return False
+
+    until(lambda: all(map(has_restarted, old_pids)), disk.read_log, WAIT_SEC)
+    assert (free, keys_file.read_text().strip()) == (set(), addresses[-1])
+    until(lambda: disk.submit() == "permitted", disk.read_log, WAIT_SEC)
+    assert httpx2.get(f"{disk.ready['page']}/login").status_code < 500
+    assert httpx2.get(disk.ready["clickhouse"]).status_code == 401
 
 
 def test_it_waits_out_a_full_disk_and_loses_nothing(disk: SmallDisk) -> None:

@@ -10,7 +10,7 @@ import pytest
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.process.listening import listen
 from sluicegate.streams.process.network import Service, ServiceHandler
-from sluicegate.streams.process.ports import PORTS, check_kept_port, keep_port, read_last_port
+from sluicegate.streams.process.ports import PORTS, keep_port, open_service_listeners, read_last_port
 
 
 def test_the_agent_api_and_the_web_ui_do_not_leave_a_taken_port(tmp_path: Path) -> None:
@@ -37,5 +37,5 @@ def test_a_service_whose_address_is_given_out_keeps_it(tmp_path: Path) -> None:
         with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
             start()
         with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
-            check_kept_port(tmp_path, "audit", "", 0)
+            open_service_listeners(tmp_path, "audit", "", 0)
     assert start() == port

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -39,6 +40,7 @@ POLL_SEC: Final = 1.0
 HEALTH_SEC_MAX: Final = 1.0
 LAG_NAMES: Final = ("lag_records", "behind", "waiting_requests")
 """The names under which processors report their consumer lag."""
+_USERS_OF_API_ADDRESS: Final = "hooks, MCP settings and `SLUICEGATE_URL`"
 
 
 def up(
@@ -89,14 +91,14 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
 
     settings = prepared.settings
     publish_pending_tokens(settings, operator)
-    _check_ports(out, settings)
+    listeners = _open_listeners(out, settings, counts.get("keys", 1))
     names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(settings) else []))
     # A projector that copies all the time would delay the key service.
     shared = {
         host: [name for name in others if name != "projector" or settings.starts_clickhouse_on_demand]
         for host, others in SHARED_PROCESSES.items()
     }
-    supervisor = Supervisor(settings, names, instances=counts, shared=shared, later=STARTED_LATER)
+    supervisor = Supervisor(settings, names, instances=counts, shared=shared, later=STARTED_LATER, listeners=listeners)
     try:
         supervisor.start()
         with out.show_progress(supervisor.describe_start):
@@ -112,25 +114,38 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     finally:
         _ignore_signals()
         supervisor.stop()
+        for sockets in listeners.values():
+            for listener in sockets.values():
+                listener.close()
 
 
-def _check_ports(out: Output, settings: Settings) -> None:
-    """Raise Unavailable if a port is taken, and say if a setting has moved one. Afterwards the addresses are known."""
+def _open_listeners(out: Output, settings: Settings, key_services: int) -> dict[str, dict[str, socket.socket]]:
+    """Open the sockets of all servers for the supervisor, and say if a setting has moved one.
+
+    Afterwards the addresses are known. Raises Unavailable if a port is taken.
+    """
     from sluicegate.admin.tokens import get_api_endpoint_file, open_api_socket
     from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, open_web_socket
-    from sluicegate.streams.process.ports import check_kept_port, read_last_address
+    from sluicegate.streams.process.loopback import LOOPBACK
+    from sluicegate.streams.process.ports import open_listener, open_service_listeners, read_last_address
 
-    for file, open_socket, name, advice in (
-        (get_api_endpoint_file(settings), open_api_socket, "agent API", "hooks, MCP settings and `SLUICEGATE_URL`"),
-        (settings.run_dir / WEB_ENDPOINT_FILE, open_web_socket, "web UI", "bookmarks and links"),
+    run_dir, listeners = settings.run_dir, {}
+    for service, file, open_socket, name, advice in (
+        ("api", get_api_endpoint_file(settings), open_api_socket, "agent API", _USERS_OF_API_ADDRESS),
+        ("web", run_dir / WEB_ENDPOINT_FILE, open_web_socket, "web UI", "bookmarks and links"),
     ):
         before = read_last_address(file)
-        open_socket(settings).close()
+        listeners[f"{service}.0"] = {service: open_socket(settings)}
         if before not in (None, now := read_last_address(file)):
             out.note(f"warning: the {name} has moved from {before} to {now}; update {advice}")
-    check_kept_port(settings.run_dir, "audit", settings.audit_host, settings.audit_port)
-    if settings.keys_host:
-        check_kept_port(settings.run_dir, "keys", settings.keys_host, settings.keys_port)
+    listeners["projector.0"] = open_service_listeners(run_dir, "audit", settings.audit_host, settings.audit_port)
+    for number in range(key_services):
+        if settings.keys_host and not number:
+            listeners["keys.0"] = open_service_listeners(run_dir, "keys", settings.keys_host, settings.keys_port)
+        else:  # programs on this host read the port from the run folder, so it may change between starts
+            port = 0 if number else settings.keys_port
+            listeners[f"keys.{number}"] = {"keys": open_listener(LOOPBACK, port, "keys_port")}
+    return listeners
 
 
 def _parse_instances(text: str) -> tuple[str, int]:
