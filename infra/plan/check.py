@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
-from sluicegate.infra.admin import find_drift
+from sluicegate.infra.admin import TopicDifference, find_drift
 from sluicegate.infra.plan.desired import Plan, plan_topics
 from sluicegate.infra.plan.probe import Gap, find_login_gaps, is_worker_topic
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
@@ -40,9 +40,8 @@ def is_self_managed(settings: Settings) -> bool:
 def make_passwords(settings: Settings, plan: Plan) -> int:
     """Add missing passwords for the plan's SCRAM logins to the logins file, and return how many. Raises BadInput."""
     stored_passwords = load_logins(settings.logins_path)
-    new_passwords = {
-        login: generate_password() for login in plan.logins if plan.scram and login not in stored_passwords
-    }
+    kept = {*stored_passwords, *plan.without_password}
+    new_passwords = {login: generate_password() for login in plan.logins if plan.scram and login not in kept}
     try:
         if new_passwords:
             save_logins(settings.logins_path, stored_passwords | new_passwords)
@@ -74,7 +73,7 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
     all_gaps = [
         Gap(f"{difference}{hint}", fatal=not is_worker_topic(difference.topic))
         if difference.topic in missing_topics
-        else Gap(str(difference), fatal=True)
+        else Gap(str(difference), fatal=not _only_limits_a_pool(difference))
         for difference in differences
     ]
     if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
@@ -83,6 +82,12 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
             for new_gaps in pool.map(lambda login: _check_login(settings, plan, login, topics), plan.logins):
                 all_gaps += new_gaps
     return all_gaps
+
+
+def _only_limits_a_pool(difference: TopicDifference) -> bool:
+    """Whether a pool's topic takes only smaller records than planned. The gate ends the jobs that do not fit."""
+    is_size = difference.setting == "max.message.bytes" and difference.found.isdecimal()
+    return is_size and is_worker_topic(difference.topic) and int(difference.found) < int(difference.expected)
 
 
 def _check_login(settings: Settings, plan: Plan, login: str, topics: list[str]) -> list[Gap]:

@@ -32,6 +32,8 @@ class Plan(NamedTuple):
     logins: Mapping[str, Mapping[str, int]]
     rights: Sequence[Right]
     mechanism: str
+    without_password: Sequence[str] = ()
+    """The logins of enrolled hosts whose password the logins file lacks. They keep the one that they have in Kafka."""
 
     @property
     def scram(self) -> bool:
@@ -41,7 +43,8 @@ class Plan(NamedTuple):
     def filter_logins(self, login_names: Iterable[str]) -> Plan:
         """Return a plan with only these logins (Kafka names) and no topics. Raises KeyError for an unknown login."""
         quotas = {login: self.logins[login] for login in login_names}
-        return Plan({}, quotas, [right for right in self.rights if right.login in quotas], self.mechanism)
+        rights = [right for right in self.rights if right.login in quotas]
+        return Plan({}, quotas, rights, self.mechanism, [login for login in self.without_password if login in quotas])
 
 
 def compute_min_isr(replicas: int) -> int:

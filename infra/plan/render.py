@@ -104,7 +104,7 @@ def render_script(plan: Plan) -> str:
             "",
             f"kafka kafka-configs.sh --alter --user {quote(login)}{_CONTINUATION}--add-config {quote(limits)}",
         ]
-        if plan.scram:
+        if plan.scram and login not in plan.without_password:
             lines.append(f"login {quote(login)} {plan.mechanism}=iterations={SCRAM_ITERATIONS}")
         lines += _render_acl_commands(login, [right for right in plan.rights if right.login == login])
     return "\n".join(lines)

@@ -108,8 +108,9 @@ def _lock_key_files(settings: Settings) -> Iterator[None]:
 
 def _warn_of_new_gaps(out: Reporter, settings: Settings, state: ControlState, bundle: Bundle) -> list[str]:
     """Check the topics in a Kafka that others administer, and the logins that need new rights for this policy."""
-    with_pools, plan = plan_for_bundle(settings, bundle)
-    old_rights = set(() if state.active is None else plan_for_bundle(settings, to_bundle(state.active))[1].rights)
+    with_pools, plan = plan_for_bundle(settings, bundle, state)
+    active = None if state.active is None else to_bundle(state.active)
+    old_rights = set(() if active is None else plan_for_bundle(settings, active, state)[1].rights)
     logins = sorted({right.login for right in plan.rights if right not in old_rights})
     return warn_of_gaps(out, with_pools, plan.filter_logins(logins))
 

@@ -36,6 +36,7 @@ from sluicegate.streams.keys.logins import (
     find_revoked_logins,
     list_member_logins,
     list_valid_member_logins,
+    resolve_login,
 )
 from sluicegate.streams.keys.tls import make_service_secrets
 
@@ -273,11 +274,19 @@ def _add_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
     return settings.model_copy(update={"pools": tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))})
 
 
-def plan_for_bundle(settings: Settings, bundle: Bundle) -> tuple[Settings, Plan]:
-    """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput."""
+def plan_for_bundle(settings: Settings, bundle: Bundle, state: ControlState | None = None) -> tuple[Settings, Plan]:
+    """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput.
+
+    ``state`` says which hosts are enrolled and revoked. Without it the logins file does, which may be from a backup.
+    """
     policy = compile_bundle(bundle)
     with_pools = _add_pools(settings, policy)
-    return with_pools, plan_tenant(with_pools, _list_login_agents(policy), list_member_logins(with_pools))
+    members = {} if state is None else state.members
+    revoked = find_revoked_logins(settings, members)
+    stored = [login for login in list_member_logins(settings) if resolve_login(settings, login) not in revoked]
+    only_in_log = sorted({*list_valid_member_logins(members)} - {*stored})
+    plan = plan_tenant(with_pools, _list_login_agents(policy), [*stored, *only_in_log])
+    return with_pools, plan._replace(without_password=[resolve_login(settings, login) for login in only_in_log])
 
 
 def _list_login_agents(policy: CompiledPolicy) -> tuple[str, ...]:

@@ -12,17 +12,21 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from fixtures_kafka import RunningBroker, TenantFactory
 from waiting import until
 
+from sluicegate.admin import enrolment
+from sluicegate.admin.active_policy import load_control_state
 from sluicegate.admin.kafka_gaps import require_plan
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.pools import provide_pools
 from sluicegate.admin.prepare import plan_for_bundle, prepare, read_bundle
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.cli.output import Output
+from sluicegate.clients.operator import Operator
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
 from sluicegate.infra.plan.check import find_gaps
 from sluicegate.infra.plan.desired import plan_tenant
 from sluicegate.infra.quotas import fetch_quotas
+from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.logins import SUPER_USERS, build_kafka_config, load_logins, save_logins
@@ -130,6 +134,21 @@ def test_a_policy_with_a_new_pool_is_published_with_advice(
     require_plan(LOG_REPORTER, *plan_for_bundle(tenant_settings, bundle))
 
 
+def test_a_pool_with_a_small_limit_does_not_stop_the_start(admin_settings: Settings, tenant_settings: Settings) -> None:
+    """Only the large jobs of that pool cannot run."""
+    client, name = admin.connect_admin(admin_settings), f"{admin_settings.tenant}.job.grants.small"
+    with_pool = tenant_settings.model_copy(update={"pools": ("small",)})
+    topic = plan_tenant(with_pool, []).topics[name]
+    admin._create_topics(client, {name: topic._replace(config={**topic.config, "max.message.bytes": "9000"})})
+    admin.add_rights(client, {Right(f"{admin_settings.tenant}.auditor", "TOPIC", "LITERAL", name, "DESCRIBE_CONFIGS")})
+    admin.add_rights(client, {Right(f"{admin_settings.tenant}.auditor", "TOPIC", "LITERAL", name, "READ")})
+    try:
+        assert dict(find_gaps(with_pool))[f"`{name}` max.message.bytes: expected 1000000, found 9000"] is False
+    finally:
+        admin._await_all(client.delete_topics([name]), "delete the topic")
+        until(lambda: name not in client.list_topics(timeout=30).topics)
+
+
 def test_a_start_before_the_plan_says_what_to_do(tenant_settings: Settings) -> None:
     """Nothing is started that could only fail."""
     with pytest.raises(admin.TopicDrift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):
@@ -169,3 +188,27 @@ def test_daily_commands_need_no_admin(
         assert f"warning: {shorter}" in verified.err
     finally:
         _set_retention(admin_settings, -1)
+
+
+def test_the_plan_takes_enrolled_hosts_from_the_log(
+    tenant_settings: Settings, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A restored logins file lacks a host that was enrolled later, and has one that was revoked later."""
+    settings = prepare(tenant_settings, tenant_settings.policies).settings
+    state = load_control_state(settings)
+    late, revoked = (enrolment.build_enrolment(settings, state, "gate", name, "") for name in ("late", "revoked"))
+    enrolment.add_login(settings, revoked)
+    with Operator(settings) as operator:
+        for host in (late, revoked):
+            operator.change_member(MemberEnrolled, **host.event)
+        operator.change_member(MemberRevoked, revoked.event["member_id"])
+    try:
+        login, script = f"{settings.tenant}.{late.login}", Cli(capsys)("kafka", "plan")
+        assert f"--allow-principal User:{login} --operation Write" in script.out
+        assert revoked.login not in script.out
+        # A new password would lock the host out.
+        assert (f"login {login} " in script.out, login in load_logins(settings.logins_path)) == (False, False)
+        assert login in script.err
+    finally:
+        with Operator(settings) as operator:
+            operator.change_member(MemberRevoked, late.event["member_id"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 from typer import Option
@@ -12,12 +12,16 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.infra.plan.desired import Plan
+    from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
+
+LOG_WAIT_SEC_MAX: Final = 10.0
+"""How long `plan` and `check` wait for Kafka before they do without the log."""
 
 app = typer.Typer(no_args_is_help=True, help="Set up and check your own Kafka.")
 
@@ -31,15 +35,15 @@ def plan(
 ) -> None:
     """Print the topics, logins, ACLs and quotas of this tenant, as a script for Kafka's command-line tools.
 
-    It does not connect to Kafka, and prints no password. Missing passwords are added to the logins file, where the
-    script reads them.
+    It changes nothing in Kafka, and prints no password. Missing passwords are added to the logins file, where the
+    script reads them. Once the tenant has started, it reads the enrolled hosts from the log.
     """
     from sluicegate.infra.plan.check import is_self_managed, make_passwords
     from sluicegate.infra.plan.render import render_script, render_terraform
     from sluicegate.streams.contract.topics import to_logical_name
 
     out = Output(as_json)
-    settings, kafka_plan = _load_plan(policies)
+    settings, kafka_plan = _load_plan(out, policies)
     if only and terraform:
         raise BadInput("Terraform would remove what --only leaves out; print the whole plan")
     if only:
@@ -52,6 +56,11 @@ def plan(
         out.note("no passwords were made: without `bootstrap`, or with a login `admin`, `up` sets up Kafka itself")
     elif count := make_passwords(settings, kafka_plan):
         out.note(f"new passwords in {settings.logins_path}: {count}; whoever applies the plan needs this file")
+    for login in kafka_plan.without_password:
+        out.note(
+            f"warning: {settings.logins_path} lacks the password of the enrolled host `{login}`, so the script leaves "
+            "its password as it is; for Terraform and `kafka check`, copy `enrolment.password` from that host's file"
+        )
     if settings.replication < 1 and kafka_plan.topics:
         out.note("warning: topics get the replicas of your Kafka's defaults; for production set `replication: 3`")
     out.say(text)
@@ -70,7 +79,7 @@ def check(policies: FolderOption = "", as_json: JsonOption = False) -> None:
     from sluicegate.infra.plan.check import find_gaps
 
     out = Output(as_json)
-    settings, kafka_plan = _load_plan(policies)
+    settings, kafka_plan = _load_plan(out, policies)
     differences = find_gaps(settings, kafka_plan)
     out.print_json([gap._asdict() for gap in differences])
     for gap in differences:
@@ -98,9 +107,30 @@ def asyncapi(as_json: JsonOption = False) -> None:
     out.say(yaml.safe_dump(spec, sort_keys=False))
 
 
-def _load_plan(policies: str) -> tuple[Settings, Plan]:
+def _load_plan(out: Output, policies: str) -> tuple[Settings, Plan]:
     from sluicegate.admin.prepare import plan_for_bundle, read_bundle
 
     settings = load_settings()
     settings.refuse_if_enrolled("plan or check Kafka")
-    return plan_for_bundle(settings, read_bundle(settings, resolve_policy_folder(settings, policies)))
+    bundle = read_bundle(settings, resolve_policy_folder(settings, policies))
+    return plan_for_bundle(settings, bundle, _read_enrolments(out, settings))
+
+
+def _read_enrolments(out: Output, settings: Settings) -> ControlState | None:
+    """Read the control state; None if there is no log yet. If the log cannot be read, warn and return None."""
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.streams.kafka.connection import await_broker
+    from sluicegate.streams.keys import folder as keys
+    from sluicegate.streams.keys.logins import AUDITOR_LOGIN, build_kafka_config
+
+    if not keys.has_secret(settings, keys.MASTER):  # `init` and `up` make it before they write to the log
+        return None
+    try:
+        await_broker(build_kafka_config(settings, AUDITOR_LOGIN), LOG_WAIT_SEC_MAX)
+        return load_control_state(settings)
+    except SluicegateError as error:  # the plan may be what Kafka needs before the log can be read
+        out.note(
+            f"warning: the log cannot be read ({escape_line(str(error), 300)}), so enrolled hosts are taken from "
+            f"{settings.logins_path}; if that file is from a backup, run this again when the log can be read"
+        )
+        return None
