@@ -15,6 +15,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG, build_changelog_prefix, list_changelogs
 from sluicegate.streams.contract.topics import (
     APPLICATIONS,
+    GRANTS_PREFIX,
     TIMER_OWNERS,
     TOPICS,
     TopicSpec,
@@ -93,8 +94,9 @@ def iter_login_rights(tenant: str, login: str, pools: Iterable[str]) -> Iterator
     if role == "worker" or (application is not None and application.exactly_once):
         yield Right(kafka_login, "TRANSACTIONAL_ID", "PREFIXED", f"{kafka_login}.", "WRITE")
     if application is not None and application.exactly_once:
-        # Quix compares the settings of the topics it reads.
-        for name in application.inputs:
+        # Quix compares the settings of the topics it reads, and the gate must know how large a grant may be.
+        grant_topics = [GRANTS_PREFIX + pool for pool in pools if role == "gate"]
+        for name in (*application.inputs, *grant_topics):
             yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, name), "DESCRIBE_CONFIGS")
         for operation in _CHANGELOG_OPERATIONS:  # needed for the recovery of the state
             yield Right(kafka_login, "TOPIC", "PREFIXED", build_changelog_prefix(tenant, role), operation)

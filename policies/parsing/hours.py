@@ -32,8 +32,10 @@ class Hours(StrictModel):
     def contains(self, at_ms: int) -> bool | None:
         """Return whether a time is within these hours; None if the time zone is unknown."""
         zone = find_time_zone(self.zone)
-        if zone is None:
-            return None
+        return None if zone is None else self.contains_in(zone, at_ms)
+
+    def contains_in(self, zone: datetime.tzinfo, at_ms: int) -> bool:
+        """Return whether a time would be within these hours if they were in this time zone."""
         local_time = datetime.datetime.fromtimestamp(at_ms / 1000, zone)
         clock, today = f"{local_time:%H:%M}", DAYS[local_time.weekday()]
         if self.begin < self.end:

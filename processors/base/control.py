@@ -10,6 +10,7 @@ from functools import cached_property, lru_cache
 from typing import TypeVar, TypeVarTuple
 
 from sluicegate.policies.documents.login import EVERYBODY
+from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
@@ -110,7 +111,7 @@ class Control:
         *,
         names_key: bytes | None = None,
         former_masters: Sequence[bytes] = (),
-        is_writable: Callable[[str], bool] | None = None,
+        is_writable: Callable[[str, int], bool] | None = None,
     ) -> None:
         self.state = state
         self.tenant = tenant
@@ -206,12 +207,16 @@ class Control:
         """
         return function(*args)
 
-    def can_write(self, topic: str) -> bool:
-        """Return whether Kafka accepts records for the topic of a pool (logical name).
+    def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
+        """Return the fact ``name`` of `between`. It depends on time zone data, so `verify` may take it as recorded."""
+        return hours.contains(at_ms)
+
+    def can_write(self, topic: str, size_bytes: int) -> bool:
+        """Return whether Kafka accepts a record of this size for the topic of a pool (logical name).
 
         A step must journal a no as `Closed` by `BY_KAFKA`, because `verify` takes the answer from the journal.
         """
-        return self._is_writable is None or self._is_writable(topic)
+        return self._is_writable is None or self._is_writable(topic, size_bytes)
 
     def epoch_key(self, epoch: Epoch) -> bytes | None:
         """Return the key of an audit sampling epoch, or None if no key that matches its commitment is available."""

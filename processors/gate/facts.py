@@ -11,12 +11,13 @@ The gate stores only what a rule of the active snapshot uses:
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
 from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
+from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, compute_bins
 from sluicegate.policies.rules.conditions import is_condition_name
@@ -89,6 +90,8 @@ class AgentHistory(msgspec.Struct, frozen=True):
     """The agent's level; None for its initial one."""
     session: Session = NO_SESSION
     """What counts of the current intent's session."""
+    is_within: Callable[[str, Hours, int], bool | None] = lambda _name, hours, at_ms: hours.contains(at_ms)
+    """Gives the facts of `between`, as `Control.is_within` does."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -195,9 +198,9 @@ def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payloa
     cross_agent_facts, cross_agent_sources = collect_cross_agent_facts(policy, intent.topic, job, declared)
     computed.update(cross_agent_facts)
     sources.update(cross_agent_sources)
-    computed.update(
-        {name: hours.contains(history.at_ms) for name, hours in policy.between.items() if name in used_facts}
-    )
+    for name, hours in policy.between.items():
+        if name in used_facts:
+            computed[name] = history.is_within(name, hours, history.at_ms)
     subject = history.build_subject(intent, payload, declared | history.evaluate_conditions(intent, payload), computed)
     return ComputedFacts(
         subject, _to_recorded_facts(subject.facts, action, computed, sources), job.features, history.level
@@ -262,7 +265,7 @@ def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: i
 
 def get_history(ctx: GateContext, level: int | None = None, session: Session = NO_SESSION) -> AgentHistory:
     """Return the history of the current agent."""
-    return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, session)
+    return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within)
 
 
 def _profile_entry_name(topic: str) -> str:

@@ -10,7 +10,7 @@ import msgspec
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
-from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
+from sluicegate.processors.base.context import DEFAULT_DESK, PROPAGATED_HEADERS, ProcessorState, StepContext
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
@@ -49,6 +49,8 @@ REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 WAKE_MS_MIN: Final = 1_000
 """How long a paused job sleeps at least."""
+_FRAMING_BYTES_MAX: Final = 768
+"""What a grant's own headers, its signature and Kafka's batch add to its size."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
 
@@ -339,24 +341,13 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
     commit such a step at all, so no older log contains one.
     """
     action = ctx.control.policy.get_action(intent.topic)
-    if not ctx.control.can_write(GRANTS_PREFIX + action.pool):
-        topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)
-        reason = (
-            f"the Kafka topic `{topic}` does not exist, or the gate may not write it; an operator must publish the "
-            "policy again, which creates the topic or says what Kafka's administrator must do"
-        )
-        close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
-        return
-    job.attempt += 1
+    attempt, by_agent = job.attempt + 1, action.pool == AGENT_POOL
     # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
-    job.grant_id = derive_id("grant", intent.agent_id, intent.job_id, job.attempt, ctx.state.seq)
-    mark_in_flight(ctx, job)
-    job.phase, job.by_agent = "granted", action.pool == AGENT_POOL
-    job.granted_at_ms, job.failures_count = ctx.at_ms, action.failures_count
+    grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
     terms: dict[str, Any] = {
         **get_submission_ids(intent, job),
-        "grant_id": job.grant_id,
-        "attempt": job.attempt,
+        "grant_id": grant_id,
+        "attempt": attempt,
         "pool": action.pool,
         "topic": intent.topic,
         "job_hash": intent.job_hash,
@@ -370,9 +361,32 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
     }
+    grant_event = Grant(
+        **terms,
+        tenant=intent.tenant,
+        payload=intent.payload,
+        risk_tags=intent.risk_tags,
+        granted_seq=ctx.state.seq + 1,
+        control_offset=ctx.control.offset,
+        on_behalf_of=intent.on_behalf_of,
+        context=intent.context if by_agent else None,
+        tool_hash=action.tool_definition and definition_hash(action.tool_definition),
+    )
+    if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
+        topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)
+        reason = (
+            f"the Kafka topic `{topic}` does not exist, the gate lacks a right on it, or its `max.message.bytes` is "
+            "too small for this job; an operator must publish the policy again, which creates a missing topic, or "
+            "run `sluicegate kafka check`, which says what Kafka's administrator must do"
+        )
+        close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
+        return
+    mark_in_flight(ctx, job)
+    job.phase, job.attempt, job.grant_id, job.by_agent = "granted", attempt, grant_id, by_agent
+    job.granted_at_ms, job.failures_count = ctx.at_ms, action.failures_count
     # After any wait the call that submitted the job may be gone, and another one must be able to take the permission.
     runner_id = intent.runner_id if job.by_agent and ctx.record.value == job.intent else None
-    granted = ctx.journal(
+    ctx.journal(
         Granted,
         **terms,
         retry_safe=action.retry_safe,
@@ -381,18 +395,13 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         runner_id=runner_id,
         may_be_audited=job.inclusion is not None,
     )
-    grant_event = Grant(
-        **terms,
-        tenant=intent.tenant,
-        payload=intent.payload,
-        risk_tags=intent.risk_tags,
-        granted_seq=granted.seq,
-        control_offset=ctx.control.offset,
-        on_behalf_of=intent.on_behalf_of,
-        context=intent.context if job.by_agent else None,
-        tool_hash=action.tool_definition and definition_hash(action.tool_definition),
-    )
     ctx.send(GRANTS_PREFIX + action.pool, intent.job_id, grant_event, job.grant_id)
+
+
+def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
+    """Return an upper bound for the size of a grant in Kafka. MessagePack has the fields' names, so Avro is shorter."""
+    passed_on = [header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS]
+    return len(msgspec.msgpack.encode((grant.job_id, grant, passed_on))) + _FRAMING_BYTES_MAX
 
 
 def _compute_start_deadline(ctx: GateContext, job: Job) -> int:

@@ -308,7 +308,7 @@ class Replayer:
         self._keys.begin_step(control)
         events = [event for _, event in group]
         replay = ReplayControl(control, step.processor.name, events, lambda: self._draws.get(get_position(source)))
-        first = self._run_once(step, store, source, replay, RECOMPUTED)
+        first = self._run_in_gate_time(step, store, source, replay, group)
         first.erased, tainted = dict(self._keys.erased), tainted_by_key.get(source.key, set())
         is_withheld = self._keys.was_withheld or "master_key" in first.assumed
         matches = self._matches_journal(step, first, group)
@@ -351,11 +351,29 @@ class Replayer:
             rerun.category = AS_RECORDED
         return rerun
 
+    def _run_in_gate_time(
+        self, step: ProcessorStep, store: Store, source: Record, control: ReplayControl, group: EventGroup
+    ) -> RerunResult:
+        """Run a step. If it used facts of `between` that no event has, look for values that explain its events."""
+        first = self._run_once(step, store, source, control, RECOMPUTED)
+        guesses = list(control.hours.list_guesses())
+        if guesses and not self._matches_journal(step, first, group):
+            for guess in guesses:
+                control.hours.guess = guess
+                rerun = self._run_once(step, store, source, control, RECOMPUTED)
+                if self._matches_journal(step, rerun, group):
+                    return rerun
+            control.hours.guess = {}
+        return first
+
     def _run_once(
         self, step: ProcessorStep, store: Store, source: Record, control: ReplayControl, category: str
     ) -> RerunResult:
-        overlay = WriteBuffer(store)
-        return RerunResult(step(overlay, source, control), overlay, category, assumed=set(control.assumed))
+        overlay, control.hours.differs = WriteBuffer(store), False
+        rerun = RerunResult(step(overlay, source, control), overlay, category, assumed=set(control.assumed))
+        if control.hours.differs:
+            rerun.assumed.add("time_zone")
+        return rerun
 
     def _matches_journal(self, step: ProcessorStep, rerun: RerunResult, group: EventGroup) -> bool:
         """Check whether a step wrote the journal events that are in the log, apart from their wording."""

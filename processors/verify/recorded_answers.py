@@ -201,7 +201,7 @@ class RecordedAnswers:
         level = trust.get_level(ctx, intent.topic)
         policy, keys = ctx.control.policy, ctx.control.keys
         session = NO_SESSION if payload is ERASED_PAYLOAD else facts.open_session(policy, keys, intent, ctx.at_ms)
-        past = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, answers=self)
+        past = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within, answers=self)
         computed = facts.collect_facts(past, intent, job, payload)
         if self.decision is None and judge.is_at_request_limit(ctx, job) and self.takes_findings():
             self.used_recorded = True

@@ -8,9 +8,11 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 import msgspec
 
+from sluicegate.policies.parsing.hours import Hours
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
+from sluicegate.processors.verify.local_time import RecordedHours
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
 from sluicegate.schemas.errors import KeyWithheld
@@ -51,6 +53,7 @@ class ReplayControl(Control):
         self._lacks_master = processor in MASTER_HOLDERS and (self._is_overruled or not self._masters)
         self._events = events
         self.get_draw = get_draw
+        self.hours = RecordedHours(events)
         self.detector_version = events[0].detector_version
         self.assumed: set[Assumption] = set()
         self.substitutes: Mapping[Callable[..., Any], Callable[..., Any]] = (
@@ -95,7 +98,11 @@ class ReplayControl(Control):
         result: T = self.substitutes.get(function, function)(*args)
         return result
 
-    def can_write(self, topic: str) -> bool:
+    def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
+        """As `Control.is_within`, but as recorded if the gate may have had other time zone data."""
+        return self.hours.is_within(name, hours, at_ms)
+
+    def can_write(self, topic: str, size_bytes: int) -> bool:
         """Return what Kafka told the gate. A false no could only have kept a job from running."""
         if not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
             return True

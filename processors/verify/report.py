@@ -116,6 +116,7 @@ Assumption = Literal[
     "names_key",
     "epoch_key",
     "topic_missing",
+    "time_zone",
     "older_detectors",
     "detectors_differ",
     "older_difference",
@@ -131,6 +132,10 @@ ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
     "names_key": "a check of the encrypted names in a login; their key is not here",
     "epoch_key": "a draw whose key is not published yet",
     "topic_missing": "that Kafka did not let the gate write the topic of a pool, so that a job did not run",
+    "time_zone": (
+        "a fact of `between` for which this machine's time zone data gives another value; unless the gate had other "
+        "data, THE FACT IS WRONG"
+    ),
     "older_detectors": "the findings of an earlier version of the command parsers or of output review",
     "detectors_differ": "those among these findings for which this version would find something else",
     "older_difference": "an earlier version's list of what a policy changes",

@@ -122,7 +122,7 @@ class ControlSource:
                 tenant.epoch_key,
                 names_key=names_key,
                 former_masters=tenant.former_masters,
-                is_writable=lambda topic: topic not in tenant.missing_topics,
+                is_writable=lambda topic, _size_bytes: topic not in tenant.missing_topics,
             )
         return self._cached
 

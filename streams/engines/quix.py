@@ -111,12 +111,17 @@ KEY_BYTES_MAX: Final = 1_024
 class QuixEngine(Generic[C]):
     """Runs one step in this process until it is stopped or fails.
 
-    ``on_abort`` is called when a transaction has written nothing, before its records are processed again. It returns
-    whether the step may now avoid a topic that Kafka has refused.
+    ``on_abort`` is called when a transaction has written nothing, before its records are processed again. It gets the
+    Kafka names of the pools' topics that have refused records for their size. It returns whether the step may now avoid
+    a topic that Kafka has refused.
     """
 
     def __init__(
-        self, config: EngineConfig, step: Step[C], control: ControlSource[C], on_abort: Callable[[], bool] = bool
+        self,
+        config: EngineConfig,
+        step: Step[C],
+        control: ControlSource[C],
+        on_abort: Callable[[set[str]], bool] = lambda _topics: False,
     ) -> None:
         self._on_abort = on_abort
         self._config = config

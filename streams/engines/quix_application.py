@@ -57,6 +57,7 @@ from sluicegate.streams.contract.topics import (
     DEAD_LETTER_BYTES_MAX,
     DEFAULT_TENANT,
     FOREVER,
+    GRANTS_PREFIX,
     Application,
     get_topic_spec,
     to_kafka_name,
@@ -80,6 +81,8 @@ CHECKPOINT_SEC_MAX: Final = 5.0
 """How long Quix keeps a checkpoint. So offsets of inputs that led to no output are committed within this time."""
 DEFERRED_RECORDS_MAX: Final = 1_000
 """How many inputs stay in memory for a transaction that nobody waits for."""
+UNBATCHED_SEC: Final = 600.0
+"""How long grants are sent one by one after their topic has refused a size. Kafka's limit applies to a whole batch."""
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
@@ -139,6 +142,9 @@ class _Producer(QuixProducer):
         """When the open transaction must be committed, by `time.monotonic`."""
         self._changes: list[dict[str, Any]] = []
         self._positions: list[TopicPartition] = []
+        self.too_small_topics: set[str] = set()
+        """The topics of pools that have refused records of the last transaction for their size."""
+        self._unbatched_until: dict[str, float] = {}
         self.transactor = Transactor(
             config.connection,
             config.member,
@@ -173,6 +179,7 @@ class _Producer(QuixProducer):
 
     def commit_transaction(self, timeout: float | None = None) -> None:
         """Raises as `Transactor.commit`. It never raises a KafkaException, because Quix would retry the commit."""
+        self.too_small_topics = set()
         self.transactor.transact(self._write)
         self._app.commit_count += 1
         self._app.committed_at_ms = wall_clock.now_ms()
@@ -187,8 +194,18 @@ class _Producer(QuixProducer):
             record = {name: change[name] for name in ("topic", "partition", "key", "value", "headers")}
             producer.produce(**record, on_delivery=partial(_report_if_delivered, change["on_delivery"]))
         for topic, output in self.outputs:
-            produce_output(producer, topic, output)
+            if GRANTS_PREFIX not in topic:
+                produce_output(producer, topic, output)
+                continue
+            produce_output(producer, topic, output, on_delivery=self._note_size_refusal)
+            if self._unbatched_until.get(topic, 0.0) > time.monotonic():
+                self.transactor.flush()
         self.transactor.flush()
+
+    def _note_size_refusal(self, error: KafkaError | None, message: Message) -> None:
+        if error is not None and error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
+            self._unbatched_until[message.topic() or ""] = time.monotonic() + UNBATCHED_SEC
+            self.too_small_topics.add(message.topic() or "")
 
 
 def _report_if_delivered(callback: Callable[[None, Message], None], error: KafkaError | None, message: Message) -> None:
@@ -241,7 +258,7 @@ def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
 class StepApplication(QuixApplication):
     """Quix's application with our settings."""
 
-    def __init__(self, config: EngineConfig, report: _ErrorCallback, on_abort: Callable[[], bool]) -> None:
+    def __init__(self, config: EngineConfig, report: _ErrorCallback, on_abort: Callable[[set[str]], bool]) -> None:
         self._on_abort = on_abort
         self.group_metadata: Any = None
         """The group metadata at the last assignment. Kafka refuses commits with it after a later rebalance."""
@@ -369,7 +386,7 @@ class StepApplication(QuixApplication):
             self._commit_once(force=True)
             self._failing_since = 0.0
         except (NothingWritten, NotPermitted) as error:
-            if not self._on_abort() and isinstance(error, NotPermitted):
+            if not self._on_abort(self._step_producer.too_small_topics) and isinstance(error, NotPermitted):
                 raise
             self._failing_since = self._failing_since or time.monotonic()
             if self.failing_sec > ABORTING_SEC_MAX:

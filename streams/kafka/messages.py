@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import methodcaller
-from typing import Final
+from typing import Any, Final
 
 from confluent_kafka import Consumer, Message, Producer
 
@@ -65,11 +65,11 @@ def to_record(name: str, message: Message) -> Record:
     )
 
 
-def produce_output(producer: Producer, topic: str, output: OutputRecord) -> None:
+def produce_output(producer: Producer, topic: str, output: OutputRecord, **options: Any) -> None:
     """Give an output to a producer, for a Kafka topic name; waits while the queue of the producer is full."""
     while True:
         try:
-            producer.produce(topic, output.value, output.key, headers=list(output.headers))
+            producer.produce(topic, output.value, output.key, headers=list(output.headers), **options)
             return
         except BufferError:
             producer.poll(_QUEUE_FULL_WAIT_SEC)

@@ -1,18 +1,19 @@
 """Asks Kafka whether a login can write a topic, before a step puts a record for it into a transaction.
 
-A record for a missing topic fails the whole transaction, and with it the work for all other agents. So the gate asks
+A record that Kafka refuses fails the whole transaction, and with it the work for all other agents. So the gate asks
 first about the topic of a pool, which is the only kind of topic that a policy can add.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import math
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 from confluent_kafka import KafkaException, TopicCollection
-from confluent_kafka.admin import AclOperation, AdminClient
+from confluent_kafka.admin import AclOperation, AdminClient, ConfigResource
 
-from sluicegate.streams.contract.topics import DECISIONS, to_kafka_name
+from sluicegate.streams.contract.topics import DECISIONS, MESSAGE_BYTES_MAX, to_kafka_name
 from sluicegate.streams.kafka.client import is_topic_refusal
 from sluicegate.streams.kafka.connection import LOGGER
 
@@ -22,38 +23,61 @@ ANSWER_SEC_MAX: Final = 5.0
 class WritableTopics:
     """Which topics the gate's login can write. For one thread at a time; it connects when it is first asked.
 
-    Only a yes is remembered, until `forget`. So a topic can be used as soon as somebody has created it.
+    Only a yes is remembered, until `forget`. So a topic can be used as soon as somebody has corrected it.
     """
 
     def __init__(self, connection: Mapping[str, str], tenant: str) -> None:
         self._connection, self._tenant = connection, tenant
         self._client: AdminClient | None = None
-        self._writable: set[str] = set()
+        self._limits: dict[str, float] = {}
+        """The size of the largest record that each topic takes, in bytes; negative if it takes none."""
+        self._known_too_small: set[str] = set()
+        """The Kafka names of the topics that have refused records for their size."""
 
-    def can_write(self, topic: str) -> bool:
-        """Return False if Kafka says that a topic (logical name) does not exist, or that the login may not write it.
+    def can_write(self, topic: str, size_bytes: int = 0) -> bool:
+        """Return False if Kafka says that a topic (logical name) is missing, forbidden, or takes no record this large.
 
         If Kafka gives no clear answer, the result is True: an outage must delay a job, and not end it.
         """
-        if topic not in self._writable and not self._is_refused(topic):
-            self._writable.add(topic)
-        return topic in self._writable
+        if size_bytes > self._limits.get(topic, -1):
+            self._limits[topic] = self._fetch_limit(to_kafka_name(self._tenant, topic))
+        return size_bytes <= self._limits[topic]
 
-    def forget(self) -> bool:
-        """Ask Kafka again from now on, because a transaction has failed. Return whether an answer was remembered."""
-        had_answers, self._writable = bool(self._writable), set()
+    def forget(self, too_small: Collection[str] = ()) -> bool:
+        """Ask Kafka again from now on, because a transaction has failed. Return whether a yes was remembered.
+
+        ``too_small`` has the Kafka names of the topics that have refused records of that transaction for their size.
+        """
+        self._known_too_small.update(too_small)
+        had_answers, self._limits = any(limit >= 0 for limit in self._limits.values()), {}
         return had_answers
 
-    def _is_refused(self, topic: str) -> bool:
+    def _fetch_limit(self, name: str) -> float:
         if self._client is None:
             self._client = AdminClient(dict(self._connection), logger=LOGGER)
         self._client.poll(0)  # its queue of log lines grows otherwise
-        name, journal = to_kafka_name(self._tenant, topic), to_kafka_name(self._tenant, DECISIONS)
+        journal = to_kafka_name(self._tenant, DECISIONS)
         answers = self._client.describe_topics(
             TopicCollection([name, journal]), include_authorized_operations=True, request_timeout=ANSWER_SEC_MAX
         )
+        is_writable = _read_answer(answers[name])
         # A broker that has just started calls every topic unknown, including the journal, which always exists.
-        return _read_answer(answers[name]) is False and _read_answer(answers[journal]) is True
+        if is_writable is False and _read_answer(answers[journal]) is True:
+            return -1
+        return self._fetch_size_limit(self._client, name) if is_writable else math.inf
+
+    def _fetch_size_limit(self, client: AdminClient, name: str) -> float:
+        resource = ConfigResource(ConfigResource.Type.TOPIC, name)
+        try:
+            answer = client.describe_configs([resource], request_timeout=ANSWER_SEC_MAX)[resource]
+            limit = int(answer.result(2 * ANSWER_SEC_MAX)["max.message.bytes"].value)
+        except KafkaException as error:
+            # Version 0.3.0 gave the gate no right to read the limit. That matters only once Kafka has refused a record.
+            return -1 if name in self._known_too_small and is_topic_refusal(error.args[0]) else math.inf
+        except TimeoutError:
+            return math.inf
+        self._known_too_small.discard(name)
+        return limit if limit < MESSAGE_BYTES_MAX else math.inf  # the engine keeps every record below the planned limit
 
 
 def _read_answer(future: Any) -> bool | None:

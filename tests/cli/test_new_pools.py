@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,14 +12,17 @@ from typing import Any
 import psutil
 import pytest
 from cli_runner import Cli
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from fixtures_kafka import RunningBroker
 from fixtures_up import Tenant, running_up
 from waiting import until
 
+from sluicegate.clients.agent import Agent
 from sluicegate.clients.handler.call import Call
 from sluicegate.clients.worker import Worker
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 from sluicegate.streams.log.reading import list_log_topics
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -69,9 +73,10 @@ def running_worker(up: Tenant, pool: str) -> Iterator[None]:
         thread.join()
 
 
-def run_job(cli: Cli, pool: str) -> dict[str, Any]:
+def run_job(cli: Cli, pool: str, payload_bytes: int = 0) -> dict[str, Any]:
     """Submit a job, and return its status when it has ended."""
-    job = cli("job", "submit", f"job.{pool}.find", "{}", "--as", "deployer", "--wait", "0", "--json").json()
+    payload = json.dumps({"text": "x" * payload_bytes})
+    job = cli("job", "submit", f"job.{pool}.find", payload, "--as", "deployer", "--wait", "0", "--json").json()
     return cli.await_job("deployer", job["job_id"], "succeeded", "lapsed")
 
 
@@ -104,6 +109,53 @@ def test_a_pool_whose_right_is_removed_stops_no_other_job(cli: Cli, up: Tenant) 
         assert run_job(cli, "mail")["state"] == "succeeded"
     verified = cli("verify")
     assert verified.code == 0, verified.out
+
+
+def limit_size(up: Tenant, pool: str, bytes_max: int) -> None:
+    """Set `max.message.bytes` of a pool's topic, as Kafka's administrator can."""
+    entry = ConfigEntry("max.message.bytes", str(bytes_max), incremental_operation=AlterConfigOpType.SET)
+    topic = ConfigResource(ConfigResource.Type.TOPIC, f"pools.job.grants.{pool}", incremental_configs=[entry])
+    client = admin.connect_admin(up.settings())
+    client.incremental_alter_configs([topic])[topic].result(30)
+    until(lambda: client.describe_configs([topic])[topic].result(30)[entry.name].value == entry.value)
+
+
+def test_a_grant_that_is_too_large_for_its_topic_stops_no_other_job(cli: Cli, up: Tenant) -> None:
+    """Kafka limits a whole batch, so grants that fit one by one must also arrive if they are written together."""
+    publish_pool(cli, up, "tiny")
+    with running_worker(up, "tiny"):
+        assert run_job(cli, "tiny")["state"] == "succeeded"
+        limit_size(up, "tiny", 8_000)
+        with Agent(up.settings(), "deployer") as agent:
+            gate = psutil.Process(up.ready["processes"]["gate.0"]["pid"])
+            gate.suspend()  # so that all these jobs are in one transaction
+            try:
+                jobs = [agent.submit("job.tiny.find", {"text": "x" * size}) for size in [9_000, *[4_000] * 16]]
+            finally:
+                gate.resume()
+        large, *small = [cli.await_job("deployer", job.job_id, "succeeded", "lapsed") for job in jobs]
+        assert (large["state"], "`pools.job.grants.tiny`" in str(large)) == ("lapsed", True)
+        assert {job["state"] for job in small} == {"succeeded"}
+        limit_size(up, "tiny", MESSAGE_BYTES_MAX)
+        assert run_job(cli, "tiny", 9_000)["state"] == "succeeded"
+    verified = cli("verify")
+    assert verified.code == 0, verified.out
+
+
+def test_a_size_limit_that_the_gate_may_not_read_stops_no_process(cli: Cli, up: Tenant) -> None:
+    """The gate has the rights of 0.3.0. Its pool works until Kafka refuses a grant, and again with the right."""
+    publish_pool(cli, up, "blind")
+    client = admin.connect_admin(up.settings())
+    right = Right("pools.gate", "TOPIC", "LITERAL", "pools.job.grants.blind", "DESCRIBE_CONFIGS")
+    admin._await_all(client.delete_acls([admin._to_filter(admin._to_binding(right))]), "remove the right")
+    until(lambda: admin._to_binding(right) not in admin._fetch_bindings(client, ["pools.gate"]))
+    limit_size(up, "blind", 8_000)
+    with running_worker(up, "blind"):
+        assert run_job(cli, "blind")["state"] == "succeeded"
+        assert run_job(cli, "blind", 9_000)["state"] == "lapsed"
+        admin.add_rights(client, {right})
+        assert run_job(cli, "blind")["state"] == "succeeded"
+    limit_size(up, "blind", MESSAGE_BYTES_MAX)
 
 
 def test_a_deleted_topic_stops_no_process(cli: Cli, up: Tenant) -> None:

@@ -310,6 +310,8 @@ def _print_report(
     but = f", but {format_count(unproven, 'record')} cannot be compared with a checkpoint" if unproven else ""
     if late := report.assumed.get("late_command"):
         but += f"{' and' if but else ', but'} {format_count(late, 'event')} may have ignored a command"
+    if other := report.assumed.get("time_zone"):
+        but += f"{' and' if but else ', but'} {format_count(other, 'decision')} used another local time"
     out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
 
 
