@@ -35,6 +35,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id
+from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
@@ -400,8 +401,9 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
 
 def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
     """Return an upper bound for the size of a grant in Kafka. MessagePack has the fields' names, so Avro is shorter."""
-    passed_on = [header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS]
-    return len(msgspec.msgpack.encode((grant.job_id, grant, passed_on))) + _FRAMING_BYTES_MAX
+    passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
+    record = OutputRecord("", grant.job_id.encode(), msgspec.msgpack.encode(grant), passed_on)
+    return measure_output(record) + _FRAMING_BYTES_MAX
 
 
 def _compute_start_deadline(ctx: GateContext, job: Job) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 import socket
+import struct
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -118,11 +119,13 @@ def take_inherited_listener(name: str) -> socket.socket | None:
 
 
 def drop_waiting_connections(listener: socket.socket) -> None:
-    """Close the connections that wait at a socket without a server, so that their clients fail as at a closed port."""
+    """Reset the connections that wait at a socket without a server, so that their clients fail as at a closed port."""
     listener.setblocking(False)
     with suppress(OSError):  # none is left
         for _ in range(_WAITING_MAX):
-            listener.accept()[0].close()
+            with listener.accept()[0] as connection:
+                # A reset, because `fetch` in Node.js 20 hangs if a new connection is closed in the ordinary way.
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def advise_on_taken_port(port: int, setting: str) -> str:

@@ -108,8 +108,8 @@ def test_the_port_of_a_service_that_is_down_stays_taken_and_keeps_nobody_waiting
     with socket.create_server(("127.0.0.1", 0)) as listener:
         supervisor = make("unusable", listeners={"unusable.0": {"api": listener}})
         until(lambda: supervisor.status()[0].state == "failed")
-        with socket.create_connection(listener.getsockname(), timeout=30) as client:
-            assert client.recv(1) == b""
+        with pytest.raises(ConnectionResetError), socket.create_connection(listener.getsockname(), 30) as client:
+            client.recv(1)
         supervisor.stop()
 
 

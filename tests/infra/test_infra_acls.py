@@ -110,9 +110,10 @@ def test_no_right_of_one_tenant_reaches_into_another() -> None:
 
 @pytest.mark.parametrize("name", [name for name, app in APPLICATIONS.items() if app.exactly_once])
 def test_an_application_may_ask_for_the_settings_of_what_it_reads(name: str) -> None:
-    """Quix checks inputs and changelog before it starts."""
+    """Quix checks inputs and changelog before it starts. The gate also reads the size limit of each pool's topic."""
     prefix = f"changelog__{name}--"
-    assert _topics(name, "DESCRIBE_CONFIGS") == {*APPLICATIONS[name].inputs, prefix}
+    grants = [f"job.grants.{pool}" for pool in POOLS if name == "gate"]
+    assert _topics(name, "DESCRIBE_CONFIGS") == {*APPLICATIONS[name].inputs, prefix, *grants}
     assert build_changelog_name("default", APPLICATIONS[name]).startswith(prefix)
 
 

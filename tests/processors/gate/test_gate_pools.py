@@ -8,12 +8,14 @@ from typing import Any
 import pytest
 import yaml
 from tree_world import SignedLog
-from world import World, policy_files
+from world import CODEC, World, agent_key, policy_files
 
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle
+from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Closed, Decision, Granted
-from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.engine import OutputRecord, Record, measure_output
+from sluicegate.streams.keys.identity import sign_record
 
 WIKI = "job.grants.wiki"
 RULES = """
@@ -95,6 +97,27 @@ def test_a_topic_can_go_missing_while_a_job_waits_or_runs() -> None:
     outcomes = {closed.job_id: closed.outcome for closed in world.events("job.decisions", Closed)}
     assert outcomes == {"approved": "lapsed", "lapsed": "lapsed", "lost": "unknown"}
     assert_provable(world, *outcomes)
+
+
+@pytest.mark.parametrize(("payload_bytes", "header_count"), [(1, 0), (50_000, 0), (1, 200)])
+def test_the_gate_never_underestimates_a_grant(
+    monkeypatch: pytest.MonkeyPatch, payload_bytes: int, header_count: int
+) -> None:
+    """Kafka would refuse the same grant again and again. A grant also carries the trace headers of its intent."""
+    world, asked = PoolWorld(files()), list[int]()
+
+    def can_write(_control: Control, _topic: str, size_bytes: int) -> bool:
+        asked.append(size_bytes)
+        return True
+
+    monkeypatch.setattr(Control, "can_write", can_write)
+    value = CODEC.encode(world.intent("j" * 100, "job.wiki.find", b'"%b"' % (b"x" * payload_bytes)))
+    signature = sign_record(agent_key("deployer"), "job.intents", "id", world.log.clock_ms, b"deployer", value)
+    world.log.produce("job.intents", b"deployer", value, (*signature, *[("tracestate", b"x" * 500)] * header_count))
+    world.run()
+    (grant,) = world.log.records(WIKI)
+    spare_bytes = asked[0] - measure_output(OutputRecord(WIKI, grant.key, grant.value, grant.headers))
+    assert 300 < spare_bytes < 1_000  # for Kafka's batch, and longer names of the tenant and of the gate's key
 
 
 def test_the_open_jobs_of_a_removed_pool_go_on() -> None:
