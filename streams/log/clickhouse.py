@@ -156,8 +156,7 @@ def _shorten_error(error: Exception | str) -> str:
 
 _NONEMPTY_TABLES: Final = "SELECT name FROM system.tables WHERE database = {database:String} AND total_rows > 0"
 _COLUMNS: Final = "SELECT table, groupArray(name) FROM system.columns WHERE database = {database:String} GROUP BY table"
-_INDICES: Final = """SELECT table, name, data_compressed_bytes FROM system.data_skipping_indices
-WHERE database = {database:String}"""
+_DEFINITIONS: Final = "SELECT name, create_table_query FROM system.tables WHERE database = {database:String}"
 _ENGINES: Final = "SELECT name, engine_full FROM system.tables WHERE database = {database:String}"
 _STORE_ID: Final = f"SELECT uuid FROM system.tables WHERE database = {{database:String}} AND name = '{EVENTS}'"
 
@@ -268,15 +267,15 @@ class AuditStore:
 
     def _add_indices(self) -> None:
         """Give tables of an earlier version the new indices. ClickHouse indexes their old rows in the background."""
-        parameters, has_rows = {"database": self.raw_database}, self.list_nonempty_tables()
-        sizes = {(row[0], row[1]): row[2] for row in self._writer.query(_INDICES, parameters=parameters).result_rows}
+        parameters = {"database": self.raw_database}
+        definitions = {row[0]: row[1] for row in self._writer.query(_DEFINITIONS, parameters=parameters).result_rows}
         own_tables = {EVENTS, *(table.name for table in get_tables().values())}
         for table, columns in self._writer.query(_COLUMNS, parameters=parameters).result_rows:
             alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
             for name, definition in list_indices(columns if table in own_tables else ()).items():
-                if (table, name) not in sizes:
+                if f"INDEX {name} " not in definitions[table]:
+                    # Two statements, for replicated databases. After a crash between them, merges index the rows.
                     self._writer.command(f"{alter} ADD INDEX IF NOT EXISTS `{name}` {definition}")
-                if table in has_rows and not sizes.get((table, name)):  # also after a crash between the two statements
                     self._writer.command(f"{alter} MATERIALIZE INDEX `{name}`")
 
     def _add_columns(self) -> None:

@@ -5,6 +5,7 @@ import json
 import sys
 from pathlib import Path
 from typing import Final
+from unittest.mock import Mock
 
 import pytest
 from fixtures_clickhouse import SECRET, embedded_store, project, record, rows, sample
@@ -164,22 +165,27 @@ def test_look_ups_by_job_have_a_skip_index(audit_store: AuditStore) -> None:
     assert {table for table, _, _ in actual} == named | {"events"}
 
 
-@pytest.mark.parametrize("was_interrupted", [False, True])
-def test_an_upgrade_adds_new_indices_also_for_old_rows(audit_store: AuditStore, *, was_interrupted: bool) -> None:
-    """Version 0.3.0 had no index on escaped ids. An upgrade may also stop after it has only declared the index."""
-    raw, command = audit_store.raw_database, audit_store._writer.command
-    indices = f"SELECT table, name, expr, type_full FROM system.data_skipping_indices WHERE database = '{raw}'"
-    expected = sorted(rows(audit_store, indices))
-    for table in ("events", "decisions"):
-        command(f"ALTER TABLE `{raw}`.{table} DROP INDEX job_id_escaped_skip")
-    project(audit_store, [record("job.decisions", 0, sample("Decision", job_id="old"))])
-    if was_interrupted:
-        expression, kind = next(row[2:] for row in expected if row[:2] == ["events", "job_id_escaped_skip"])
-        command(f"ALTER TABLE `{raw}`.events ADD INDEX job_id_escaped_skip {expression} TYPE {kind}")
-    audit_store.prepare(build_ddl(audit_store.database))
-    assert sorted(rows(audit_store, indices)) == expected
-    estimate = f"EXPLAIN ESTIMATE SELECT * FROM `{audit_store.database}`.job_timeline WHERE job_id = 'other'"
-    until(lambda: not any(row[3] for row in audit_store._writer.query(estimate).result_rows))
+def test_an_upgrade_adds_new_indices_also_for_old_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Version 0.3.0 had no index on escaped ids. The projector has only its own rights, and one to drop the index."""
+    monkeypatch.setattr(clickhouse_plan, "PROJECTOR_RIGHTS", f"{clickhouse_plan.PROJECTOR_RIGHTS}, ALTER DROP INDEX")
+    with embedded_store(tmp_path) as store:
+        raw, command = store.raw_database, store._writer.command
+        for table in ("events", "decisions"):
+            command(f"ALTER TABLE `{raw}`.{table} DROP INDEX job_id_escaped_skip")
+        project(store, [record("job.decisions", 0, sample("Decision", job_id="old"))])
+
+        def count_rows_read() -> int:
+            sql = f"EXPLAIN ESTIMATE SELECT * FROM `{store.database}`.job_timeline WHERE job_id = 'other'"
+            return sum(row[3] for row in store._writer.query(sql).result_rows)
+
+        assert count_rows_read()
+        store.prepare(build_ddl(store.database))
+        assert "INDEX job_id_escaped_skip " in str(command(f"SHOW CREATE TABLE `{raw}`.decisions"))
+        until(lambda: not count_rows_read())
+        alter = Mock(wraps=command)
+        monkeypatch.setattr(store._writer, "command", alter)
+        store.prepare([])
+        assert not alter.called  # the next start does not index the rows again
 
 
 def test_a_projector_without_the_right_to_add_indices_still_starts(
