@@ -175,8 +175,14 @@ def test_a_name_that_xargs_would_turn_into_other_paths_waits(profile: str) -> No
     ]  # fmt: skip
     harmless = ["Meeting notes - May.md", "Ann's notes.md", "My Documents/a b.py", "app/[id]/page.tsx"]
     policy = draft(profile, f"run_folder: [{WORKSPACE}/data]")
-    for make_call in (lambda name: {"file_path": f"{WORKSPACE}/{name}"}, lambda name: f"touch {shlex.quote(name)}"):
-        assert list_running([*map(make_call, names + harmless)], policy) == [*map(make_call, harmless)]
+
+    def list_writes(names: list[str]) -> list[Call]:
+        return [
+            *({"file_path": f"{WORKSPACE}/{name}"} for name in names),
+            *(f"touch {shlex.quote(name)}" for name in names),
+        ]
+
+    assert list_running(list_writes(names + harmless), policy) == list_writes(harmless)
 
 
 @each_profile

@@ -51,7 +51,7 @@ def other_zone_data(offset_hours: int | None) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize("offset_hours", [2, -11, None])
+@pytest.mark.parametrize("offset_hours", [2, 3, None])
 def test_an_honest_log_verifies_with_other_time_zone_data(offset_hours: int | None) -> None:
     """`verify` says that it took the fact as recorded, but only if its own data gives another value."""
     world = make_world(10)
@@ -98,9 +98,9 @@ def test_a_job_that_was_held_without_a_decision_verifies() -> None:
         assert world.verify().faults == []
 
 
-@pytest.mark.parametrize(("zone", "hour_utc"), [("Europe/Berlin", 72), ("UTC", 8)])
+@pytest.mark.parametrize(("zone", "hour_utc"), [("Europe/Berlin", 72), ("Europe/Berlin", 2), ("UTC", 8)])
 def test_a_fact_that_no_time_zone_data_explains_is_a_fault(zone: str, hour_utc: int) -> None:
-    """On Thursday it is Monday nowhere, and UTC is the same on every machine."""
+    """On Thursday it is Monday nowhere, no change of clocks makes 03:00 into 09:00, and UTC is the same on every machine."""
     world = make_world(hour_utc, zone)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hours.Hours, "contains", lambda *_: True)
