@@ -100,7 +100,7 @@ def test_a_job_that_was_held_without_a_decision_verifies() -> None:
 
 @pytest.mark.parametrize(("zone", "hour_utc"), [("Europe/Berlin", 72), ("Europe/Berlin", 2), ("UTC", 8)])
 def test_a_fact_that_no_time_zone_data_explains_is_a_fault(zone: str, hour_utc: int) -> None:
-    """On Thursday it is Monday nowhere, no change of clocks makes 03:00 into 09:00, and UTC is the same on every machine."""
+    """It is Thursday, or 03:00 in Berlin, which no change of clocks makes 09:00. UTC is the same on every machine."""
     world = make_world(hour_utc, zone)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hours.Hours, "contains", lambda *_: True)
