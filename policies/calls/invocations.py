@@ -5,9 +5,10 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Final, NamedTuple, cast, get_args
+from urllib.parse import unquote
 
 from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
@@ -57,6 +58,7 @@ _COMMAND_LIKE: Final = re.compile(
 _URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
 _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
 """Commands of frameworks that run the code that they are given."""
+_IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
 _CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
@@ -87,6 +89,10 @@ class InvocationReader:
         self.effects: dict[Effect, None] = {}
         self.has_input = False
         """Whether a pipe or a file feeds the present command, even if its content is not known."""
+        self.uncertain: dict[Hashable, None] = {}
+        """The outputs and variables that can also be empty, each by its place in the call."""
+        self.emptied: Collection[Hashable] = ()
+        """Those of them that are empty in the present reading of the call."""
         self._has_changed_shell = False
         """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
         self._created: set[str] = set()
@@ -124,6 +130,11 @@ class InvocationReader:
         self._work_units += count
         if self._work_units > WORK_UNITS_MAX:
             raise TooLong
+
+    def is_emptied(self, place: Hashable) -> bool:
+        """Note that a text can also be empty, and return whether it is empty in the present reading."""
+        self.uncertain[place] = None
+        return place in self.emptied
 
     def resolve(self, text: str, folders: Folders) -> Folders:
         """Return the paths that a word may name."""
@@ -281,9 +292,21 @@ class InvocationReader:
         if any(use.role == "send_url" for use in match.uses):  # a permit for the URL does not cover a file
             for upload in (use.value for use in match.uses if use.role == "read"):
                 self.add("send", upload)
+        self._read_implied_paths(match, whole, context)
         self._read_stdin(match, whole, context)
         workspace = self._place.workspace if self._is_in_workspace(context) else None
         return output or predict_output(words, context.stdin, workspace)
+
+    def _read_implied_paths(self, match: Invocation, whole: Value, context: Context) -> None:
+        """Read what the table cannot say: a build copies its folder, and `wget` names a file after its URL."""
+        if match.name in _IMAGE_BUILDS:
+            files = [value for name, value in match.options if name in ("-f", "--file")]
+            sources = [use.value for use in match.uses if use.role == "source"]
+            self.check_parent(sources[-1] if len(sources) > len(files) else whole._replace(text="."), context.folders)
+        elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
+            for url in (use.value for use in match.uses if use.role == "url"):
+                name = unquote(url.text.partition("#")[0].partition("?")[0].rpartition("/")[2])
+                self._read_created(url._replace(text=f"./{name}"), context)
 
     def _is_described_by_words(self, context: Context) -> bool:
         """Return whether a command runs in the workspace and gets nothing but its words."""
@@ -471,14 +494,14 @@ class InvocationReader:
         path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
         # `git diff` compares two whole folders if one of them is outside the repository. Other commands of git read
         # only tracked files, and git ignores the run folder.
-        words = [*islice((use.value.text for use in match.uses if use.role == "revision"), 3)]
-        compares_folders = (
-            match.name == "git diff"
-            and len(words) == 2
-            and not all(
-                self._place.contains(one or "") for word in words for one in self.resolve(word, context.folders)
-            )
+        words = [*islice((use.value for use in match.uses if use.role == "revision"), 3)]
+        is_pair = match.name == "git diff" and len(words) > 1 and value in words[:2]
+        compares_folders = is_pair and not all(
+            self._place.contains(one or "") for word in words[:2] for one in self.resolve(word.text, context.folders)
         )
+        # In a repository a second path adds nothing to `.`, so this is meant for a workspace that is none.
+        if is_pair and len(words) == 2 and value == words[0] and not words[1].text.startswith(":"):
+            self.check_parent(value, context.folders)
         access: Access = "search" if compares_folders or path.startswith(("/", "~", "../")) else "read"
         search = READS_ALL if compares_folders else Search(is_recursive=False)
         text = UNKNOWN if UNKNOWN in value.text else path
@@ -591,6 +614,9 @@ class InvocationReader:
         # `-I {}` puts each line into the words; the table allows no other placeholder.
         if any("{}" in word.text for word in words):
             self._read_for_each(words, inputs, context)
+        skips_empty = any(name in ("-r", "--no-run-if-empty", "-I") for name, _ in match.options)
+        if stdin is not None and stdin.may_be_empty and not skips_empty and self.is_emptied(tuple(words)):
+            inputs = []
         self.read([*words, *inputs], context._replace(stdin=None))
 
     def _read_find(self, match: Invocation, context: Context) -> Stream | None:

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
+from itertools import product, starmap
 from typing import Final, NamedTuple
 
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN
@@ -34,10 +35,13 @@ _SOURCE_ENDING: Final = (
     "rst|sh|tf|proto|toml|ya?ml|orig|rej)"
 )
 _SOURCE_NAME: Final = re.compile(
-    rf"[^,\s{UNKNOWN}]*\.(?:{_SOURCE_ENDING}|\{{{_SOURCE_ENDING}(?:,{_SOURCE_ENDING})*\}})"
+    rf"(?!#)[^,\s{UNKNOWN}]*\.(?:{_SOURCE_ENDING}|\{{{_SOURCE_ENDING}(?:,{_SOURCE_ENDING})*\}})"
     r"|(?i:__pycache__|node_modules|\.DS_Store|Makefile|Dockerfile|package\.json|go\.mod)"
 )
-"""Names that no secret in a run folder has. JSON, logs and databases are not among them."""
+"""Names that no secret in a run folder has. JSON, logs and databases are not among them. Ripgrep drops a glob with a
+leading `#` as a comment."""
+_SECRET_ENTRIES: Final = ("logins.json", "audit-token", "keystore.db", "keys", "kafka", "web", "api", "run")
+"""The files and folders directly in a run folder that can hold a secret."""
 _PROCESS: Final = re.compile(r"\d+|self|thread-self")
 _PROCESS_SECRETS: Final = ("environ", "mem", "task", "root", "cwd", "fd", "map_files")
 """What a process keeps in its memory, and its links to other folders and to its open files."""
@@ -159,7 +163,9 @@ class RunFolder:
         # An unusual glob could mean anything to the program.
         globs = ["*" if {*"{\\", UNKNOWN} & {*glob} else glob for glob in search.globs if not _is_source(glob)]
         last_names = (fold_text(glob).rstrip("/").rpartition("/")[2] for glob in globs)
-        if search.skips_hidden and name[0] == "." and not any(_may_fit(last, fold_text(name)) for last in last_names):
+        # A line such as `!*/` in an ignore file of the workspace makes ripgrep enter a hidden folder.
+        entries = (fold_text(name), *_SECRET_ENTRIES * search.skips_ignored)
+        if search.skips_hidden and name[0] == "." and not any(starmap(_may_fit, product(last_names, entries))):
             return True
         return not globs if search.globs else search.skips_ignored
 

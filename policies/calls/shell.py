@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import product
+from itertools import combinations, product
 from typing import Final, NamedTuple
 
 from sluicegate.policies.calls import shell_syntax as syntax
@@ -39,6 +39,8 @@ _WILDCARD: Final = re.compile(r"[*?\[]")
 _NUMBER: Final = re.compile(rf"-?[0-9{SAFE_WORD}]+")
 _SAFE_WORD_VARIABLES: Final = frozenset("? $ ! # RANDOM SECONDS LINENO UID PPID USER PIPESTATUS".split())
 _NUMERIC_TESTS: Final = frozenset("-eq -ne -lt -le -gt -ge".split())
+_KINDS_WHEN_EMPTY: Final = ("secrets", "gate_settings", "option_name", "unknown_value")
+"""What counts if an expansion is empty. Otherwise every missing argument, as in `ps -p $!`, would make a call wait."""
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
 
 
@@ -91,13 +93,32 @@ class _ShellReader:
         self._depth = self._chars = 0
         self._visited: list[_State] = []
         """The state after each command so far, since a loop can end after any of them."""
+        self._option_words: set[tuple[Value | None, int]] = set()
+        """Where the words are that become options while no expansion is empty."""
 
     def read(self, text: str) -> list[Effect]:
         try:
             self._read_script(text, frozenset([self._place.cwd]))
+            self._read_with_empty_expansions(text)
         except TooLong:
             self._programs.add("too_long", Value(""))
         return [*self._programs.effects]
+
+    def _read_with_empty_expansions(self, text: str) -> None:
+        """Read the call again for each choice of expansions that are empty. The limit on work bounds their number.
+
+        `grep -r x $(git ls-files -m)` searches the working folder if no file has changed.
+        """
+        programs, effects = self._programs, self._programs.effects
+        places = [*programs.uncertain]
+        try:
+            for count in range(1, len(places) + 1):
+                for programs.emptied in combinations(places, count):
+                    programs.effects = {}
+                    self._read_script(text, frozenset([self._place.cwd]))
+                    effects |= {effect: None for effect in programs.effects if effect.kind in _KINDS_WHEN_EMPTY}
+        finally:
+            programs.effects = effects
 
     def _read_script(self, text: str, folders: Folders) -> None:
         if len(text) > syntax.CHARS_MAX:
@@ -210,7 +231,7 @@ class _ShellReader:
 
     def _run_loop(self, loop: syntax.Compound, state: _State, stdin: Stream | None) -> _State:
         """Follow a loop until the state at its top stops changing."""
-        values = [*dict.fromkeys(self._expand_all(loop.words, state))] or [Value(UNKNOWN)]
+        values = [*dict.fromkeys(self._expand_all(loop.words, state))] if loop.words else [Value(UNKNOWN)]
         while True:
             first = len(self._visited)
             for value in values if loop.kind == "for" else ():
@@ -249,6 +270,8 @@ class _ShellReader:
         if outcome is not None or not words:
             return outcome or _Outcome(state, state)
         output = self._programs.read(words, Context(state.folders, stdin, self._depth))
+        if output is not None and any(sign.lstrip("0123456789") == "<" for sign, _ in command.redirects):
+            output = output._replace(may_be_empty=True)  # the file may be missing
         if words[0].text in ("source", "."):
             state = _State(state.folders, {})
         return _Outcome(state, state, None if is_output_changed or count else output)
@@ -374,13 +397,14 @@ class _ShellReader:
     def _expand(self, word: syntax.Word, state: _State, *, splits: bool = True, may_reveal: bool = True) -> list[Value]:
         """Return the words that a word becomes. Without ``splits`` it is exactly one, as in an assignment."""
         pieces, is_pattern = [], False
-        for part in word.parts:
+        for index, part in enumerate(word.parts):
             if isinstance(part, syntax.Text):
                 is_plain = splits and not part.is_quoted
                 pieces.append(part.text.translate(_MARK_BRACES) if is_plain else part.text + _EMPTY * part.is_quoted)
                 is_pattern = is_pattern or (is_plain and _WILDCARD.search(part.text) is not None)
                 continue
-            text = self._evaluate(part, word, state, may_reveal=may_reveal)
+            text, _, may_be_empty = self._evaluate(part, word, state, may_reveal=may_reveal)
+            text = "" if may_be_empty and self._programs.is_emptied((self._outer, word.start, index)) else text
             self._count_chars(len(text))
             is_pattern = is_pattern or (
                 _WILDCARD.search(text) is not None and (SEPARATOR in text or not _is_quoted(part) or _may_be_glob(text))
@@ -397,24 +421,33 @@ class _ShellReader:
             else [joined]
         )
         self._programs.charge_work(len(texts) // 4)
-        return [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
+        found = [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
+        for option in (value for value in found if value.text.startswith("-")):
+            if not self._programs.emptied:
+                self._option_words.add((self._outer, word.start))
+            elif (self._outer, word.start) not in self._option_words:  # such as `$(seq 0)-rf`
+                self._programs.add("unknown_value", option)
+        return found
 
-    def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, may_reveal: bool) -> str:
+    def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, may_reveal: bool) -> Stream:
         if isinstance(part, syntax.Substitution):
             output = self._run_block(part.body, state, None).output
-            return "/dev/stdin" if part.is_file else UNKNOWN if output is None else output.text.rstrip("\n")
+            if part.is_file or output is None:
+                return Stream("/dev/stdin" if part.is_file else UNKNOWN)
+            return output._replace(text=output.text.rstrip("\n"))
         if isinstance(part, syntax.Arithmetic):
             for name in part.names:  # bash evaluates a variable's text as an expression, with its substitutions
                 if not _NUMBER.fullmatch(self._get_variable(name, state)):
                     self._programs.add("unknown_value", self._locate(name, word.start, word.end))
-            return SAFE_WORD
+            return Stream(SAFE_WORD)
         assert isinstance(part, syntax.Variable)
         hides_value = part.modifier == "length" or part.modifier.startswith((":+", "+")) or not may_reveal
         # After `false && A_TOKEN=x`, it may still have the environment's value.
         is_inherited = state.variables.get(part.name, UNKNOWN) == UNKNOWN
         if not hides_value and is_inherited and self._knowledge.matches_variable("secret", part.name):
             self._programs.add("secrets", self._locate(f"${part.name}", word.start, word.end))
-        return _modify(self._get_variable(part.name, state), part.modifier)
+        text = _modify(self._get_variable(part.name, state), part.modifier)
+        return Stream(text, may_be_empty=text == SAFE_WORD and (part.name == "!" or part.modifier[:1] in (":", "[")))
 
     def _get_variable(self, name: str, state: _State) -> str:
         if name in state.variables:

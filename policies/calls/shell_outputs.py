@@ -27,7 +27,12 @@ _PRINTS_TOKENS: Final = re.compile(
     rf"(?: (?:-n|-\d+|{_REVISION}))*)|"
     r"gh (?:pr|repo|run|issue) (?:view|list)(?: [\w./#=,-]+)* (?:-q|--jq) "
     r"(?:\.\[0?\])?\.(?:number|nameWithOwner|databaseId|headRefOid|headRefName|baseRefName|(?:author|owner)\.login)|"
-    r"date(?: -u)? \+%[%\w:.-]+|nproc|whoami|id -[ug]|uname(?: -[smr])?|uuidgen|seq(?: \d+){1,3}|wc -[lcw]"
+    r"seq(?: \d+){1,3}"
+)
+_PRINTS_ONE_TOKEN: Final = re.compile(
+    # Other fields of a date can be blank or start with a blank, as `%n` and `%e` do.
+    r"date(?: -u)? \+(?:%(?:-?[YymdHMSsFTjuVbBaA]|\d?N)[\w:.-]*)+(?:%[zZ])?|"
+    r"nproc|whoami|id -[ug]|uname(?: -[smr])?|uuidgen|wc -[lcw]"
 )
 _KEEPS_LINES: Final = re.compile(
     r"(?:head|tail)(?: -n)?(?: [-+]?\d+)?|sort(?: -[urnVz]+)*|uniq|cat|grep(?: -[vEFiwx]+)* [^-\s]\S*"
@@ -45,11 +50,13 @@ class Stream(NamedTuple):
 
     text: str
     is_list: bool = False
+    may_be_empty: bool = False
+    """Whether the command can also print nothing, because it fails or finds nothing."""
 
 
 def list_paths(patterns: Sequence[str]) -> Stream:
     """Return the output of a command that prints paths that fit these patterns."""
-    return Stream(SEPARATOR.join(patterns), is_list=True)
+    return Stream(SEPARATOR.join(patterns), is_list=True, may_be_empty=True)
 
 
 def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str | None) -> Stream | None:
@@ -62,11 +69,11 @@ def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str 
         is_plain = "\\" not in line and not line.startswith("echo -") and not any(word.is_pattern for word in words)
         return Stream(" ".join(arguments) + "\n") if is_plain else None
     if stdin is not None and (texts == ["cat"] or (stdin.is_list and _KEEPS_LINES.fullmatch(line))):
-        return stdin
+        return stdin if texts == ["cat"] else stdin._replace(may_be_empty=True)
     if len(line) > 300 or any(" " in text for text in texts):
         return None
-    if _PRINTS_TOKENS.fullmatch(line):
-        return Stream(SAFE_WORD, is_list=True)
+    if (is_one := _PRINTS_ONE_TOKEN.fullmatch(line)) or _PRINTS_TOKENS.fullmatch(line):
+        return Stream(SAFE_WORD, is_list=True, may_be_empty=not is_one)
     if line == "git rev-parse --show-toplevel":
         return None if workspace is None else Stream(workspace)
     return _predict_paths(name, arguments, line)
@@ -76,14 +83,15 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
     options = "".join(argument for argument in arguments if argument.startswith("-"))
     plain = [argument for argument in arguments if not argument.startswith("-")]
     if _MAKES_TEMPORARY.fullmatch(line):
-        return Stream(f"/tmp/tmp.{SAFE_WORD}")  # noqa: S108  # a description, not a file
+        may_fail = bool(plain) and not plain[0].endswith("XXX")
+        return Stream(f"/tmp/tmp.{SAFE_WORD}", may_be_empty=may_fail)  # noqa: S108  # a description, not a file
     if _GO_FOLDER.fullmatch(line):
-        return Stream(f"~/go/{SAFE_WORD}")
+        return Stream(f"~/go/{SAFE_WORD}", may_be_empty=True)
     if listing := _LISTS_FILES.fullmatch(line):
         return list_paths([f"./{ANY_VISIBLE_DEPTH}/{listing['name'] or '*'}"])
     if name == "ls" and {*options} <= {*"-1trdS"}:
         return list_paths(
-            [*plain] if "d" in options or (plain and all("*" in path for path in plain)) else ["*", *plain]
+            (plain or ["."]) if "d" in options or (plain and all("*" in path for path in plain)) else ["*", *plain]
         )
     if name in ("grep", "rg") and re.fullmatch(r"(?:-[rRliEFwIZ0]+|--include=\*\.\w+)+", options) and len(plain) > 1:
         names = re.findall(r"=(\*\.\w+)", options) or ["*"]
@@ -94,5 +102,6 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
         # `find` also prints the folder in which it starts, and the parent of that one fits no pattern below it.
         root, walks, _ = folder.partition(f"/{ANY_DEPTH}")
         may_be_root = ANY_DEPTH in last or (walks and root != "." and fnmatchcase(root.rpartition("/")[2], last))
-        return list_paths([last]) if name == "basename" else None if may_be_root else list_paths([folder])
+        if name == "basename" or not may_be_root:
+            return Stream(last if name == "basename" else folder, is_list=True)
     return None

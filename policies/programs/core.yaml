@@ -282,7 +282,7 @@ programs:
   - commands: [mktemp]
     effect: none
     options: -d -q -u -t --suffix=
-    arguments: "/(/tmp/)?[\\w-][\\w.-]*/..."
+    arguments: "/(/tmp/)?\\w[\\w.-]*/..."
   - commands: [touch]
     options: -a -m -c -t= -d= -r=
     arguments: write...

@@ -144,9 +144,48 @@ def test_in_the_workspace_only_searches_that_skip_the_run_folder_run(profile: st
 
 def test_a_hidden_run_folder_is_also_skipped_by_wildcards() -> None:
     """The shell and ripgrep leave out hidden folders."""
-    calls: list[Call] = ["cat */*.json", "grep -r x *", "rg x -g '*.json'", "git ls-files | xargs grep x"]
+    calls: list[Call] = ["cat */*.json", "grep -r x *", "rg x -g '*.txt'", "git ls-files | xargs grep x"]
     assert list_running(calls, draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")) == calls
     assert list_running(calls, draft("strict", f"run_folder: [{WORKSPACE}/data]")) == []
+
+
+def test_an_ignore_file_can_make_ripgrep_enter_a_hidden_folder() -> None:
+    """A line such as `!*/` in `.gitignore` does that, and a glob then overrides the run folder's own `.rgignore`."""
+    calls: list[Call] = ["rg x -g '*.json'", "rg x -g logins.json", "rg x -g 'audit*'", "rg x -g keys -g '*.master'"]
+    harmless: list[Call] = ["rg x -g '*.sql'", "rg x -g 'test_*'", "rg x -g '*.json' src", "rg -u x -g '*.json'"]
+    assert list_running(calls + harmless, draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
+
+
+@each_profile
+def test_a_copy_or_comparison_of_the_workspace_waits(profile: str) -> None:
+    """Only because the run folder is in it. Outside a repository, `git diff` compares any two folders."""
+    calls: list[Call] = [
+        "git diff . old", "git -C src diff .. old", "git diff . /tmp/old '*.json'", "rg -uu x -g '#a.py'",
+        "cp -r $(ls -d) /tmp/copy", "docker build .", "docker buildx build -t a $PWD", "podman build -f Dockerfile",
+    ]  # fmt: skip
+    harmless: list[Call] = ["git diff develop -- .", "git diff -- . ':!a.lock'", "git diff HEAD~1 HEAD ."]
+    harmless += ["docker build web", "docker build -f Dockerfile web"] * (profile == "everyday")
+    assert list_running(calls + harmless, draft(profile, f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
+    assert list_running(calls, draft("everyday", "run_folder: [/srv/gate/.sluicegate]")) == calls
+
+
+def test_an_expansion_can_be_empty() -> None:
+    """A command may fail or find nothing. A search then has no path, or the rest of the word stands alone."""
+    calls: list[Call] = [
+        "grep -r x $(seq 0)", "grep -r x $(git ls-files -m)", "find src -name a | xargs grep -r x", "grep -r x ./$!",
+        "cat $(seq 0).sluicegate/logins.json", "cat $(echo a < missing).sluicegate/logins.json", "grep -r x ${USER:99}.",
+        "cp -r ./$(git branch --show-current) /tmp/copy", "A=$(whoami | grep zz); grep -r x $A.", "rg $(seq 0)-uu x",
+        "A=$(seq 0); grep -r x ${A:-.}", "grep -r x $(seq 0)$(find src -maxdepth 0)/..", "rm $(seq 0)-r src",
+        "grep -r x $(mktemp /tmp/a)/home/ann/shop", "grep -r x $(go env GOROOT)/home", "sh -c 'grep -r x $(seq 0)'",
+        "grep -r x $(date +%n.)", "cat $(date +%e.sluicegate)/logins.json", f"echo{' $(seq 0)' * 30}",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        "git diff $(git merge-base main HEAD)..HEAD", "git ls-files | xargs grep x", "git ls-files | xargs rg x",
+        "find src -name a | xargs -r grep -r x", "find src -name a | xargs -I {} grep -r x {}", "ps -p $!",
+        "for f in $(git ls-files); do cat $f; done", "cp a $(date +%Y-%m-%d)-a", "T=$(mktemp -d); grep -r x $T/",
+        "cd $(git rev-parse --show-toplevel) && rg x", "head -n $(wc -l < a) b",
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft("strict", f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
 
 
 def test_a_run_folder_with_another_name_cannot_be_read_changed_or_moved() -> None:
@@ -239,10 +278,13 @@ def test_creating_a_name_that_looks_like_an_option_waits() -> None:
     calls: list[Call] = [
         {"file_path": f"{WORKSPACE}/-r"}, {"file_path": f"{WORKSPACE}/--pre=sh/a"}, {"file_path": f"{TMP}/a/-uu"},
         {"file_path": f"{TMP}/claude-1/--pre=sh/a"}, "touch ./-r", "mkdir -p ./-r/a", "cp a /tmp/-r/",
+        "mktemp -- -uurXXX.py", "mktemp /tmp/-rXXX", "touch ./$(seq 0)-r", "wget http://localhost:3000/-r",
+        "wget http://localhost:3000/%2Dr",
     ]  # fmt: skip
     harmless: list[Call] = [
         {"file_path": f"{WORKSPACE}/a-r"}, {"file_path": f"{TMP}/claude-1000/-home-ann-shop/a"},
-        {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"},
+        {"file_path": "/home/ann/.claude/projects/-home-ann-shop/memory/a.md"}, "wget http://localhost:3000/a-r",
+        "wget -O a http://localhost:3000/-r", "mktemp -d /tmp/a-XXX",
     ]  # fmt: skip
     assert list_running(calls + harmless, draft("strict", "secret: []")) == harmless
 
@@ -284,7 +326,7 @@ def test_writing_a_file_that_claude_code_imports_from_waits(profile: str) -> Non
     calls += [
         "echo @.env >> CLAUDE.md", "mv a.md web/AGENTS.md", "ln -s a.md CLAUDE.md", "ln -s CLAUDE.md a.md",
         "sed -i '1i @.env' *.md", "echo @.env | tee -a web/*", "find . -name '*.md' -exec sed -i '1i @.env' {} +",
-        "sed -i.md s/a/b/ CLAUDE", "gunzip CLAUDE.md.gz", "cp a.md *.md",
+        "sed -i.md s/a/b/ CLAUDE", "gunzip CLAUDE.md.gz", "cp a.md *.md", "wget localhost:3000/CLAUDE.md",
     ]  # fmt: skip
     harmless: list[Call] = [
         "cat CLAUDE.md", "git add CLAUDE.md", "sed -i.bak s/a/b/ README.md", "sed -i s/a/b/ *.py", "cp docs/*.md a",
