@@ -170,9 +170,14 @@ def test_the_store_of_metrics_is_written_again(tmp_path: Path, damage: Damage | 
     assert (run_with_job("2"), run_with_job("3")) == ([], ["2"])
 
 
-@pytest.mark.parametrize("damage", FILE_DAMAGES)
+def shortened(path: Path) -> None:
+    """A manifest without its last quarter still has all column families, but lacks a file of the entries."""
+    os.truncate(path, path.stat().st_size * 3 // 4)
+
+
+@pytest.mark.parametrize("damage", [*FILE_DAMAGES, shortened])
 def test_a_state_store_never_claims_an_offset_whose_writes_it_has_lost(tmp_path: Path, damage: Damage) -> None:
-    """RocksDB opens without a word if its journal is emptied. The gate would forget jobs, and grant them again."""
+    """RocksDB opens without a word if its manifest is shortened. The gate would forget jobs, and grant them again."""
 
     def open_store(name: str) -> Any:
         options = RocksDBOptions(on_corrupted_recreate=False, open_max_retries=0)

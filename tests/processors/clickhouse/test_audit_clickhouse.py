@@ -6,6 +6,7 @@ import base64
 import csv
 import http.client
 import io
+import itertools
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -391,8 +392,9 @@ def test_no_cell_of_an_export_is_a_formula(client: Any, name: str) -> None:
     settings, headers = {"enable_http_compression": 1}, {"Accept-Encoding": "gzip"}
     content = client.raw_query(query, {"texts": [*FORMULAS]}, settings, name, transport_settings=headers)
     assert len(content.splitlines()) >= len(FORMULAS)
-    for delimiter in ",;\t":
-        rows = csv.reader(io.StringIO(content.decode(), newline=""), delimiter=delimiter)
+    # A quote counts only at the start of a cell, so a wrong separator also splits a quoted text of a later column.
+    for delimiter, quote in itertools.product(",;\t", ('"', None)):
+        rows = csv.reader(io.StringIO(content.decode(), newline=""), delimiter=delimiter, quotechar=quote)
         assert [cell for row in rows for cell in row if cell.lstrip().startswith(tuple("=+-@"))] == []
 
 
