@@ -336,6 +336,7 @@ class Grant(Event, kw_only=True):
     submitted_hash: SubmittedHash | None = None
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
+    session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
 
 
 class Started(Event, kw_only=True):

@@ -391,6 +391,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if job.by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
+        session=intent.session if job.by_agent and ctx.logic_version >= 2 else None,
     )
     ctx.send(GRANTS_PREFIX + action.pool, intent.job_id, grant_event, job.grant_id)
 

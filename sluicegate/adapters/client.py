@@ -8,7 +8,7 @@ import secrets
 import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import aclosing, closing, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import fields
@@ -69,7 +69,7 @@ class JobOptions(TypedDict, total=False):
     on_behalf_of: str | None
     payload_types: Any
     tool_definition: dict[str, Any] | None
-    session: dict[str, str] | None
+    session: Mapping[str, str | None] | None
     user_can_confirm: bool
 
 
@@ -210,6 +210,7 @@ class _Operations(ABC, Generic[Answer, Output]):
         run: Callable[[Any], Output],
         *,
         topic: str | None = None,
+        session: Mapping[str, str | None] | None = None,
         claim: str | None = None,
         wait_sec: float = WAIT_SEC,
         work_sec: float = WAIT_SEC,
@@ -222,6 +223,8 @@ class _Operations(ABC, Generic[Answer, Output]):
             run: Does the work; it must be the function for the job's topic.
             topic: The topic that `run` is for. A job of another topic is refused, with the code `id_reused`. Always
                 give it if the job's id comes from a model or from a saved run.
+            session: The `workspace` and `cwd` in which `run` works; by default those of the current `conversation`.
+                A job that was judged for other folders is refused, with the code `id_reused`.
             claim: Random by default. Never reuse one: the job could run twice.
             wait_sec: The total time to wait, in seconds; no upper limit.
             work_sec: How many seconds to wait at least for a worker.
@@ -236,9 +239,8 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         budget = WaitBudget(wait_sec, work_sec)
-        return self._drive(
-            run_lifecycle(obtain_permission(job_id, claim or new_id(), None, budget, topic), budget, enforces), run
-        )
+        permission = obtain_permission(job_id, claim or new_id(), None, budget, topic, session)
+        return self._drive(run_lifecycle(permission, budget, enforces), run)
 
     def prepare(
         self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **options: Unpack[JobOptions]

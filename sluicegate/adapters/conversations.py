@@ -51,3 +51,9 @@ def add_conversation(submission: dict[str, Any]) -> dict[str, Any]:
     """Return a submission with the fields of the current conversation. Its own fields win."""
     fields = _JOB_FIELDS.get() or {}
     return submission | {name: value for name, value in fields.items() if submission.get(name) is None}
+
+
+def select_folders(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the workspace and folder of a call, from its own `session` or else from the current conversation."""
+    session = add_conversation(fields).get("session") or {}
+    return {name: session[name] for name in ("workspace", "cwd") if name in session}

@@ -10,12 +10,13 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Collection, Generator
+from collections.abc import Collection, Generator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
+from sluicegate.adapters.conversations import select_folders
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
 from sluicegate.schemas.errors import BadPayload, SluicegateError
@@ -115,11 +116,17 @@ def poll_pending(job_id: str, budget: WaitBudget) -> Lifecycle:
 
 
 def obtain_permission(
-    job_id: str, claim: str, submission: dict[str, Any] | None, budget: WaitBudget, topic: str | None = None
+    job_id: str,
+    claim: str,
+    submission: dict[str, Any] | None,
+    budget: WaitBudget,
+    topic: str | None = None,
+    session: Mapping[str, str | None] | None = None,
 ) -> Lifecycle:
     """Drive a job up to its permission. Raises BadPayload.
 
-    Without a ``submission`` the job must exist, and the agent API checks that it has ``topic``, if that is given.
+    Without a ``submission`` the job must exist, and the agent API checks that it has ``topic`` and the folders of
+    ``session``, if these are given.
     """
     status: Status
     local_submission = submission or _WAITING_CALLS.pop(job_id)
@@ -127,10 +134,12 @@ def obtain_permission(
     # The log may hold only the hash of a large argument, so each request has the payload.
     start_params: dict[str, Any] = {"claim": claim} | ({"payload": payload} if local_submission else {})
     start_params |= {} if topic is None else {"topic": topic}
+    folders = select_folders(submission or {"session": session})
+    resume_params = start_params | ({"session": folders} if folders else {})
     try:
         if submission is None:
             status = yield build_job_request(
-                job_id, "POST", "/start", wait_sec=budget.compute_wait_sec(), **start_params
+                job_id, "POST", "/start", wait_sec=budget.compute_wait_sec(), **resume_params
             )
         else:
             body = submission | start_params | {"job_id": job_id, "wait_sec": budget.compute_wait_sec()}
@@ -138,7 +147,7 @@ def obtain_permission(
                 body["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
             status = yield Request("POST", "/v1/jobs", body)
         while wait_sec := budget.compute_wait_sec(status):
-            status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **start_params)
+            status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **resume_params)
     except (Exception, GeneratorExit):
         raise
     except BaseException:  # cancelled, or Ctrl-C

@@ -9,11 +9,13 @@ from typing import Any, Final
 
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.models import RunBy, Tool, Tools
+from sluicegate.clients.jobs.intents import fit_session
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
+from sluicegate.policies.snapshot.subject import find_place
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.names import check_topic_and_tags
 from sluicegate.schemas.ids import AGENT_POOL
@@ -72,6 +74,11 @@ class Catalogue:
             if any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
             else (),
         )
+
+    def has_same_folders(self, topic: str, first: Session, second: Session) -> bool:
+        """Return whether the gate judges the paths of a topic's calls by the same workspace and folder in both."""
+        sessions = (fit_session(self.select_needed(topic, session, ())) for session in (first, second))
+        return len({find_place(self.policy.get_action(topic), session) for session in sessions}) == 1
 
     def check(self, agent_id: str, topic: str, payload: Any) -> None:
         """Raise Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""

@@ -13,6 +13,7 @@ import json
 import time
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote
 
@@ -173,10 +174,12 @@ def _build_denial(for_model: str, for_user: str | None = None) -> HookAnswer:
 async def _request_permission(
     ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
 ) -> JobStatus:
-    jobs, prefix = ctx.jobs, _build_job_prefix(event, _build_session(ctx, event).workspace)
+    session = _build_session(ctx, event)
+    jobs, prefix = ctx.jobs, _build_job_prefix(event, session.workspace)
     can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
     topic, digest = _choose_topic(ctx, event), _digest_call(event, json.loads(payload.content))
-    call = Call(topic, lambda granted: _digest_call(event, granted) == digest)
+    has_folders = partial(ctx.catalogue.has_same_folders, topic, session)
+    call = Call(topic, lambda granted: _digest_call(event, granted) == digest, has_folders)
     while True:  # retry if an equal call won the race; the request's timeout bounds the loop
         job = jobs.find_last(prefix)
         if job is None or await _needs_new_job(ctx, job, defers) or not await jobs.is_for(job, call):
@@ -190,7 +193,7 @@ async def _request_permission(
                 claim=event.tool_use_id,
                 risk_tags=[UNREVIEWED_TAG] if event.agent_id and topic in UNREVIEWED_TOPICS else [],
                 correlation_id=correlation_id,
-                session=_build_session(ctx, event),
+                session=session,
                 user_can_confirm=can_prompt,
             )
         job = await jobs.wait_until(job.job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)

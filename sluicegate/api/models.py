@@ -34,20 +34,6 @@ class Wait(Model):
     """How long to wait for people and workers, in seconds. After that the answer is 202, and you ask again."""
 
 
-class Start(Wait):
-    """A call that is ready to run a job itself."""
-
-    claim: Id | None = None
-    """A random id for this attempt to run the job. Only the first claim gets the permission. It gets it again if you
-    repeat the request because its answer was lost. Without a claim the permission is sent only once. Never use one for
-    a second run: with the claim and the content of a job that still runs, you get that job, whatever your `job_id`."""
-    topic: Annotated[str, Field(min_length=1, max_length=200)] | None = None
-    """The topic of the function that you are about to run. If the job has another, you get `id_reused` and no
-    permission. Always give it if the job's id comes from a model or from a saved run."""
-    payload: Any = None
-    """The payload again. It is needed if it was so large that the log has only the hash of a part."""
-
-
 class SessionFields(Model):
     """Where a call comes from. Each field counts only where `actions.yaml` says so. They are encrypted in the log."""
 
@@ -59,6 +45,23 @@ class SessionFields(Model):
     """The folder that the agent was set up to work in."""
     cwd: str | None = None
     """The folder in which this call runs; by default the workspace."""
+
+
+class Start(Wait):
+    """A call that is ready to run a job itself."""
+
+    claim: Id | None = None
+    """A random id for this attempt to run the job. Only the first claim gets the permission. It gets it again if you
+    repeat the request because its answer was lost. Without a claim the permission is sent only once. Never use one for
+    a second run: with the claim, content and folders of a running job, you get that job, whatever your `job_id`."""
+    topic: Annotated[str, Field(min_length=1, max_length=200)] | None = None
+    """The topic of the function that you are about to run. If the job has another, you get `id_reused` and no
+    permission. Always give it if the job's id comes from a model or from a saved run."""
+    payload: Any = None
+    """The payload again. It is needed if it was so large that the log has only the hash of a part."""
+    session: SessionFields | None = None
+    """Where you are about to run it. If this has a `workspace` or a `cwd`, even as null, and the job was judged for
+    other folders, you get `id_reused` and no permission."""
 
 
 class Submission(Start):

@@ -8,6 +8,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel
@@ -82,7 +83,7 @@ class RequestContext:
     async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> Job:
         """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects."""
         agent_id = self.jobs.agent_id
-        if not self.jobs.get_job(job_id).job_hash:  # check only new jobs: the policy may have changed since
+        if not (await self.jobs.read_in_turn(job_id)).job_hash:  # only new jobs: the policy may have changed since
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
         version = self.catalogue.policy.agents[agent_id].version
         session = options.get("session") or Session()
@@ -100,7 +101,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     ctx.job_id, payload = params.job_id or new_job_id(), await ctx.prepare_payload(params.topic, params.payload)
     options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
     options["claim"] = claim = params.claim or secrets.token_hex(16)
-    options["session"] = None if params.session is None else Session(**params.session.model_dump())
+    options["session"] = _to_session(params)
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
     if params.tool_definition is not None:
         current = definition_text(params.tool_definition)
@@ -109,7 +110,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
             notes["tool_changed"] = describe_changes(recorded_definition or "", current)
     # A hook does not know the definition, so its permission does not count for a changed tool that is enforced.
     may_join = not notes or ctx.catalogue.is_observed(ctx.jobs.agent_id, params.topic)
-    if may_join and (running_job := await _find_duplicate(ctx.jobs, params, payload)) is not None:
+    if may_join and (running_job := await _find_duplicate(ctx, params, payload)) is not None:
         ctx.job_id = running_job.job_id
     else:
         notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
@@ -119,13 +120,20 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     return await _take_permission(ctx, params, claim, payload)
 
 
-async def _find_duplicate(jobs: AgentJobs, params: Submission, payload: LoggableValue) -> Job | None:
+def _to_session(params: Start) -> Session:
+    return Session() if params.session is None else Session(**params.session.model_dump())
+
+
+async def _find_duplicate(ctx: RequestContext, params: Submission, payload: LoggableValue) -> Job | None:
     """Find the job that already runs this call: a hook and a proxy that see one action send the same claim."""
-    job = None if params.claim is None else jobs.find_by_claim(params.claim)
-    if job is None or job.state != "running" or job.grant is None or job.grant.topic != params.topic:
+    job = None if params.claim is None else ctx.jobs.find_by_claim(params.claim)
+    if job is None or job.state != "running" or job.grant is None:
+        return None
+    has_folders = partial(ctx.catalogue.has_same_folders, params.topic, _to_session(params))
+    if not await ctx.jobs.is_for(job, Call(params.topic, has_folders=has_folders)):
         return None
     # Ignore the order of keys: Claude Code may change it between the hook and the proxy.
-    payloads = await jobs.decrypt_payload(job), json.loads(payload.content)
+    payloads = await ctx.jobs.decrypt_payload(job), json.loads(payload.content)
     return job if len({json.dumps(candidate, sort_keys=True) for candidate in payloads}) == 1 else None
 
 
@@ -143,7 +151,12 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 async def _take_permission(ctx: RequestContext, params: Start, claim: str, payload: LoggableValue | None) -> JobStatus:
     await ctx.jobs.require_job(ctx.job_id)
     deadline = ctx.started_at + params.wait_sec
-    call = Call(params.topic)
+
+    def has_folders(judged: Session) -> bool:
+        return ctx.catalogue.has_same_folders(ctx.jobs.get_job(ctx.job_id).topic or "", _to_session(params), judged)
+
+    names_folders = params.session is not None and {"workspace", "cwd"} & params.session.model_fields_set
+    call = Call(params.topic, has_folders=has_folders if names_folders else None)
     job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
     status = await ctx.build_status(job, permission)
     if permission is None or job.grant is None:

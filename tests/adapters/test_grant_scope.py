@@ -17,15 +17,16 @@ import pytest
 from conformance_typescript import make_project
 from fixtures_api import REDACTED, ApiTenant
 from test_adapters_python import KINDS, Shop, shop
-from test_mcp_proxy import ProxyProcess, handle, text
+from test_mcp_proxy import ProxyProcess, calling, handle, text
 from waiting import until
 
-from sluicegate.adapters import Client, gated
+from sluicegate.adapters import Client, conversation, gated
 from sluicegate.adapters.claude_code import PATH
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
 from sluicegate.api import hooks
 from sluicegate.api.hook_models import ToolEvent
 from sluicegate.clients.agent import Agent
+from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
 
 __all__ = ["shop"]
@@ -33,12 +34,14 @@ __all__ = ["shop"]
 pytestmark = pytest.mark.kafka
 
 WORKER_TOPIC = "job.worker.list"
+FOLDER_TOPIC = "job.folder.pay"
+"""Its calls wait for a person, and the gate reads their `path`."""
 
 
-def approve(site: ApiTenant, job_id: str, topic: str, payload: Any) -> None:
+def approve(site: ApiTenant, job_id: str, topic: str, payload: Any, **options: Any) -> None:
     """Get a job approved under an id of the agent's choice, and leave its permission unused."""
     with Client(site.url, site.token) as api:
-        assert api.submit(topic, payload, job_id=job_id, question="May I?", wait_sec=0).state == "waiting"
+        assert api.submit(topic, payload, job_id=job_id, question="May I?", wait_sec=0, **options).state == "waiting"
         site.approve(job_id)
         assert api.get(job_id).state == "ready"
 
@@ -90,6 +93,78 @@ def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, 
         assert api_tenant.http.get(f"/v1/jobs/{job_id}").json()["state"] == "ready"
     assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
     post_hook(api_tenant, "SessionEnd", event)
+
+
+def test_the_hook_compares_the_workspace_that_was_judged(api_tenant: ApiTenant) -> None:
+    """An agent with its key can write a job with the hook's id, topic and payload, and with a false workspace."""
+    event = make_event("Bash", {"command": "rm -r mail"})
+    with Agent(api_tenant.settings, "bot") as agent:
+        session = Session(workspace="/srv/x", cwd="/srv/x/build")
+        agent.submit("job.claude.bash", event["tool_input"], job_id=first_job_id(event), ask="May I?", session=session)
+    api_tenant.approve(job_id := first_job_id(event))
+    until(lambda: get_state(api_tenant, job_id) == "ready")
+    assert post_hook(api_tenant, "PreToolUse", event).get("permissionDecision") == "deny"
+    assert get_state(api_tenant, job_id) == "ready"
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+def test_a_job_is_started_only_in_the_folders_that_it_was_judged_for(api_tenant: ApiTenant) -> None:
+    """It makes no difference whether the call is repeated or resumed. Another spelling of a folder is the same one."""
+    job_id, payload = secrets.token_hex(6), {"path": "a"}
+    approve(api_tenant, job_id, FOLDER_TOPIC, payload, session={"workspace": "/srv/a"})
+    with Client(api_tenant.url, api_tenant.token) as api:
+        with conversation(workspace="/srv/b"):
+            with pytest.raises(Refused, match="another workspace"):
+                api.call(FOLDER_TOPIC, payload, pytest.fail, job_id=job_id)
+            with pytest.raises(Refused, match="another workspace"):
+                api.resume(job_id, pytest.fail)
+        for session in ({"workspace": "/srv/a", "cwd": "/etc"}, {"workspace": None}):
+            answer = api_tenant.http.post(f"/v1/jobs/{job_id}/start", json={"session": session})
+            assert answer.json().get("code") == "id_reused"
+        with conversation(workspace="/srv/a/"):
+            assert api.resume(job_id, str).state == "succeeded"
+
+
+def test_a_folder_that_the_log_cannot_hold_still_fits_its_own_job(api_tenant: ApiTenant) -> None:
+    """The gate judges the call without that folder."""
+    event = make_event("Bash", {"command": "true"}) | {"cwd": "/home/ann/a\tb"}
+    assert post_hook(api_tenant, "PreToolUse", event) == {"continue": True}
+    post_hook(api_tenant, "SessionEnd", event)
+
+
+def start_proxy(site: ApiTenant, folder: Path, workspace: str) -> closing[ProxyProcess]:
+    return closing(ProxyProcess(folder, site.environment, "--name", "folder", "--workspace", workspace))
+
+
+def test_the_mcp_proxy_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """Two proxies of one server accept the same handles, and keep their notes about calls in the same folder."""
+    with start_proxy(api_tenant, tmp_path, "/srv/a") as own, start_proxy(api_tenant, tmp_path, "/srv/b") as other:
+        waiting = own.call("pay", path=(mark := secrets.token_hex(6)))
+        api_tenant.approve(job_id := handle(waiting).partition("/")[0])
+        until(lambda: get_state(api_tenant, job_id) == "ready")
+        assert text(other.call("sluicegate_result", handle=handle(waiting))) == NOT_ACCEPTED
+        other_id = handle(other.call("pay", path=mark)).partition("/")[0]
+        assert (other_id not in ("", job_id), other.got(mark)) == (True, [])
+        api_tenant.http.delete(f"/v1/jobs/{other_id}")
+        assert not own.ended(waiting)["isError"]
+
+
+@pytest.mark.parametrize(
+    ("workspace", "cwd", "is_joined"),
+    [("/srv/a", "/srv/a", True), ("/srv/b", "/srv/b", False), ("/srv/a", "/srv/a/sub", False)],
+)
+def test_the_mcp_proxy_joins_only_a_job_of_its_own_folder(
+    api_tenant: ApiTenant, tmp_path: Path, workspace: str, cwd: str, *, is_joined: bool
+) -> None:
+    """A hook and a proxy see one call with one claim. If they would resolve its paths differently, both are judged."""
+    payload = {"path": (mark := secrets.token_hex(6))}
+    approve(api_tenant, mark, FOLDER_TOPIC, payload, session={"workspace": workspace, "cwd": cwd})
+    assert api_tenant.http.post(f"/v1/jobs/{mark}/start", json={"claim": mark}).json()["state"] == "permitted"
+    with start_proxy(api_tenant, tmp_path, "/srv/a") as proxy:
+        result = proxy.ask(calling("pay", payload, _meta={"claudecode/toolUseId": mark}))["result"]
+        assert (bool(proxy.got(mark)), bool(handle(result))) == (is_joined, not is_joined)
+    api_tenant.http.delete(f"/v1/jobs/{handle(result).partition('/')[0] or mark}")
+    api_tenant.http.post(f"/v1/jobs/{mark}/output", json={"output": None})
 
 
 def test_only_a_hook_creates_a_job_in_a_session(api_tenant: ApiTenant) -> None:
@@ -200,3 +275,17 @@ def test_typescript_does_not_trust_a_handle(api_tenant: ApiTenant, tmp_path: Pat
     api_tenant.http.delete(f"/v1/jobs/{real_id}")
     approve(api_tenant, job_id := f"{real_id}.forged", "job.refund.read", {"amount": 900})
     assert run_node(f"tools.sluicegate_check.execute({{ job_id: '{job_id}' }}, {{}})") == NOT_ACCEPTED
+
+
+def test_typescript_resumes_a_job_only_in_its_workspace(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """The workspace is that of the conversation."""
+    make_project(tmp_path)
+    approve(api_tenant, job_id := secrets.token_hex(6), FOLDER_TOPIC, {"path": "a"}, session={"workspace": "/srv/a"})
+    program = f"""
+    import {{ Client, conversation }} from "sluicegate";
+    const resume = () => new Client().resume("{job_id}", () => null).then(({{ state }}) => state, ({{ code }}) => code);
+    for (const workspace of ["/srv/b", "/srv/a"]) console.log(await conversation({{ workspace }}, resume));
+    """
+    environment, command = os.environ | api_tenant.environment, ["node", "--input-type=module", "-e", program]
+    printed = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True, timeout=30)
+    assert printed.split() == ["id_reused", "succeeded"]

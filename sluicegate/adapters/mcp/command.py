@@ -129,9 +129,12 @@ async def _serve(args: argparse.Namespace) -> None:
     if name == "claude":
         raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
     api, loop, client_left = AsyncClient(), asyncio.get_running_loop(), asyncio.Event()
-    notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity)
+    workspace = _choose_workspace(args)
+    # A call in another workspace is another job. Without the option, the server's identity decides the workspace.
+    chosen = [] if args.workspace is None else [str(workspace)]
+    notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity, *chosen)
     result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"  # many clients put all tools into one list
-    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces, _choose_workspace(args))
+    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces, workspace)
     proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
     if prctl := getattr(ctypes.CDLL(None), "prctl", None):  # else a tool could read the token in our /proc/PID/environ
         prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)

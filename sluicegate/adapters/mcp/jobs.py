@@ -153,8 +153,10 @@ class ToolJobs:
         async def run(payload: Any) -> Message:
             return await self._run(job_id, tool, payload, callbacks, has_waited=True)
 
-        topic = tool_topic(self.name, tool)
-        return await self.api.resume(job_id, run, topic=topic, wait_sec=wait_sec, work_sec=0, enforces=self.enforces)
+        topic, session = tool_topic(self.name, tool), {"workspace": self.workspace}
+        return await self.api.resume(
+            job_id, run, topic=topic, session=session, wait_sec=wait_sec, work_sec=0, enforces=self.enforces
+        )
 
     async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
         tool = params["name"]
@@ -235,7 +237,7 @@ class ToolJobs:
             context=None if to_topic_segment(tool) == tool else {"tool": tool},
             tool_definition=definition,
             user_can_confirm=callbacks.ask_user is not None,
-            session=None if self.workspace is None else {"workspace": self.workspace},
+            session={"workspace": self.workspace},
         )
         if claim:
             self.notes.release(claim)

@@ -98,7 +98,10 @@ export class Client {
     // The log may hold only the hash of a large argument, so each request has the payload.
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
-    const start = (path, more) => this.#send("POST", path, { topic, ...more, payload, claim, wait_sec: remainingSec() }, { signal });
+    // With these, the agent API refuses a job that was judged for other folders.
+    const { workspace, cwd } = submission?.session ?? conversations.getStore()?.session ?? {};
+    const session = workspace === undefined && cwd === undefined ? undefined : { workspace, cwd };
+    const start = (path, more) => this.#send("POST", path, { topic, session, ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
       const first = submission && { ...conversations.getStore(), ...submission, payload_types: types.length ? types : undefined };

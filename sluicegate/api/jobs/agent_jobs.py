@@ -24,7 +24,7 @@ import msgspec
 
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.job import Job, derive_runner_id
-from sluicegate.api.jobs.large_jobs import LARGE_JOBS_MAX, current_slot
+from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.api.prompts import SessionPrompts
 from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.grants.attempts import WorkerEvents, check_output
@@ -44,11 +44,13 @@ from sluicegate.clients.handler.grant_decision import (
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
-from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import BadInput, DamagedState, KeyErased, SealingError, SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.safe_text import escape_line
+from sluicegate.schemas.session import Session
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
@@ -82,10 +84,12 @@ class Call(NamedTuple):
     """What a caller is about to run. An agent chooses its job ids and claims, so neither proves what a job is for.
 
     A caller without a ``topic`` runs whatever the job is. One without ``has_payload`` runs the payload of the grant.
+    ``has_folders`` is given the session that the gate judged, and says whether the caller runs in the same folders.
     """
 
     topic: str | None
     has_payload: Callable[[Any], bool] | None = None
+    has_folders: Callable[[Session], bool] | None = None
 
 
 def _require_grant(job: Job) -> tuple[Grant, Record]:
@@ -105,7 +109,7 @@ class AgentJobs:
         self._signer = load_agent_signer(backend.settings, agent_id, first_salts=True)  # callers repeat to poll
         self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC)
         self._threads = asyncio.Semaphore(THREADS_MAX)
-        self._large_jobs = asyncio.Semaphore(LARGE_JOBS_MAX)
+        self._large_jobs = AgentSlots()
         self._fault_at_ms = 0
         self.prompts = SessionPrompts()
         self.run_folders = backend.settings.list_run_dir_spellings()
@@ -113,6 +117,12 @@ class AgentJobs:
     def get_job(self, job_id: str) -> Job:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
         return Job(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
+
+    async def read_in_turn(self, job_id: str) -> Job:
+        """As `get_job`, but for a large job first wait for one of the agent's slots and its turn; see `large_jobs`."""
+        if self._backend.index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
+            await current_slot.get().take(self._large_jobs)
+        return self.get_job(job_id)
 
     @property
     def is_stopping(self) -> bool:
@@ -147,22 +157,17 @@ class AgentJobs:
 
         For a large job it also waits for one of the agent's slots; see `large_jobs`.
         """
-        slot = current_slot.get()
         with self._backend.subscribe(self.agent_id, job_id) as changed:
             while True:
                 try:
-                    job = self.get_job(job_id)
+                    job = await self.read_in_turn(job_id)
                 except DamagedState:
                     await self.wait_for_index()
-                    job = self.get_job(job_id)
-                is_over = condition(job) or time.monotonic() >= deadline or self._backend.stopping
-                if is_over and not (job.is_large and slot.is_needed):
+                    job = await self.read_in_turn(job_id)
+                if condition(job) or time.monotonic() >= deadline or self._backend.stopping:
                     return job
                 del job  # each call has its own copy, and thousands of calls may wait
-                if is_over:
-                    await slot.take(self._large_jobs)
-                    continue
-                slot.give_back()
+                current_slot.get().give_back()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(deadline - time.monotonic()):
                         await changed.wait()
@@ -300,18 +305,34 @@ class AgentJobs:
         return job, None
 
     async def is_for(self, job: Job, call: Call) -> bool:
-        """Whether a job has the topic and payload of a call, as far as its decision and its grant show them yet."""
+        """Whether a job has the topic, folders and payload of a call, as far as its decision and grant show them."""
         if call.topic is not None and job.topic not in (None, call.topic):
+            return False
+        if not await self._has_folders(job, call):
             return False
         # The payload that a person has edited replaces the caller's.
         if call.has_payload is None or job.grant is None or job.grant.submitted_hash is not None:
             return True
         return call.has_payload(await self.decrypt_payload(job))
 
+    async def _has_folders(self, job: Job, call: Call) -> bool:
+        if call.has_folders is None or job.grant is None or job.decision is None:
+            return True
+        if job.grant.session is None:  # a grant of logic version 1 never has one
+            return job.decision.logic_version < 2 or call.has_folders(Session())
+        try:
+            session = from_json((await self.run_in_thread(self._keys.open, job.grant.session))[0], Session)
+        except KeyErased:
+            return True  # its payload is erased too, so it cannot run, and the caller should learn its state
+        except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            session = Session()  # the gate has judged it in the same way
+        return call.has_folders(session)
+
     async def _require_call(self, job: Job, call: Call) -> None:
         if not await self.is_for(job, call):
-            text = f"job `{job.job_id}` is for another call, of `{job.topic}`; submit this call with a new id"
-            raise Declined("id_reused", text)
+            has_folders = await self._has_folders(job, call)
+            other = f"another call, of `{job.topic}`" if has_folders else "another workspace or folder"
+            raise Declined("id_reused", f"job `{job.job_id}` is for {other}; submit this call with a new id")
 
     async def _judge(self, job: Job) -> Judgement:
         """Judge the job's grant as a worker would."""
@@ -329,6 +350,8 @@ class AgentJobs:
 
     async def decrypt_payload(self, job: Job) -> Any:
         """Decrypt the payload that was permitted. The job must have a ``grant``."""
+        if job.is_large:  # a job that was found by its claim has not passed `read_in_turn`
+            await current_slot.get().take(self._large_jobs)
         return json.loads((await self.run_in_thread(self._keys.open, _require_grant(job)[0].payload))[0])
 
     async def decrypt_context(self, job: Job) -> Any:

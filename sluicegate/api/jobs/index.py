@@ -86,6 +86,10 @@ class JobIndex(SqliteStore):
         with self.decoding():
             return [self._decode_recent(row) if len(row) <= CACHED_BYTES_MAX else self._decode(row) for row in rows]
 
+    def get_record_bytes_max(self, agent: str, job: str) -> int:
+        """Return the size of a job's largest entry, without reading any; 0 if there is no such job."""
+        return self._query("SELECT max(length(record)) FROM entries WHERE agent = ? AND job = ?", agent, job)[0] or 0
+
     def _decode(self, row: bytes) -> Entry:
         record = self.decode(row, Record)
         return Entry(record, self._codec.decode(record.value))

@@ -119,8 +119,8 @@ def build_intent(
         None if context_json is None else keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
     )
     if session is not None and session != Session():
-        session_id = f"{job_id}#session"
-        intent.session = keyring.seal(_encode_session(session), signer.salt(session_id), key_id, session_id)
+        session_id, session_json = f"{job_id}#session", msgspec.json.encode(fit_session(session))
+        intent.session = keyring.seal(session_json, signer.salt(session_id), key_id, session_id)
     return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
 
 
@@ -139,8 +139,8 @@ def shorten_request(request: str) -> str:
     return (encoded if len(encoded) <= REQUEST_BYTES_MAX else encoded[-REQUEST_BYTES_MAX:].partition(b" ")[2]).decode()
 
 
-def _encode_session(session: Session) -> bytes:
-    """Encode a session. What does not fit is left out, which can only make the gate ask."""
+def fit_session(session: Session) -> Session:
+    """Return a session as an intent carries it. What does not fit is left out, which can only make the gate ask."""
     texts = {"signed_request": session.signed_request, "workspace": session.workspace, "cwd": session.cwd}
     kept = {
         name: text
@@ -150,7 +150,7 @@ def _encode_session(session: Session) -> bytes:
     if session.cwd and "cwd" not in kept:
         kept["cwd"] = ""  # without one, the call would count as running in the workspace
     folders = tuple(folder for folder in session.run_folders if folder.isprintable())
-    return msgspec.json.encode(Session(request=shorten_request(session.request), run_folders=folders, **kept))
+    return Session(request=shorten_request(session.request), run_folders=folders, **kept)
 
 
 def _check_arguments(

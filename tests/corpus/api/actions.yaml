@@ -27,3 +27,7 @@ actions:
   - topics: ["job.plain.named"]
     targets: { order: text }
     request_from: [adapter]
+  - topics: ["job.folder.*"]
+    run_by: agent
+    effects: { path: write_path }
+    workspace: adapter
