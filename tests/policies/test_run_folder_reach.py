@@ -173,7 +173,7 @@ def test_an_expansion_can_be_empty() -> None:
     """A command may fail or find nothing. A search then has no path, or the rest of the word stands alone."""
     calls: list[Call] = [
         "grep -r x $(seq 0)", "grep -r x $(git ls-files -m)", "find src -name a | xargs grep -r x", "grep -r x ./$!",
-        "cat $(seq 0).sluicegate/logins.json", "cat $(echo a < missing).sluicegate/logins.json", "grep -r x ${USER:99}.",
+        "cat $(seq 0).sluicegate/logins.json", "cat $(echo a < missing).sluicegate/logins.json", "grep -r x ${UID:99}.",
         "cp -r ./$(git branch --show-current) /tmp/copy", "A=$(whoami | grep zz); grep -r x $A.", "rg $(seq 0)-uu x",
         "A=$(seq 0); grep -r x ${A:-.}", "grep -r x $(seq 0)$(find src -maxdepth 0)/..", "rm $(seq 0)-r src",
         "grep -r x $(mktemp /tmp/a)/home/ann/shop", "grep -r x $(go env GOROOT)/home", "sh -c 'grep -r x $(seq 0)'",

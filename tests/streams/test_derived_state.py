@@ -8,6 +8,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -170,12 +171,12 @@ def test_the_store_of_metrics_is_written_again(tmp_path: Path, damage: Damage | 
     assert (run_with_job("2"), run_with_job("3")) == ([], ["2"])
 
 
-def shortened(path: Path) -> None:
-    """A manifest without its last quarter still has all column families, but lacks a file of the entries."""
-    os.truncate(path, path.stat().st_size * 3 // 4)
+def shortened(count: int, path: Path) -> None:
+    """Without its last records, a manifest can still have all column families, but lack a file of the entries."""
+    os.truncate(path, max(0, path.stat().st_size - count))
 
 
-@pytest.mark.parametrize("damage", [*FILE_DAMAGES, shortened])
+@pytest.mark.parametrize("damage", [*FILE_DAMAGES, *(partial(shortened, count) for count in (40, 80, 120))])
 def test_a_state_store_never_claims_an_offset_whose_writes_it_has_lost(tmp_path: Path, damage: Damage) -> None:
     """RocksDB opens without a word if its manifest is shortened. The gate would forget jobs, and grant them again."""
 
