@@ -8,7 +8,6 @@ import shlex
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Final, NamedTuple, cast, get_args
-from urllib.parse import unquote
 
 from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
@@ -305,7 +304,8 @@ class InvocationReader:
             self.check_parent(sources[-1] if len(sources) > len(files) else whole._replace(text="."), context.folders)
         elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
             for url in (use.value for use in match.uses if use.role == "url"):
-                name = unquote(url.text.partition("#")[0].partition("?")[0].rpartition("/")[2])
+                name = url.text.partition("#")[0].partition("?")[0].rpartition("/")[2]
+                name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), name)
                 self._read_created(url._replace(text=f"./{name}"), context)
 
     def _is_described_by_words(self, context: Context) -> bool:
