@@ -100,6 +100,8 @@ def test_a_pool_whose_right_is_removed_stops_no_other_job(cli: Cli, up: Tenant) 
         until(lambda: binding not in admin._fetch_bindings(client, ["pools.gate"]))
         job = run_job(cli, "mail")
         assert (job["state"], "`pools.job.grants.mail`" in str(job)) == ("lapsed", True)
+        # A gate that crashes and is restarted would end the job in the same way.
+        assert all(psutil.pid_exists(process["pid"]) for process in up.ready["processes"].values())
         publish_pool(cli, up, "mail")
         assert run_job(cli, "mail")["state"] == "succeeded"
     verified = cli("verify")
