@@ -372,6 +372,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
+        session=intent.session if by_agent and ctx.logic_version >= 2 else None,
     )
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
         topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)
