@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -18,14 +19,21 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.state import ControlState
 
+PARSED_SNAPSHOTS_MAX: Final = 16
 _VALUES: Final = re.compile(r"^wider|`[^`]*`|[0-9]+")
+
+
+@lru_cache(maxsize=PARSED_SNAPSHOTS_MAX)
+def _parse_snapshot(documents: str) -> Bundle:
+    """Each snapshot is needed twice: when it is activated, and when it is replaced."""
+    return parse_documents(json.loads(documents))
 
 
 def list_changes(before: ControlState, bundle: Bundle, settings: StepSettings) -> list[str]:
     """List how a bundle with these settings differs from what is active. Changes that allow more come first."""
     if before.active is None:
         return []
-    policy_changes = diff_bundles(parse_documents(json.loads(before.active.documents)), bundle)
+    policy_changes = diff_bundles(_parse_snapshot(before.active.documents), bundle)
     setting_changes = list(_describe_setting_changes(before.settings, settings))
     return [*sorted(setting_changes, key=lambda line: not line.startswith("wider")), *policy_changes]
 
@@ -57,7 +65,7 @@ def check_difference(
     snapshot, settings = (after.active, after.settings) if proposed is None else (proposed.snapshot, proposed.settings)
     if snapshot is None:
         return
-    expected = list_changes(before, parse_documents(json.loads(snapshot.documents)), settings)
+    expected = list_changes(before, _parse_snapshot(snapshot.documents), settings)
     if command.difference == expected:
         return
     if [_VALUES.findall(line) for line in command.difference] == [_VALUES.findall(line) for line in expected]:

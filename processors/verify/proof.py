@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from decimal import Decimal
+from functools import cache
 from typing import Any, Final
 
 import msgspec
@@ -16,7 +17,7 @@ import rfc8785
 
 from sluicegate.processors.tree.proof import FORMAT, Proof
 from sluicegate.processors.verify.proven_job import JobChecker, ProofReport
-from sluicegate.schemas.catalogue import list_all_versions, load_schema
+from sluicegate.schemas.catalogue import SchemaVersion, list_all_versions, load_schema
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, NewerVersion, Undecodable
 from sluicegate.schemas.events import Event
@@ -93,10 +94,15 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
     return report
 
 
+@cache
+def _index_own_schemas() -> dict[bytes, SchemaVersion]:
+    # The canonical form is what the signature covers. It ignores the order of keys and the spelling of numbers.
+    return {rfc8785.dumps(load_schema(version)): version for version in list_all_versions()}
+
+
 def decode_records(proof: Proof) -> list[tuple[Record, Event]]:
     """Return a proof's records with their events. Raises Undecodable, or NewerVersion for a schema that is not ours."""
-    # The canonical form is what the signature covers. It ignores the order of keys and the spelling of numbers.
-    ours = {rfc8785.dumps(load_schema(version)): version for version in list_all_versions()}
+    ours = _index_own_schemas()
     versions = {
         number: ours.get(rfc8785.dumps(schema)) for number, schema in proof.schemas.items() if number.isdecimal()
     }
