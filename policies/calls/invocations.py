@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, cast, get_args
 
 from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
-from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.programs import REF_NAME, SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
     READS_ALL,
     Search,
@@ -41,6 +41,8 @@ _SYSTEM_FOLDER: Final = re.compile(r"(?:/usr(?:/local(?:/go)?)?|/opt/homebrew)?/
 _TOOL_FOLDER: Final = re.compile(r"(?:.*/)?(?:node_modules/\.bin|\.?v?env/bin|vendor/bin)")
 _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
+_PLACEHOLDER: Final = re.compile(f"{REF_NAME}|{SAFE_WORD}|{UNKNOWN}")
+_REVISION_WITH_REF: Final = re.compile(rf"[\w{SAFE_WORD}][^:]*")
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
 _PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
 _SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
@@ -121,7 +123,7 @@ class InvocationReader:
     def add(self, kind: str, value: Value, subject: str | None = None, scope: ScopeText = NO_SCOPE) -> None:
         """Record an effect of a word. The subject is by default the word itself. ``scope`` is what a permit names."""
         text = value.text if subject is None else subject
-        text = text if text.isascii() else text.replace(UNKNOWN, "…").replace(SAFE_WORD, "…").replace(SEPARATOR, " ")
+        text = text if text.isascii() else _PLACEHOLDER.sub("…", text).replace(SEPARATOR, " ")
         self.effects[Effect(kind, text, "", value.start, value.end, *scope)] = None
 
     def charge_work(self, count: int = 1) -> None:
@@ -141,7 +143,7 @@ class InvocationReader:
         has_wildcard = any({*"*?["} & {*(part or "")} for part in (text, *folders))
         choices = 1 + ("{" in text) * min(text.count(","), 12) ** 2
         self.charge_work(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
-        if UNKNOWN in text:
+        if UNKNOWN in text or REF_NAME in text:
             return frozenset([None])
         return frozenset(resolve_path(text, folder, self._place.home) for folder in folders)
 
@@ -344,6 +346,11 @@ class InvocationReader:
 
     def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
         role, value = use
+        if REF_NAME in value.text:
+            # As a revision it is a name for git, unless other text turns it into a path: `.$(...)`, `HEAD:$(...)`.
+            is_name = role == "revision" and _REVISION_WITH_REF.fullmatch(value.text) is not None
+            use = Use(role, value._replace(text=value.text.replace(REF_NAME, SAFE_WORD if is_name else UNKNOWN)))
+            value = use.value
         if role == "search":
             self.charge_work(len(match.options) // 16)
             search = READS_ALL if match.open_words else describe_search(match.name, match.options)
@@ -499,8 +506,7 @@ class InvocationReader:
         compares_folders = is_pair and not all(
             self._place.contains(one or "") for word in words[:2] for one in self.resolve(word.text, context.folders)
         )
-        # In a repository a second path adds nothing to `.`, so this is meant for a workspace that is none.
-        if is_pair and len(words) == 2 and value == words[0] and not words[1].text.startswith(":"):
+        if is_pair and SAFE_WORD not in value.text:  # it also does so in a workspace that is no repository
             self.check_parent(value, context.folders)
         access: Access = "search" if compares_folders or path.startswith(("/", "~", "../")) else "read"
         search = READS_ALL if compares_folders else Search(is_recursive=False)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
+from sluicegate.policies.calls.programs import REF_NAME, SAFE_WORD, UNKNOWN, Value
 from sluicegate.policies.calls.reach import ANY_DEPTH, ANY_VISIBLE_DEPTH
 
 SEPARATOR: Final = "\ue002"
@@ -29,6 +29,8 @@ _PRINTS_TOKENS: Final = re.compile(
     r"(?:\.\[0?\])?\.(?:number|nameWithOwner|databaseId|headRefOid|headRefName|baseRefName|(?:author|owner)\.login)|"
     r"seq(?: \d+){1,3}"
 )
+_PRINTS_REF_NAME: Final = re.compile(r" (?:--abbrev-ref|--show-current|describe)\b|RefName\Z")
+"""Which of those commands print the name of a branch or tag."""
 _PRINTS_ONE_TOKEN: Final = re.compile(
     # Other fields of a date can be blank or start with a blank, as `%n` and `%e` do.
     r"date(?: -u)? \+(?:%(?:-?[YymdHMSsFTjuVbBaA]|\d?N)[\w:.-]*)+(?:%[zZ])?|"
@@ -73,7 +75,8 @@ def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str 
     if len(line) > 300 or any(" " in text for text in texts):
         return None
     if (is_one := _PRINTS_ONE_TOKEN.fullmatch(line)) or _PRINTS_TOKENS.fullmatch(line):
-        return Stream(SAFE_WORD, is_list=True, may_be_empty=not is_one)
+        word = REF_NAME if _PRINTS_REF_NAME.search(line) else SAFE_WORD
+        return Stream(word, is_list=True, may_be_empty=not is_one)
     if line == "git rev-parse --show-toplevel":
         return None if workspace is None else Stream(workspace)
     return _predict_paths(name, arguments, line)

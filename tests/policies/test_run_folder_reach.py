@@ -72,7 +72,7 @@ READS_WHOLE_WORKSPACE: Final[list[Call]] = [
 SKIPS_RUN_FOLDER: Final[list[Call]] = [
     "rg total", "rg -n total .", "rg --hidden total", "rg x -g '*.py' -g '!tests'", "rg -uu x -g '*.{ts,tsx}'",
     "grep -rn total src", "grep -rn total --include='*.py' .", "cat a | grep total",
-    "grep -r x --exclude-dir=.sluicegate --exclude-dir=data .", "git grep total", "git diff main .", "git add .",
+    "grep -r x --exclude-dir=.sluicegate --exclude-dir=data .", "git grep total", "git diff main", "git add .",
     "git diff -- /home/ann/shop", "find . -name '*.py' | xargs grep total", "find . -type f", "cat *.json", "ls -laR",
     "cp a.py b.py", "mv src/a.py .", "ln -s src/a.py b.py", "grep MemTotal /proc/meminfo", "cat /proc/1/status",
     "ps -ef", "ps -aux", "ps -eo pid,cmd", {}, {"path": WORKSPACE}, {"glob": "*.py,*.md"},
@@ -160,10 +160,11 @@ def test_an_ignore_file_can_make_ripgrep_enter_a_hidden_folder() -> None:
 def test_a_copy_or_comparison_of_the_workspace_waits(profile: str) -> None:
     """Only because the run folder is in it. Outside a repository, `git diff` compares any two folders."""
     calls: list[Call] = [
+        "git diff old .", "git diff old -- .", "git diff . ':!a'",
         "git diff . old", "git -C src diff .. old", "git diff . /tmp/old '*.json'", "rg -uu x -g '#a.py'",
         "cp -r $(ls -d) /tmp/copy", "docker build .", "docker buildx build -t a $PWD", "podman build -f Dockerfile",
     ]  # fmt: skip
-    harmless: list[Call] = ["git diff develop -- .", "git diff -- . ':!a.lock'", "git diff HEAD~1 HEAD ."]
+    harmless: list[Call] = ["git diff -- .", "git diff develop -- src", "git diff HEAD~1 HEAD ."]
     harmless += ["docker build web", "docker build -f Dockerfile web"] * (profile == "everyday")
     assert list_running(calls + harmless, draft(profile, f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
     assert list_running(calls, draft("everyday", "run_folder: [/srv/gate/.sluicegate]")) == calls
@@ -203,6 +204,23 @@ def test_a_run_folder_needs_its_whole_path() -> None:
     """A relative one would protect nothing."""
     with pytest.raises(PolicyFaults, match="cannot be a run folder"):
         parse_bundle({"a.yaml": "files: { run_folder: [data] }"})
+
+
+@each_profile
+def test_the_name_of_a_branch_is_neither_a_path_nor_code(profile: str) -> None:
+    """An agent can make a branch named `proc/self/environ`, `env` or `a;COMMAND`."""
+    name = "$(git branch --show-current)"
+    calls: list[Call] = [
+        f"cat /{name}", f"cat .{name}", f"b={name}; cat /$b", f"rev < /{name}", f'sh -c "echo {name}"',
+        f"echo echo {name} | sh", f'sed "s/a/{name}/" a.py', f"jq -n {name}", f"git show HEAD:{name}",
+        f"git diff .{name} old", "cat /$(git describe --tags)", "cat /$(git rev-parse --abbrev-ref HEAD)",
+        "git branch --show-current | xargs cat",
+    ]  # fmt: skip
+    harmless: list[Call] = [
+        f"echo {name}", f"git log origin/{name}..HEAD", f"git diff main {name}", f"git pull origin {name}",
+        f"gh pr list --head {name}", f'test "{name}" = main', "git log $(git describe --tags --abbrev=0)..HEAD",
+    ]  # fmt: skip
+    assert list_running(calls + harmless, draft(profile, f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
 
 
 @each_profile
