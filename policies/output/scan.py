@@ -24,6 +24,7 @@ from sluicegate.policies.output.detectors import Detectors, Hit
 from sluicegate.policies.output.structured_secrets import find_named_secrets
 from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
+from sluicegate.policies.output.unnamed_passwords import find_unnamed_passwords
 from sluicegate.policies.output.wrapped import find_wrapped
 
 Path = tuple[str | int, ...]
@@ -397,5 +398,6 @@ def _find_layer_hits(
     """Yield the hits of the detectors, then secrets found by name in plain text, then line-wrapped values."""
     yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
     if detectors.detects_by_name:
-        yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in find_in_text(layer.data))
+        spans = chain(find_in_text(layer.data), find_unnamed_passwords(layer))
+        yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in spans)
         yield from find_wrapped(layer.data)
