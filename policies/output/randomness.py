@@ -1,6 +1,6 @@
 """Find the part of a word that a password generator most probably wrote, and say how strong the evidence is. Pure.
 
-    >>> word = b"login('ann','q7#<Vb$x(2;k');"
+    >>> word = b"login('q7#<Vb$x(2;k');"
     >>> part = find_random_part(word)
     >>> word[part.start : part.end]
     b'q7#<Vb$x(2;k'

@@ -23,8 +23,9 @@ from typing import Final
 
 import re2
 
-from sluicegate.policies.output.decodings import Layer
+from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, Layer
 from sluicegate.policies.output.generated import is_in_escaped_text, is_in_program
+from sluicegate.policies.output.literals import is_appended_variable
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
 
@@ -34,6 +35,7 @@ NEAR_SERVICE_BITS_MIN: Final = 16
 NEAR_ACCOUNT_BITS_MIN: Final = 22
 ALONE_BITS_MIN: Final = 32
 BARE_IN_PROGRAM_BITS_MIN: Final = 24
+"""The evidence that a value needs in each kind of place, in bits."""
 NEAR_BYTES: Final = 120
 """How far a word that suggests a login may be from the value."""
 WORD_BYTES_MAX: Final = 200
@@ -63,7 +65,7 @@ _ANNOUNCEMENT: Final = re.compile(
 )
 """The end of the text before a value, if that text says that the password comes next."""
 _OTHER_LABEL: Final = re.compile(
-    rb"(?i)(?:id|nonce|salt|state|session|hash|digest|sum|tag|name|commit|version|request|trace|file|algorithm|key|"
+    rb"(?i)(?:id|nonce|salt|state|session|hash|digest|sum|tag|name|commit|version|request|trace|file|algorithm|key|token|cursor|"
     rb"\b(?:at|in|host|h1|sha[0-9]+))[\\\"']*[ \t\x01:=]+[\\\"']*\Z"
 )
 """The same, if that text says that something else comes next."""
@@ -93,31 +95,47 @@ _CLEARLY_ORDINARY: Final = re.compile(
     rb"\W{0,3}+(?:[\w+/-]{48}.*|[0-9a-fTZ:./-]++\W{0,3}|(?:(?>[A-Z]?[a-z]{2,}|[A-Z]{3,})[._(),:;\"'/=\[\]-]*+)++)"
 )
 """An encoding, a number or hash, or words with plain punctuation. This check only saves time."""
-_OTHER_VALUE: Final = re.compile(
-    rb"[0-9]:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}|(?i:[0-9a-f]{8}-[0-9a-f]{4}-)|"  # a time, a UUID
-    rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|[0-9]\.[0-9]+\.[0-9]|@[\w.-]{2,}\.(?:[a-z]{2,3}|local)\b|"  # an address, a version
-    rb"[a-z]{2}://|\A//|/[a-z_.-]{3,}/|\A(?i:sha|md|h)[0-9]+[:-]|\A\$[0-9a-z-]{1,13}\$.{20}|"  # a URL, a path, a hash
-    rb"\A[\w+/-]{14,}==?\Z|=\?[\w-]+\?[bqBQ]\?|(?:%[0-9A-Fa-f]{2}.*){2}|(?:\\x[0-9A-Fa-f]{2}.*){2}|0x[0-9A-Fa-f]{3}|"  # encodings
-    rb"(?:%[A-Za-z][:/-]?){3}|\[[0-9;]+m|\[-\w\||\(\?(?:P?<|[:=!])|(?:\\[bdswS.].*){2}|"  # formats, patterns
-    rb"\As/.*/.*/|\A/?\^.*[$/],?\Z|\[\^.{1,8}\][*+]|\\\(.*\\\)|\(\w+\|\w+\||\|\w\|\w\||"  # regular expressions
-    rb"\A<[\w/]+\.h>|</h[1-6]>|<div>|a-z0-9|\[0-[0-9]\]|\A\(?r'[(^\\]|RFC[0-9]{3}|IPv[46]|<[uif](?:8|16|32|64)>|\A:\w+\(\*?[a-z]+\)|\(``|\[\w+\]\?\[|\A/.*/g,?\Z|\\u[0-9A-F]{4}|\w\)\.[A-Z][a-z]+\(|\A<?[0-9]{5,}\+\w+\Z|<br/>|\A\(?@[A-Za-z-]+[0-9]*\)?\Z|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A:[a-z]+:`|`\]\[[0-9]\]|\A[a-z]+=\"\w+\Z|"  # markup
-    rb"\?\w+=\w+&\w+=|ABCDEF|[0-9]\.[0-9]+[eE][+-][0-9]|[0-9a-f]{4}::|%3D\Z|\"=>|\A\\\"\w+\\?\Z|\A\*\"\w+\"\*|\#\$%&|\A[A-Z]?[a-z]{3,}[<>]=?[0-9.]+\Z|\A\w+\(+[\w,*]+\)+\.?\Z|"
-    rb"\A[a-z]{3,}[0-9]{2,}-[a-z]{2,}[0-9]*\Z|(?:\\r)?\\n\Z|\\r\Z|\A\$?[A-Z]{3,}\.[A-Z]{3}|"
-    rb"[a-z]{3}_[a-z0-9]{3,}_|\A[A-Z]{3,}_[A-Z0-9_]+\b|[A-Z]{3},[A-Z]{3}|\A[a-z]{3,}_[A-Za-z0-9]{14,}\Z"  # identifiers
-)
-"""What else has characters in an unusual order."""
+_OTHER_VALUES: Final = {
+    "a time or a date": rb"[0-9]:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}",
+    "a UUID or a hash": rb"(?i:[0-9a-f]{8}-[0-9a-f]{4}-|\A(?:sha|md|h)[0-9]+[:-])|\A\$[0-9a-z-]{1,13}\$.{20}",
+    "a number": rb"0x[0-9A-Fa-f]{3}|[0-9]\.[0-9]+[eE][+-][0-9]",
+    "a version": rb"[0-9]\.[0-9]+\.[0-9]|\A[A-Z]?[a-z]{3,}[<>]=?[0-9.]+\Z",
+    "an IP address": rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|[0-9a-f]{4}::",
+    "an email address": rb"@[\w.-]{2,}\.(?:[a-z]{2,3}|local)\b|\A<?[0-9]{5,}\+\w+\Z",
+    "a user's handle": rb"\A\(?@[A-Za-z-]+[0-9]*\)?\Z",
+    "a URL or a path": rb"[a-z]{2}://|\A//|/[a-z_.-]{3,}/|\?\w+=\w+&\w+=|&\w+=.*&\w+=",
+    "base64": rb"\A[\w+/-]{14,}==?\Z|;base64,|%3D\Z|=\?[\w-]+\?[bqBQ]\?",
+    "escapes": rb"(?:%[0-9A-Fa-f]{2}.*){2}|(?:\\x[0-9A-Fa-f]{2}.*){2}|\\u[0-9A-F]{4}|\\[nr]\Z|\[[0-9;]+m",
+    "a format or a usage line": rb"(?:%[A-Za-z][:/-]?){3}|\[-\w\|",
+    "a list of characters": rb"ABCDEF|#\$%&|a-z0-9|\[0-[0-9]\]|\[\^.{1,8}\][*+]|\[\w+\]\?\[",
+    "a whole regular expression": rb"\As/.*/.*/|\A/?\^.*[$/],?\Z|\A/.*/g,?\Z|\A\(?r'[(^\\]",
+    "a part of one": rb"\(\?(?:P?<|[:=!])|(?:\\[bdswS.].*){2}|\\\(.*\\\)|\(\w+\|\w+\||\|\w\|\w\|",
+    "HTML or XML": rb"</h[1-6]>|<br/>|<div>|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A[a-z]+=\"\w+\Z",
+    "Markdown or reStructuredText": rb"\A:[a-z]+:`|`\]\[[0-9]\]|\(``|\A\*\"\w+\"\*",
+    "a call": rb"\A\w+\(+[\w,*]+\)+\.?\Z|\w\)\.[A-Z][a-z]+\(|\A:\w+\(\*?[a-z]+\)",
+    "other code": rb"\A<[\w/]+\.h>|<[uif](?:8|16|32|64)>|\"=>|\A\\\"\w+\\?\Z",
+    "a constant": rb"\A[A-Z]{3,}_[A-Z0-9_]+\b|[A-Z]{3},[A-Z]{3}|\A\$?[A-Z]{3,}\.[A-Z]{3}",
+    "an identifier": rb"[a-z]{3}_[a-z0-9]{3,}_|\A[a-z]{3,}_[A-Za-z0-9]{14,}\Z",
+    "a standard's name": rb"RFC[0-9]{3}|IPv[46]|-SHA[0-9]|\A[a-z]{3,}[0-9]{2,}-[a-z]{2,}[0-9]*\Z",
+}
+"""What else has characters in an unusual order. About one generated password in 500 matches by chance."""
+_OTHER_VALUE: Final = re.compile(b"|".join(_OTHER_VALUES.values()))
 
 
 def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
     """Yield the span of each value that is random enough for the text around it."""
-    data = layer.data
-    is_decoded = layer.depth > 0  # an ordinary name that is read as base64 can give random text
+    data, is_decoded = layer.data, _is_decoded(layer)
     find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
     for offset, word in _split_words(data):
         if part := find_candidate(word):
             start, end = offset + part.start, offset + part.end
             if _is_password(data, start, end, part.evidence_bits, is_decoded=is_decoded):
                 yield start, end
+
+
+def _is_decoded(layer: Layer) -> bool:
+    """Check whether the text comes from base64 or hex. An ordinary name that is read as base64 gives random text."""
+    return layer.kind == "runs" or (layer.parent is not None and _is_decoded(layer.parent))
 
 
 def _find_runs(data: bytes) -> Iterator[Span]:
@@ -165,6 +183,8 @@ def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_
     is_near_login = required_bits <= NEAR_SERVICE_BITS_MIN
     if evidence_bits < required_bits or (is_decoded and required_bits > ANNOUNCED_BITS_MIN):
         return False
+    if is_appended_variable(data, start):
+        return False
     if _is_in_string(before, after) or after.startswith(b"@") or not is_in_program(data, start, end):
         return True
     # A program has its passwords in quotes. But a log or a shell session can look like a program.
@@ -184,6 +204,8 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
         return math.inf
     if _ANNOUNCEMENT.search(before):
         return ANNOUNCED_BITS_MIN
+    if not has_symbol:  # it may be an identifier, so a word in another field of a document says too little
+        before, after = before.rpartition(ENTRY_SEPARATOR)[2], after.partition(ENTRY_SEPARATOR)[0]
     surroundings = (before + b" " + after).lower()
     if _PASSWORD_WORD.search(surroundings):
         return NEAR_PASSWORD_BITS_MIN
