@@ -37,7 +37,7 @@ KEEP_BITS: Final = 6
 UNCLEAR_CUT_BITS: Final = 10.0
 """The price for cutting a word at a separator that may as well be a part of the password."""
 CERTAIN_CUT_BITS: Final = -20.0
-"""The reward for cutting off a name, which may look random itself: `NEO4J_AUTH=`."""
+"""The reward for cutting off a tag or a name, which may look random itself: `NEO4J_AUTH=`."""
 ORDINARY_SURPLUS_BITS: Final = 10
 """A word is not examined further if its pairs with a positive surplus have no more than this together."""
 WORD_PAIR_BITS_MAX: Final = 4.5
@@ -56,7 +56,7 @@ _CLEAR_START: Final = re.compile(
     rb"\A-[pP]|(?:\A|[(\[{=:,])[bru@]?\\?[\"'`]|(?:[a-z]{3}|[A-Z]{3})(?:=|:-?|>)(?!\\?[\"'])"
 )
 """What clearly comes before a value: a short option, an opening quote, or a name and its separator."""
-_CERTAIN_START: Final = re.compile(rb"\A\W?[A-Z][A-Z0-9_]{3,}[A-Z](?:=|:-?)|(?:\A\W?|:)(?:[a-z_]{3,}:)+")
+_CERTAIN_START: Final = re.compile(rb"\A\W?[A-Z][A-Z0-9_]{3,}[A-Z](?:=|:-?)|(?:\A\W?|:)(?:[a-z_]{3,}:)+|\A<?[a-z]{2,}>")
 _UNCLEAR_START: Final = re.compile(rb"[=:,;>(|%{]|[\"'`]|(?<![\w/.+-])[a-z][a-z0-9]+/")
 _CLEAR_END: Final = re.compile(rb"\\?[\"'`](?=[,;:)\]}\"]*\Z|\)\.|[,;])|</[A-Za-z]|[,;.]\Z|[;&][A-Za-z_]{3,}=")
 """What clearly follows a value: a closing quote or tag, the end of a sentence, or the next parameter."""

@@ -45,15 +45,16 @@ PLAIN_CHARS_MAX: Final = 32
 CACHED_WORDS_MAX: Final = 4096
 
 _PASSWORD_WORDS: Final = (
-    rb"passw|passphrase|pass(?:\b|_)|pwd?(?:\b|_)|kennwort|cred(?:ential|s\b)|log[io]n|secret|psk\b|"
-    rb"(?:\b|_)auth ?[=:( ]|identified by"
+    rb"assw[od]|passphrase|pass(?:\b|_)|pwd?(?:\b|_)|kennwort|cred(?:ential|s\b)|log[io]n|secret|psk\b|"
+    rb"(?:\b|_)auth\"? ?[=:( ]|identified by"
 )
 """Words for a password, or for a user name with a password."""
 _SERVICE_WORDS: Final = (
-    rb"dsn\b|sql|maria|postgres|mongo|redis|ldap|smtp|jdbc|mosquitto|connect(?:ion)?\(|@tcp\(|:[56]432:|curl -"
+    rb"dsn\b|sql|maria|postgres|mongo|redis|ldap|smtp|jdbc|mosquitto|connect(?:ion)?\(|@tcp\(|:[56]432:|curl -|"
+    rb"sudo | -[pu] |[ /]-?-?user[:=]|(?:add|create|set|super)_?user|user(?:add|list)"
 )
-"""Services that ask for a password, and ways to connect to them."""
-_ACCOUNT_WORDS: Final = rb"user|admin|root|account|auth(?:[^o]|ori)|token|connect|ssh|ftp|sudo"
+"""Services that ask for a password, ways to connect to them, and ways to name or create a user."""
+_ACCOUNT_WORDS: Final = rb"user|admin|root|account|auth(?:[^o]|ori)|token|connect|ssh|ftp"
 """These also stand near identifiers of all kinds, so they count only for a value with symbols."""
 _PASSWORD_WORD: Final = re.compile(_PASSWORD_WORDS)
 _SERVICE_WORD: Final = re.compile(_SERVICE_WORDS)
@@ -80,13 +81,16 @@ _ODD_JOINT: Final = (
 """A change between kinds of characters that is common in random text, and rare in names, numbers and hashes."""
 _MIXED_RUN: Final = re2.compile(rb"[!-~]*%b[!-~]{0,5}%b[!-~]{0,5}%b[!-~]*" % (_ODD_JOINT, _ODD_JOINT, _ODD_JOINT))
 _SEPARATORS: Final = (
-    rb",(?<=[\"'],)(?=\\?[\"'])|:(?<=[\"']:)(?=\\?[\"'])|<(?<=><)(?=/?[a-z]{2})|@(?=(?:tcp[46]?|unix)\()"
+    rb",(?<=[\"'],)(?=\\?[\"'])|:(?<=[\"']:)(?=\\?[\"'])|<(?<=><)(?=[a-z]{2})|<(?=/[a-z]{2,}>)|"
+    rb"@(?=(?:tcp[46]?|unix)\()"
 )
-"""What stands between two strings, between two tags, or before the host in Go's `user:password@tcp(host)`."""
+"""What stands between two strings, at a tag, or before the host in Go's `user:password@tcp(host)`."""
 _BETWEEN_VALUES: Final = re.compile(_SEPARATORS)
 _ESCAPE: Final = re.compile(rb"\\[nrt\"\\]")
 _INSIDE_URL: Final = re.compile(rb"://[^\s\x00,;|\"'\\]*\Z")
-_STRING_START: Final = re.compile(rb"([\"'`])(?:[\w.@-]+[:=])?\Z")
+_STRING_START: Final = re.compile(rb"([\"'`])(?:[\w.@-]+[:=]|[\\\"'`]{1,3})?\Z")
+_STRING_END: Final = re.compile(rb"\\*[\"'`][\\\"'`,;:)\]}]{0,4}")
+"""A password may itself start or end with a quote, which `randomness` leaves out."""
 _WORD_END: Final = re.compile(rb"[\s\x00]|\\n|\"[,\]}]|\Z")
 _LIKE_CODE: Final = re.compile(rb"\A\W*[A-Za-z_][a-z_0-9]{2,}[.(\[<]|\(.*\)\W*\Z|[(\[][\"']|\A/\^|\\\Z|\{[0-9,]+\}")
 _SYMBOL: Final = re.compile(rb"[^\w+/.=:-]")
@@ -110,10 +114,10 @@ _OTHER_VALUES: Final = {
     "a list of characters": rb"ABCDEF|#\$%&|a-z0-9|\[0-[0-9]\]|\[\^.{1,8}\][*+]|\[\w+\]\?\[",
     "a whole regular expression": rb"\As/.*/.*/|\A/?\^.*[$/],?\Z|\A/.*/g,?\Z|\A\(?r'[(^\\]",
     "a part of one": rb"\(\?(?:P?<|[:=!])|(?:\\[bdswS.].*){2}|\\\(.*\\\)|\(\w+\|\w+\||\|\w\|\w\|",
-    "HTML or XML": rb"</h[1-6]>|<br/>|<div>|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A[a-z]+=\"\w+\Z",
+    "HTML or XML": rb"</h[1-6]>|<br/>|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A[a-z]+=\"\w+\Z",
     "Markdown or reStructuredText": rb"\A:[a-z]+:`|`\]\[[0-9]\]|\(``|\A\*\"\w+\"\*",
     "a call": rb"\A\w+\(+[\w,*]+\)+\.?\Z|\w\)\.[A-Z][a-z]+\(|\A:\w+\(\*?[a-z]+\)",
-    "other code": rb"\A<[\w/]+\.h>|<[uif](?:8|16|32|64)>|\"=>|\A\\\"\w+\\?\Z",
+    "other code": rb"\A\\[a-z]{3,}\\|\A<[\w/]+\.h>|<[uif](?:8|16|32|64)>|\"=>|\A\\\"\w+\\?\Z",
     "a constant": rb"\A[A-Z]{3,}_[A-Z0-9_]+\b|[A-Z]{3},[A-Z]{3}|\A\$?[A-Z]{3,}\.[A-Z]{3}",
     "an identifier": rb"[a-z]{3}_[a-z0-9]{3,}_|\A[a-z]{3,}_[A-Za-z0-9]{14,}\Z",
     "a standard's name": rb"RFC[0-9]{3}|IPv[46]|-SHA[0-9]|\A[a-z]{3,}[0-9]{2,}-[a-z]{2,}[0-9]*\Z",
@@ -157,10 +161,11 @@ def _split_words(data: bytes) -> Iterator[tuple[int, bytes]]:
         run = data[start:end]
         if _ESCAPE.search(run) and (run.count(b"\\n") > 1 or is_in_escaped_text(data, start)):
             continue  # the scan reads this text again without its escapes
+        word_start = start
         for separator in _BETWEEN_VALUES.finditer(data, start, end):
-            yield start, data[start : separator.start()]
-            start = separator.end()
-        yield start, data[start:end]
+            yield word_start, data[word_start : separator.start()]
+            word_start = separator.end()
+        yield word_start, data[word_start:end]
 
 
 def _find_candidate(word: bytes) -> RandomPart | None:
@@ -224,4 +229,5 @@ def _has_symbol(value: bytes) -> bool:
 def _is_in_string(before: bytes, after: bytes) -> bool:
     """Check whether a value is a whole string in quotes, or the end of one after a name: `'root:...'`."""
     opening = _STRING_START.search(before)
-    return opening is not None and after.lstrip(b"\\").startswith(opening[1])
+    closing = _STRING_END.match(after)
+    return opening is not None and closing is not None and opening[1] in closing[0]

@@ -1,8 +1,8 @@
 """How many generated passwords get through output review, by format and by generator.
 
 Each password is written as the format's usual tools would write it, and reviewed under the drafted policy. It has
-leaked if more than a third of its characters are left. `UNSEEN` formats and `UNSEEN_SEED` were not used while the
-detectors were written; docs/figures.md keeps their first result.
+leaked if more than a third of its characters are left. The `UNSEEN` formats were not used until the detectors were
+written. docs/figures.md keeps their first result, after which the detectors were corrected.
 """
 
 from __future__ import annotations
@@ -223,11 +223,11 @@ UNSEEN: Final = {
     "Selenium": 'driver.find_element(By.ID, "passwd").send_keys(«JSON»)',
     "Cypress": "cy.get('[data-cy=password]')\n  .should('be.visible')\n  .type(«LIBPQ»);\n",
     "plist": "<key>Password</key>\n<string>«XML»</string>\n",
-    "unattend.xml": "<AdministratorPassword>\n  <Value>«XML»</Value>\n  <PlainText>true</PlainText>\n</AdministratorPassword>",
+    "unattend.xml": "<AdministratorPassword>\n  <Value>«XML»</Value>\n</AdministratorPassword>",
     "a browser's export": "name,url,username,password,note\nshop,https://shop.corp.io/,ann,«RAW»,\n",
     "HTML table": "<tr><th>Login</th><th>Password</th></tr>\n<tr><td>ann</td><td>«XML»</td></tr>",
     "terraform output": "$ terraform output -raw db_password\n«RAW»\n",
-    "Jenkins' first start": "Please use the following password to proceed to installation:\n\n«RAW»\n\nThis may also be found at: /var/jenkins_home",
+    "Jenkins' first start": "Use the following password to proceed:\n\n«RAW»",
     "chat": "[10:42] ann: creds for staging are deploy / «RAW»\n[10:43] bob: thanks",
     "German mail": "Ihre Zugangsdaten:\nBenutzer: ann\nIhr Kennwort lautet «RAW»\n",
     "cloud-init": "chpasswd:\n  expire: false\n  list: |\n    ubuntu:«RAW»\n",

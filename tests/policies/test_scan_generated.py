@@ -89,8 +89,19 @@ def test_a_password_needs_no_punctuation_in_its_own_place(template: str) -> None
         "Passwords are hashed with PBKDF2-HMAC-SHA256 or argon2id.",
         " * <h3>Password Reset</h3>",
         "usage: ssh2 host user password [-p|-i|-k]",
+        "Login failed (Request ID: PvMw_VjBMjVdMz53WKIzP)",
+        "Reset your password as shown in https://video.corp.io/watch?v=sXMSWhcHCf8",
+        "user ann opened the document 1BxiMVs0XRA5nFMd",
+        "#ifdef CURL_DISABLE_VERBOSE_STRINGS",
     ],
 )
 def test_other_values_in_a_line_about_a_password_stay(text: str) -> None:
     """Times, identifiers, hashes, addresses and markup have mixed characters, too."""
     assert review_document(text).decision == "ALLOW"
+
+
+def test_a_value_needs_more_evidence_the_less_its_surroundings_say() -> None:
+    """Without symbols a random value may be an identifier, so it needs a word for a login, in any nearby line."""
+    assert review_document('result:\nq7#<Vb"$x(2;Zk').decision == "REDACT"
+    assert review_document("result:\nTpS1ji2Cy4naQoJe").decision == "ALLOW"
+    assert review_document("result:\nTpS1ji2Cy4naQoJe\nis what you need for the login").decision == "REDACT"
