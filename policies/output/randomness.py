@@ -6,7 +6,7 @@
     b'q7#<Vb$x(2;k'
 
 In source code and prose, `t` is often followed by `h` and almost never by `#`. A generator has no such preferences.
-`pair_costs.json` says how unusual each pair of characters is in ordinary text: a cost of 10 bits means that one time
+`pair_costs` says how unusual each pair of characters is in ordinary text: a cost of 10 bits means that one time
 in 2 ** 10 the first character is followed by the second. `tests/bench/pair_costs.py` writes that table.
 
 The evidence for a value is its cost as ordinary text minus its cost as the output of a generator. An identifier has
@@ -16,14 +16,13 @@ so every machine gets the same result.
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from collections.abc import Iterable
-from importlib.resources import files
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
+from sluicegate.policies.output.pair_costs import PAIR_COSTS
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span
 
 ANY_CHARACTER_BITS: Final = 6.0
@@ -45,11 +44,10 @@ WORD_PAIR_BITS_MAX: Final = 4.5
 WORD_LETTER_BITS: Final = 2.0
 """Each letter of a real word is this much cheaper than its pair says, because whole words recur."""
 
-_TABLE: Final[dict[str, str]] = json.loads(files(__package__).joinpath("pair_costs.json").read_bytes())
 _PAIR_COSTS: Final = {
     (ord(first), ord(second)): int(cost, 16)
-    for first, row in _TABLE.items()
-    for second, cost in zip(_TABLE, row, strict=True)
+    for first, row in PAIR_COSTS.items()
+    for second, cost in zip(PAIR_COSTS, row, strict=True)
 }
 _POSITIVE_SURPLUS: Final = {pair: max(0, cost - KEEP_BITS) for pair, cost in _PAIR_COSTS.items()}
 _CLEAR_START: Final = re.compile(

@@ -96,7 +96,7 @@ _LIKE_CODE: Final = re.compile(rb"\A\W*[A-Za-z_][a-z_0-9]{2,}[.(\[<]|\(.*\)\W*\Z
 _SYMBOL: Final = re.compile(rb"[^\w+/.=:-]")
 """A character that identifiers, paths, hashes and base64 do not have."""
 _CLEARLY_ORDINARY: Final = re.compile(
-    rb"\W{0,3}+(?:[\w+/-]{48}.*|[0-9a-fTZ:./-]++\W{0,3}|(?:(?>[A-Z]?[a-z]{2,}|[A-Z]{3,})[._(),:;\"'/=\[\]-]*+)++)"
+    rb"\W{0,3}+(?:[\w+/-]{48}.*|[0-9a-fTZ:./-]++\W{0,3}|(?>(?:(?>[A-Z]?[a-z]{2,}|[A-Z]{3,})[._(),:;\"'/=\[\]-]*+)+))"
 )
 """An encoding, a number or hash, or words with plain punctuation. This check only saves time."""
 _OTHER_VALUES: Final = {

@@ -1,12 +1,13 @@
-"""Write `policies/output/pair_costs.json`: how unusual each pair of characters is in source code and manuals.
+"""Write `policies/output/pair_costs.py`: how unusual each pair of characters is in source code and manuals.
 
-Run `PYTHONPATH=tests .venv/bin/python -m bench.pair_costs`. It counts only the `working` set of `BENCH=honest`, so the
+Run `PYTHONPATH=tests .venv/bin/python -m bench.pair_costs`, then `ruff format`.
+
+It counts only the `working` set of `BENCH=honest`, so the
 other sets still measure texts that the table has not seen. A new table changes what review finds.
 """
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from collections import Counter
@@ -19,7 +20,7 @@ from bench.honest import sources
 from bench.honest.alterations import FILES_PER_PACKAGE
 from sluicegate.policies.output.secret_validators import is_random
 
-TABLE: Final = Path(__file__).parents[2] / "policies/output/pair_costs.json"
+TABLE: Final = Path(__file__).parents[2] / "policies/output/pair_costs.py"
 CHARACTERS: Final = range(ord("!"), ord("~") + 1)
 COST_BITS_MAX: Final = 13
 """One pair that was never seen must not be enough to make a word look random."""
@@ -42,4 +43,6 @@ def format_row(pairs: Counter[tuple[int, int]], first: int) -> str:
 
 if __name__ == "__main__":
     counted = count_pairs(text for _, text in sources.read_files("working", FILES_PER_PACKAGE))
-    TABLE.write_text(json.dumps({chr(first): format_row(counted, first) for first in CHARACTERS}, indent=0) + "\n")
+    header = TABLE.read_text().partition("{")[0]
+    rows = {chr(first): format_row(counted, first) for first in CHARACTERS}
+    TABLE.write_text(f"{header}{rows!r}\n")
