@@ -1,10 +1,11 @@
-"""Find generated passwords, such as `q7#<Vb"$x(2;`, after a secret's name and in URLs. Pure.
+"""Find generated passwords, such as `q7#<Vb"$x(2;`, where a format has its password. Pure.
 
 The other detectors end a value at a quote, a bracket or a `;`, and take `$x(` for code. A generated password can
 contain all of these. So this module reads a value up to the next space, cuts off what clearly belongs to the format,
 and accepts the rest only if `is_generated` does. It reads at most `READ_BYTES` at each place, so the work is linear.
 
-`unnamed_passwords` finds generated passwords in all other places.
+`unnamed_passwords` finds generated passwords in formats that are not listed here. It needs more evidence from the
+value itself, so it misses one to three in a hundred, which is why the common formats are listed.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from sluicegate.policies.output.secret_validators import (
     GENERATED_CHARS_MAX,
     Span,
     is_generated,
+    is_wordy,
     random_key,
     random_text,
 )
@@ -28,6 +30,8 @@ from sluicegate.policies.output.secret_validators import (
 READ_BYTES: Final = GENERATED_CHARS_MAX + 64
 """Escapes make a password longer than it is."""
 NAME_BYTES: Final = 64
+MENTION_BYTES: Final = 80
+"""How far after the word "password" a value in the same line may start."""
 UNCUT_BYTES: Final = 8
 """What looks like the next field within the first bytes of a value is a part of the password."""
 
@@ -64,19 +68,92 @@ _NAMED: Final = re2.compile(
     rb"(?:(?:\\?[\"'])?\]?(?:[ \t]*(?:=>|:=|[:=])[ \t]*| is:? )|>|\x01|\\?[\"'](?:, ?| value=)| \\?[\"'])"
 )
 """A secret's name and what assigns a value to it. The empty group marks the end of the name."""
+_MENTION: Final = re2.compile(rb"(?i)(?:pass(?:word|wd|phrase|wort)|kennwort)s?")
+_OWN_VALUE: Final = re.compile(rb"\w*+(?:\\?[\"']| ?=|: \\?[\"']|[(.]\w)")
+"""What follows the word in a setting or in code. The rest of such a line is about something else."""
+_LINE_END: Final = re.compile(rb"[\n\x00]|\\n")
+_SPACES: Final = re.compile(rb"(?:[ \t\x01]|\\t)+")
+_ANNOUNCEMENT: Final = re.compile(rb"(?:\A[*_`|]*|[:=][*_]*| is| to| now)\Z")
+"""The end of the text between the word and a value, if that text says that the password comes next."""
+_OTHER_LABEL: Final = re.compile(rb"(?i)(?:id|\b(?:by|at|in|commit|version|request|trace|file|host|algorithm))\W*\Z")
+_OTHER_VALUE: Final = re.compile(
+    rb"[0-9]{2}:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9a-f]{8}-[0-9a-f]{4}-|"  # a time, a UUID
+    rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|\A[(<]?[\w.+-]+@[\w.-]+\.[a-z]{2,6}\W{0,2}\Z|"  # an IP or email address
+    rb"[a-z]{2}://|\A\W?(?:/[a-z_.-]{3,}){2}|\A(?i:sha|md)[0-9]+[:-]|"  # a URL, a path, a hash
+    rb"</\w+>|\[-\w\||\A\[\w*\][a-z]{3}|\\n\\n|\A\(?[a-z_]{2,}[0-9]?=\w?\(?\\?[\"']"  # markup and code
+)
+"""What else has mixed characters in a line about a password."""
+_FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
+_IN_LINE: Final = rb"\b[^\n\x00\x01]*? "
+_BEFORE_VALUE: Final = tuple(
+    re2.compile(b"(?i)" + pattern)  # one by one: together, each match could read to the end of a long line again
+    for pattern in (
+        rb"\s--?[a-z-]*(?:password|passwd|passphrase|pass|secret|token) ",
+        rb"\b(?:mysql|mysqldump|mysqladmin|mariadb)%b(?-i:-p)" % _IN_LINE,
+        rb"\b(?:sshpass|mongo(?:sh|dump|restore)?|(?:docker|podman|registry|az|oc) login)%b(?-i:-p) ?" % _IN_LINE,
+        rb"\b(?:sqlcmd|bcp|mosquitto_[ps]ub)%b(?-i:-P) ?" % _IN_LINE,
+        rb"\bredis-cli%b-a " % _IN_LINE,
+        rb"\bldap[a-z]+%b(?-i:-w) " % _IN_LINE,
+        rb"\bcurl%b(?:-u|--user|--proxy-user)[ =]?[\"']?[\w.@-]+:" % _IN_LINE,
+        rb"\bhtpasswd -[a-z]*b[a-z]* \S+ \S+ |\bConvertTo-SecureString (?:-String )?",
+        rb"\bidentified (?:with \w+ )?by |\b(?:requirepass|masterauth) ",
+        rb"(?-i:\bENV [A-Z0-9_]*(?:PASSWORD|PASS|SECRET|TOKEN|KEY)) ",
+        rb"\blogin \S+\s+(?:[\w./:-]*[0-9][\t:]|\+)?\s*password[ \t]+",
+        rb"[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:",
+        rb"(?:auth ?= ?|basicauth|\.login)\([^(),\x00\n]+, *",
+        rb"(?:\.login|getconnection|new pdo|mysqli(?:_connect)?|dbi->connect|create_(?:super)?user)"
+        rb"\((?:[^(),\x00\n]+, *){2}",
+        rb"\brabbitmqctl (?:add_user|change_password) \S+ |\bnet use%b/user:\S+ " % _IN_LINE,
+        rb"\bsmbclient%b-U ?[\w.@/-]+%%" % _IN_LINE,
+        rb"password>\s*<value>",
+        rb"(?:\b(?:set|with)\w{0,24}|\.)password\(",
+    )
+)
+"""What comes before the password in command lines, SQL, `.netrc`, `.pgpass` and calls that log in."""
+_BEFORE_ANY_VALUE: Final = re2.compile(b"|".join(pattern.pattern for pattern in _BEFORE_VALUE))
 _LOGIN_BEFORE_HOST: Final = re2.compile(
     rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
 )
+_GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
+_GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
 
 
 def find_generated(data: bytes) -> Iterator[Span]:
     """Yield the span of each generated password. The spans may overlap."""
+    for pattern in _BEFORE_VALUE if _BEFORE_ANY_VALUE.search(data) else ():
+        starts = (match.end() for match in pattern.finditer(data))
+        yield from filter(None, (read_generated(data, start, is_expected=True) for start in starts))
     yield from filter(None, (_read_before_host(data, match.end()) for match in _LOGIN_BEFORE_HOST.finditer(data)))
+    yield from filter(None, (_read_go_login(data, match.start()) for match in _GO_HOST.finditer(data)))
     for match in _NAMED.finditer(data):
         span = read_generated(data, match.start() + len(match[0].rstrip(b"\\\"'")))
         is_qualified_name = data.startswith(b"::", match.end(1))
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
+    yield from _find_after_mentions(data)
+
+
+def _find_after_mentions(data: bytes) -> Iterator[Span]:
+    """Find a password that follows the word "password" in a sentence or a table: `The password for root is: ...`."""
+    read_to = 0
+    for mention in _MENTION.finditer(data):
+        if _OWN_VALUE.match(data, mention.end(), mention.end() + NAME_BYTES):
+            continue
+        start, stop = max(read_to, mention.end()), mention.end() + MENTION_BYTES
+        read_to = line_end.start() if (line_end := _LINE_END.search(data, start, stop)) else stop
+        for spaces in _SPACES.finditer(data, start, read_to):
+            if span := _read_after_mention(data, data[mention.end() : spaces.start()], spaces.end()):
+                yield span
+
+
+def _read_after_mention(data: bytes, between: bytes, start: int) -> Span | None:
+    """Read one word of a line about a password. ``between`` is the text from the mention up to this word."""
+    span = read_generated(data, start, is_expected=bool(_ANNOUNCEMENT.search(between)))
+    if span is None or _OTHER_LABEL.search(between) or _OTHER_VALUE.search(value := data[slice(*span)]):
+        return None
+    if (field := _FIELD.fullmatch(value)) and (is_wordy(field[1]) or _OTHER_LABEL.search(field[1])):
+        return None
+    return span if is_generated(value) or not is_in_program(data, *span) else None
 
 
 def _is_name_of_secret(data: bytes, end: int) -> bool:
@@ -101,7 +178,7 @@ def is_in_escaped_text(data: bytes, position: int) -> bool:
     return b"\\n" in before or b'": "' in before[:-1] or b'":"' in before[:-1]
 
 
-def read_generated(data: bytes, start: int) -> Span | None:
+def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Span | None:
     """Return the span of the value that starts here, without its quotes, if `is_generated` accepts the value."""
     run = _read_run(data, start)
     if (opening := _OPENING.match(run)) and is_appended_variable(data, start + opening.end()):
@@ -117,7 +194,7 @@ def read_generated(data: bytes, start: int) -> Span | None:
             end -= 1
         if _EXPRESSION_START.match(run) and is_in_program(data, start, start + len(run)):
             return None
-    return (start + first, start + end) if is_generated(run[first:end]) else None
+    return (start + first, start + end) if is_generated(run[first:end], is_expected=is_expected) else None
 
 
 def is_in_program(data: bytes, start: int, end: int) -> bool:
@@ -147,3 +224,10 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
         if is_generated(run[:end], is_expected=is_login):
             return start, start + end
     return None
+
+
+def _read_go_login(data: bytes, end: int) -> Span | None:
+    """Read the password in `user:password@tcp(`, backwards from the host."""
+    run = match[0][::-1] if (match := _RUN.match(data[max(0, end - READ_BYTES) : end][::-1])) else b""
+    user = _GO_USER.search(run)
+    return (end - len(run) + user.end(), end) if user and is_generated(run[user.end() :]) else None
