@@ -101,8 +101,8 @@ _BEFORE_VALUE: Final = tuple(
         rb"\blogin \S+\s+(?:[\w./:-]*[0-9][\t:]|\+)?\s*password[ \t]+",
         rb"[\w*]:[56]432:[\w*.-]+:[\w*.@-]+:",
         rb"(?:auth ?= ?|basicauth|\.login)\([^(),\x00\n]+, *",
-        rb"(?:\.login|getconnection|new pdo|mysqli(?:_connect)?|dbi->connect|create_(?:super)?user)"
-        rb"\((?:[^(),\x00\n]+, *){2}",
+        rb"(?:\.login|getconnection|create_(?:super)?user)\((?:[^(),\x00\n]+, *){2}",
+        rb"(?:new pdo|mysqli(?:_connect)?|dbi->connect)\((?:[^(),\x00\n]+, *){2}",
         rb"\brabbitmqctl (?:add_user|change_password) \S+ |\bnet use%b/user:\S+ " % _IN_LINE,
         rb"\bsmbclient%b-U ?[\w.@/-]+%%" % _IN_LINE,
         rb"password>\s*<value>",

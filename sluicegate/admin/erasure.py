@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.processors.workflows.state import request_id
+from sluicegate.processors.workflows.state import job_id, request_id
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Journal, RunStarted, StepChanged
 from sluicegate.schemas.ids import WORKFLOW
@@ -43,23 +43,49 @@ def list_steps_with_own_keys(settings: Settings, erasure: Erasure) -> list[Erasu
 
 def select_steps(events: Iterable[Journal], erasure: Erasure) -> list[Erasure]:
     """As `list_steps_with_own_keys`, for these events of `workflow.runs`. Each run's events must be in order."""
-    months_by_run: dict[str, set[str]] = {}
-    run_by_step: dict[str, str] = {}
+    runs: dict[str, _OldRun] = {}
     for event in events:
         if event.logic_version >= DEPENDENT_KEYS_SINCE:
             continue
         if isinstance(event, RunStarted) and _is_trigger_erased(event, erasure):
-            months_by_run[event.run_id] = {to_month(event.at_ms)}
-        elif isinstance(event, StepChanged) and event.run_id in months_by_run:
-            months_by_run[event.run_id].add(to_month(event.at_ms))
-            if event.job_id and event.attempt:
-                run_by_step[event.job_id] = event.run_id
-            if event.word in ("requested", "escalated"):  # the event names only some of these requests
-                run_by_step[request_id(event.run_id, event.step, event.attempt)] = event.run_id
+            runs[event.run_id] = _OldRun(event)
+        elif isinstance(event, StepChanged) and event.run_id in runs:
+            runs[event.run_id].add(event)
     return [
-        Erasure(WORKFLOW, step_id, sorted(months_by_run[run_id]), erasure.reason)
-        for step_id, run_id in run_by_step.items()
+        Erasure(WORKFLOW, step_id, sorted(run.months), erasure.reason)
+        for run in runs.values()
+        for step_id in run.list_step_ids()
     ]
+
+
+class _OldRun:
+    """Works out from a run's events which jobs and approval requests it can have made, and in which months."""
+
+    def __init__(self, started: RunStarted) -> None:
+        self.months = {to_month(started.at_ms)}
+        self._started = started
+        self._last_attempts: dict[str, int] = {}
+        self._request_ids: set[str] = set()
+        self._unnamed_jobs = 0
+
+    def add(self, event: StepChanged) -> None:
+        self.months.add(to_month(event.at_ms))
+        if event.job_id:
+            self._last_attempts[event.step] = max(event.attempt, self._last_attempts.get(event.step, 0))
+        if event.word in ("requested", "escalated"):  # the event names only some of these requests
+            self._request_ids.add(request_id(event.run_id, event.step, event.attempt))
+        if event.word == "requested" and event.request_id is None:
+            # An approval directly before an action is asked for by that action's job, and the event names neither.
+            self._unnamed_jobs += 1
+
+    def list_step_ids(self) -> list[str]:
+        """Return the ids. Some may never have been used: erasing too many keys is harmless, and too few is a leak."""
+        job_ids = [
+            job_id(self._started.run_id, step, attempt)
+            for step in dict.fromkeys([*self._started.steps, *self._last_attempts])
+            for attempt in range(1, self._last_attempts.get(step, 0) + self._unnamed_jobs + 1)
+        ]
+        return job_ids + sorted(self._request_ids)
 
 
 def _is_trigger_erased(run: RunStarted, erasure: Erasure) -> bool:

@@ -95,12 +95,21 @@ def open_listener(host: str, port: int, setting: str) -> socket.socket:
 def open_service_listeners(run_dir: Path, name: str, host: str, port: int) -> dict[str, socket.socket]:
     """Open the sockets of the `Service` with this name, by their names for `inherit_listeners`. Raises Unavailable.
 
-    ``host`` and ``port`` are its settings. With a ``host`` it has a second socket, on any port of loopback.
+    ``host`` and ``port`` are its settings. With a ``host`` it has a second socket on loopback, whose port is kept too.
     """
     listener = open_listener(host or LOOPBACK, keep_port(run_dir, name, port), f"{name}_port")
     if not host:
         return {name: listener}
-    return {name + NETWORK_SUFFIX: listener, name: open_listener(LOOPBACK, 0, f"{name}_port")}
+    local_port = keep_port(run_dir, f"{name}-local", 0)
+    try:
+        return {name + NETWORK_SUFFIX: listener, name: open_listener(LOOPBACK, local_port, f"{name}_port")}
+    except Unavailable:
+        listener.close()
+        raise Unavailable(
+            f"cannot listen on `{LOOPBACK}:{local_port}`, the local address of the {name} service; stop the program "
+            f"that has the port (`lsof -i :{local_port}` names it), or delete `{run_dir / f'{name}-local-port'}` to "
+            "get another port, and update everything that names the old one"
+        ) from None
 
 
 def inherit_listeners(listeners: Mapping[str, socket.socket]) -> None:

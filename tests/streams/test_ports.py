@@ -39,3 +39,19 @@ def test_a_service_whose_address_is_given_out_keeps_it(tmp_path: Path) -> None:
         with pytest.raises(Unavailable, match=f"{port}.*`audit_port`"):
             open_service_listeners(tmp_path, "audit", "", 0)
     assert start() == port
+
+
+def test_a_service_for_other_hosts_also_keeps_its_local_port(tmp_path: Path) -> None:
+    """`up` prints the local address of the audit endpoint, and that address changed at every start."""
+
+    def open_once() -> int:
+        listeners = open_service_listeners(tmp_path, "audit", "127.0.0.1", 0)
+        port: int = listeners["audit"].getsockname()[1]
+        for listener in listeners.values():
+            listener.close()
+        return port
+
+    port = open_once()
+    assert open_once() == port
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(Unavailable, match=r"delete `.*audit-local-port`"):
+        open_once()

@@ -83,7 +83,7 @@ def erase(
         steps = list_steps_with_own_keys(settings, erasure)
         for step in steps:
             erase_and_record(step, f"{reason} (a workflow step with a copy of {target})")
-    target += f", and {len(steps)} workflow steps from before `control upgrade`" if steps else ""
+    target += ", and the steps of workflow runs from before `control upgrade`" if steps else ""
     _print_result(out, target, {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}, units)
 
 

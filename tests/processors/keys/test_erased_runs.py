@@ -181,6 +181,22 @@ def test_steps_from_before_the_upgrade_are_erased_one_by_one(tmp_path: Path, era
     assert old_steps.select_steps(world.events(RUNS, Journal), other_month) == []
 
 
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_an_old_action_that_asks_for_its_own_approval_is_erased(tmp_path: Path, is_approved: bool) -> None:
+    """No event of the run names its job until it is approved. It stayed readable, and could still run."""
+    world = RunWorld(tmp_path)
+    one_action = "\n".join(line for line in WORKFLOW.splitlines() if "mail" not in line)
+    world.activate(policy_files(**{"support.yaml": SUPPORT, "slow.yaml": one_action}), sealing=AES_256_GCM)
+    world.begin_two_runs()
+    world.upgrade()
+    if is_approved:
+        world.decide("private/pay/1", "approve")
+    world.erase("private")
+    for step in old_steps.select_steps(world.events(RUNS, Journal), ERASURES[0]):
+        world.erase(step.job_id)
+    assert_only_the_private_run_is_gone(world)
+
+
 @pytest.mark.kafka
 def test_only_the_log_from_before_the_upgrade_is_searched(
     tmp_path: Path, tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch
