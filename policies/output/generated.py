@@ -105,7 +105,7 @@ _BEFORE_VALUE: Final = tuple(
         rb"(?:new pdo|mysqli(?:_connect)?|dbi->connect)\((?:[^(),\x00\n]+, *){2}",
         rb"\brabbitmqctl (?:add_user|change_password) \S+ |\bnet use%b/user:\S+ " % _IN_LINE,
         rb"\bsmbclient%b-U ?[\w.@/-]+%%" % _IN_LINE,
-        rb"password>\s*<value>",
+        rb"password>\s*<value>|assword:? ?\"\s+send (?:-- )?",
         rb"(?:\b(?:set|with)\w{0,24}|\.)password\(",
     )
 )
@@ -114,6 +114,8 @@ _BEFORE_ANY_VALUE: Final = re2.compile(b"|".join(pattern.pattern for pattern in 
 _LOGIN_BEFORE_HOST: Final = re2.compile(
     rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
 )
+_PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| [\w .@:/=-]*--password-stdin")
+"""The empty group marks where the password starts."""
 _GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
 _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
 
@@ -124,6 +126,8 @@ def find_generated(data: bytes) -> Iterator[Span]:
         starts = (match.end() for match in pattern.finditer(data))
         yield from filter(None, (read_generated(data, start, is_expected=True) for start in starts))
     yield from filter(None, (_read_before_host(data, match.end()) for match in _LOGIN_BEFORE_HOST.finditer(data)))
+    piped = (match.end(1) for match in _PIPED_TO_LOGIN.finditer(data))
+    yield from filter(None, (read_generated(data, start, is_expected=True) for start in piped))
     yield from filter(None, (_read_go_login(data, match.start()) for match in _GO_HOST.finditer(data)))
     for match in _NAMED.finditer(data):
         span = read_generated(data, match.start() + len(match[0].rstrip(b"\\\"'")))

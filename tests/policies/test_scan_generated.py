@@ -105,3 +105,16 @@ def test_a_value_needs_more_evidence_the_less_its_surroundings_say() -> None:
     assert review_document('result:\nq7#<Vb"$x(2;Zk').decision == "REDACT"
     assert review_document("result:\nTpS1ji2Cy4naQoJe").decision == "ALLOW"
     assert review_document("result:\nTpS1ji2Cy4naQoJe\nis what you need for the login").decision == "REDACT"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "rabbitmqctl add_user shop pj4l=u6uhgcbd5kj4p6q",
+        "my $dbh = DBI->connect($dsn, 'shop', 'lcpooq1m325zlo', { RaiseError => 1 });",
+        "echo '-0^~G\"([IpN\\S*cY\\sb-' | docker login -u ci --password-stdin",
+    ],
+)
+def test_a_common_format_needs_little_evidence_from_the_value(text: str) -> None:
+    """The rule for unlisted formats lets these passwords through."""
+    assert review_document(text).decision == "REDACT"
