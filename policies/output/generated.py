@@ -20,6 +20,7 @@ from sluicegate.policies.output.literals import CONTEXT_BYTES, is_appended_varia
 from sluicegate.policies.output.naming import choose_assignment_validator
 from sluicegate.policies.output.secret_validators import (
     GENERATED_CHARS_MAX,
+    GENERATED_CHARS_MIN,
     Span,
     is_generated,
     is_wordy,
@@ -185,6 +186,8 @@ def is_in_escaped_text(data: bytes, position: int) -> bool:
 def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Span | None:
     """Return the span of the value that starts here, without its quotes, if `is_generated` accepts the value."""
     run = _read_run(data, start)
+    if len(run) < GENERATED_CHARS_MIN:  # this only saves time, since source code is full of `token=None`
+        return None
     if (opening := _OPENING.match(run)) and is_appended_variable(data, start + opening.end()):
         return None
     if opening and (end := _find_closing_quote(run, opening)) is not None:

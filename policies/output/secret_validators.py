@@ -68,7 +68,7 @@ _FILE_NAME: Final = re.compile(rb"[\w/.=-]+\.[a-z][a-z0-9]{1,3}")
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
-    rb"(?i)username:password@|user:pass@|\w*:+(?:password|pass|pwd|secret)@"
+    rb"(?i)username:password@|user:pass@|(?:\w+@)?\w*:+(?:password|pass|pwd|secret)@"
     rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
 """Example logins as manuals show them in URLs. At a real host, `admin:password` may be a real login."""

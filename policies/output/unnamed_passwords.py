@@ -131,7 +131,8 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
     data, is_decoded = layer.data, _is_decoded(layer)
     find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
     for offset, word in _split_words(data):
-        if part := find_candidate(word):
+        is_cut_off = data[max(0, offset - 1) : offset].isalnum()  # a search near a login can begin inside a word
+        if not is_cut_off and (part := find_candidate(word)):
             start, end = offset + part.start, offset + part.end
             if _is_password(data, start, end, part.evidence_bits, is_decoded=is_decoded):
                 yield start, end

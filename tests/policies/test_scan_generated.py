@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 from collections import Counter
 
@@ -118,3 +120,15 @@ def test_a_value_needs_more_evidence_the_less_its_surroundings_say() -> None:
 def test_a_common_format_needs_little_evidence_from_the_value(text: str) -> None:
     """The rule for unlisted formats lets these passwords through."""
     assert review_document(text).decision == "REDACT"
+
+
+def test_an_example_login_whose_user_has_an_at_sign_stays() -> None:
+    """It is as much of a placeholder as the same URL with a plain user."""
+    assert review_document('url = "postgres://user@hostname:password@hostname:5432/db"').decision == "ALLOW"
+
+
+def test_the_end_of_a_longer_word_is_no_password() -> None:
+    """The search near a word for a login can begin in the middle of a line of base64."""
+    lines = base64.encodebytes(hashlib.shake_128(b"noise").digest(3_000_000))
+    text = lines[3_802_722:][:924].decode()  # by chance these twelve lines contain `sQl`
+    assert review_document(text).decision == "ALLOW"
