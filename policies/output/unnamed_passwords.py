@@ -70,6 +70,7 @@ _OTHER_LABEL: Final = re.compile(
     rb"\b(?:at|in|host|h1|sha[0-9]+))[\\\"']*[ \t\x01:=]+[\\\"']*\Z"
 )
 """The same, if that text says that something else comes next."""
+_BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n\Z")
 _USER_LABEL: Final = re.compile(rb"(?i)user_?name\W{0,2}(?: = |: |\x01)\W{0,2}\Z")
 
 _RUN: Final = re.compile(rb"[!-~]{%d,}" % GENERATED_CHARS_MIN)
@@ -131,8 +132,7 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
     data, is_decoded = layer.data, _is_decoded(layer)
     find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
     for offset, word in _split_words(data):
-        is_cut_off = data[max(0, offset - 1) : offset].isalnum()  # a search near a login can begin inside a word
-        if not is_cut_off and (part := find_candidate(word)):
+        if part := find_candidate(word):
             start, end = offset + part.start, offset + part.end
             if _is_password(data, start, end, part.evidence_bits, is_decoded=is_decoded):
                 yield start, end
@@ -162,11 +162,21 @@ def _split_words(data: bytes) -> Iterator[tuple[int, bytes]]:
         run = data[start:end]
         if _ESCAPE.search(run) and (run.count(b"\\n") > 1 or is_in_escaped_text(data, start)):
             continue  # the scan reads this text again without its escapes
-        word_start = start
+        words, word_start = [], start
         for separator in _BETWEEN_VALUES.finditer(data, start, end):
-            yield word_start, data[word_start : separator.start()]
+            words.append((word_start, data[word_start : separator.start()]))
             word_start = separator.end()
-        yield word_start, data[word_start:end]
+        words.append((word_start, data[word_start:end]))
+        # A search near a login can begin or end inside a word. Any short piece of a picture in base64 looks random.
+        if _is_printable(data, end):
+            del words[-1:]
+        if start > 0 and _is_printable(data, start - 1):
+            del words[:1]
+        yield from words
+
+
+def _is_printable(data: bytes, position: int) -> bool:
+    return b"!" <= data[position : position + 1] <= b"~"
 
 
 def _find_candidate(word: bytes) -> RandomPart | None:
@@ -207,6 +217,8 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
         return math.inf
     has_symbol = _has_symbol(value)
     if not has_symbol and (len(value) > PLAIN_CHARS_MAX or _OTHER_LABEL.search(before)):
+        return math.inf
+    if not has_symbol and _BASE64_LINE_ABOVE.search(before):
         return math.inf
     if _ANNOUNCEMENT.search(before):
         return ANNOUNCED_BITS_MIN

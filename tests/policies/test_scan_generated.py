@@ -127,8 +127,15 @@ def test_an_example_login_whose_user_has_an_at_sign_stays() -> None:
     assert review_document('url = "postgres://user@hostname:password@hostname:5432/db"').decision == "ALLOW"
 
 
-def test_the_end_of_a_longer_word_is_no_password() -> None:
+@pytest.mark.parametrize("before_cut", ["q", "/", "+"])
+def test_the_end_of_a_longer_word_is_no_password(before_cut: str) -> None:
     """The search near a word for a login can begin in the middle of a line of base64."""
     lines = base64.encodebytes(hashlib.shake_128(b"noise").digest(3_000_000))
     text = lines[3_802_722:][:924].decode()  # by chance these twelve lines contain `sQl`
+    assert review_document(text[:449] + before_cut + text[450:]).decision == "ALLOW"
+
+
+def test_the_last_line_of_base64_is_no_password() -> None:
+    """It can be as short as one."""
+    text = base64.encodebytes(hashlib.shake_128(b"noise").digest(57)).decode() + "3pO2vJQl5rIm\nlogin: ann"
     assert review_document(text).decision == "ALLOW"
