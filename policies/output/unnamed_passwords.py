@@ -8,7 +8,8 @@ that a generator wrote it. The less the surrounding text suggests a password, th
 
 - directly after a word such as "password", or after an option such as `-p`, a little is enough;
 - near a word that suggests a login, before or after it and also in another line, it needs more;
-- without such a word it needs much evidence, and a symbol that identifiers and encodings do not have.
+- near a word for an account it needs much evidence, and a symbol that identifiers and encodings do not have;
+- without any such word no evidence is enough, because regular expressions and drawings look just as random.
 
 Each word is read at most twice, and only a fixed number of bytes around it, so the work is linear.
 """
@@ -33,7 +34,6 @@ ANNOUNCED_BITS_MIN: Final = 4
 NEAR_PASSWORD_BITS_MIN: Final = 10
 NEAR_SERVICE_BITS_MIN: Final = 16
 NEAR_ACCOUNT_BITS_MIN: Final = 22
-ALONE_BITS_MIN: Final = 32
 BARE_IN_PROGRAM_BITS_MIN: Final = 24
 """The evidence that a value needs in each kind of place, in bits."""
 NEAR_BYTES: Final = 120
@@ -42,6 +42,8 @@ WORD_BYTES_MAX: Final = 200
 """A longer word is minified code or an encoding. `generated` still finds a password there by its name."""
 PLAIN_CHARS_MAX: Final = 32
 """A longer value without symbols is a hash or an encoding."""
+SYMBOL_SHARE_MAX: Final = 0.6
+"""With more symbols, a value needs a word for a password near it."""
 CACHED_WORDS_MAX: Final = 4096
 
 _PASSWORD_WORDS: Final = (
@@ -94,6 +96,7 @@ _STRING_END: Final = re.compile(rb"\\*[\"'`][\\\"'`,;:)\]}]{0,4}")
 """A password may itself start or end with a quote, which `randomness` leaves out."""
 _WORD_END: Final = re.compile(rb"[\s\x00]|\\n|\"[,\]}]|\Z")
 _LIKE_CODE: Final = re.compile(rb"\A\W*[A-Za-z_][a-z_0-9]{2,}[.(\[<]|\(.*\)\W*\Z|[(\[][\"']|\A/\^|\\\Z|\{[0-9,]+\}")
+_NOT_ALPHANUMERIC: Final = re.compile(rb"[^A-Za-z0-9]")
 _SYMBOL: Final = re.compile(rb"[^\w+/.=:-]")
 """A character that identifiers, paths, hashes and base64 do not have."""
 _CLEARLY_ORDINARY: Final = re.compile(
@@ -201,6 +204,10 @@ def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_
         return False
     if is_appended_variable(data, start):
         return False
+    if required_bits > NEAR_PASSWORD_BITS_MIN and _is_mostly_symbols(value):
+        return False
+    if not is_near_login and is_in_program(data, start, end):  # programs are full of patterns and formats
+        return False
     if _is_in_string(before, after) or after.startswith(b"@") or not is_in_program(data, start, end):
         return True
     # A program has its passwords in quotes. But a log or a shell session can look like a program.
@@ -231,12 +238,17 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
         return NEAR_SERVICE_BITS_MIN
     if not has_symbol:
         return math.inf
-    return NEAR_ACCOUNT_BITS_MIN if _ACCOUNT_WORD.search(surroundings) else ALONE_BITS_MIN
+    return NEAR_ACCOUNT_BITS_MIN if _ACCOUNT_WORD.search(surroundings) else math.inf
 
 
 def _has_symbol(value: bytes) -> bool:
     """Brackets and punctuation around a value do not count, because sentences put them around identifiers."""
     return _SYMBOL.search(value.strip(b"()[],;\"'`\\")) is not None
+
+
+def _is_mostly_symbols(value: bytes) -> bool:
+    """Regular expressions are. A generator draws a letter or a digit at least two times in three."""
+    return len(_NOT_ALPHANUMERIC.findall(value)) > SYMBOL_SHARE_MAX * len(value)
 
 
 def _is_in_string(before: bytes, after: bytes) -> bool:

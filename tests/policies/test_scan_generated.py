@@ -104,7 +104,8 @@ def test_other_values_in_a_line_about_a_password_stay(text: str) -> None:
 
 def test_a_value_needs_more_evidence_the_less_its_surroundings_say() -> None:
     """Without symbols a random value may be an identifier, so it needs a word for a login, in any nearby line."""
-    assert review_document('result:\nq7#<Vb"$x(2;Zk').decision == "REDACT"
+    assert review_document('account:\nq7#<Vb"$x(2;Zk').decision == "REDACT"
+    assert review_document("account:\nTpS1ji2Cy4naQoJe").decision == "ALLOW"
     assert review_document("result:\nTpS1ji2Cy4naQoJe").decision == "ALLOW"
     assert review_document("result:\nTpS1ji2Cy4naQoJe\nis what you need for the login").decision == "REDACT"
 
@@ -138,4 +139,17 @@ def test_the_end_of_a_longer_word_is_no_password(before_cut: str) -> None:
 def test_the_last_line_of_base64_is_no_password() -> None:
     """It can be as short as one."""
     text = base64.encodebytes(hashlib.shake_128(b"noise").digest(57)).decode() + "3pO2vJQl5rIm\nlogin: ann"
+    assert review_document(text).decision == "ALLOW"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "It represents ``1*T_0(x)*T_0(y) + 1*T_1(x)*T_0(y)``.",
+        'def pack(token):\n    """Pack it."""\n    return struct.pack("<4sQ2H2L4Q", token)\n',
+        "The token pattern is [~^*!&()<>|+=@:;,./?-]{1}x now.",
+    ],
+)
+def test_formulas_and_patterns_stay(text: str) -> None:
+    """They are as random as a password, but no word for one is near."""
     assert review_document(text).decision == "ALLOW"
