@@ -43,7 +43,7 @@ WORD_BYTES_MAX: Final = 200
 PLAIN_CHARS_MAX: Final = 32
 """A longer value without symbols is a hash or an encoding."""
 SYMBOL_SHARE_MAX: Final = 0.6
-"""With more symbols, a value needs a word for a password near it."""
+"""With more symbols, a value needs a word for a password or a service near it."""
 CACHED_WORDS_MAX: Final = 4096
 
 _PASSWORD_WORDS: Final = (
@@ -204,10 +204,8 @@ def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_
         return False
     if is_appended_variable(data, start):
         return False
-    if required_bits > NEAR_PASSWORD_BITS_MIN and _is_mostly_symbols(value):
-        return False
-    if not is_near_login and is_in_program(data, start, end):  # programs are full of patterns and formats
-        return False
+    if not is_near_login and (_is_mostly_symbols(value) or is_in_program(data, start, end)):
+        return False  # programs are full of patterns and formats, and of words such as "user" and "token"
     if _is_in_string(before, after) or after.startswith(b"@") or not is_in_program(data, start, end):
         return True
     # A program has its passwords in quotes. But a log or a shell session can look like a program.
