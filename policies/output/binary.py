@@ -81,11 +81,8 @@ def summarize_binary(text: str, detectors: Detectors) -> str | None:
     if is_text and media_type is None:
         return None
     summary = summarize(content, media_type or UNKNOWN_MEDIA_TYPE)
-    return (
-        f"{summary}\n{embedded_text}"
-        if is_text or media_type is None or _has_credential(embedded_text, detectors)
-        else summary
-    )
+    with_text = f"{summary}\n{embedded_text}"
+    return with_text if is_text or media_type is None or _has_credential(with_text, detectors) else summary
 
 
 def _has_credential(text: str, detectors: Detectors) -> bool:

@@ -73,6 +73,8 @@ _OTHER_LABEL: Final = re.compile(
 )
 """The same, if that text says that something else comes next."""
 _BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n\Z")
+_SUMMARY_WITH_TEXT: Final = re.compile(rb" bytes, sha256 [0-9a-f]{64}\]\n")
+"""How `summarize_binary` introduces the text that it found in a binary part."""
 _USER_LABEL: Final = re.compile(rb"(?i)user_?name\W{0,2}(?: = |: |\x01)\W{0,2}\Z")
 
 _RUN: Final = re.compile(rb"[!-~]{%d,}" % GENERATED_CHARS_MIN)
@@ -132,6 +134,8 @@ _OTHER_VALUE: Final = re.compile(b"|".join(_OTHER_VALUES.values()))
 
 def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
     """Yield the span of each value that is random enough for the text around it."""
+    if _has_text_of_binary(layer):
+        return
     data, is_decoded = layer.data, _is_decoded(layer)
     find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
     for offset, word in _split_words(data):
@@ -139,6 +143,11 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
             start, end = offset + part.start, offset + part.end
             if _is_password(data, start, end, part.evidence_bits, is_decoded=is_decoded):
                 yield start, end
+
+
+def _has_text_of_binary(layer: Layer) -> bool:
+    """Check whether the document has the printable bytes of a picture or an archive, all of which look random."""
+    return _has_text_of_binary(layer.parent) if layer.parent else _SUMMARY_WITH_TEXT.search(layer.data) is not None
 
 
 def _is_decoded(layer: Layer) -> bool:

@@ -11,6 +11,7 @@ import pytest
 
 from bench.honest.alterations import review_document
 from bench.passwords import FORMATS, GENERATORS, SEED, UNSEEN, VIEWS, has_leaked, run_trials
+from sluicegate.policies.output.binary import UNKNOWN_MEDIA_TYPE, summarize
 
 PASSWORDS = ('q7#<Vb"$x(2;', "${k9'T@w/?Zr]e", "ab(7\\K:`<m>4&", "[x8}Rw%;u,J*")
 
@@ -153,3 +154,10 @@ def test_the_last_line_of_base64_is_no_password() -> None:
 def test_formulas_and_patterns_stay(text: str) -> None:
     """They are as random as a password, but no word for one is near."""
     assert review_document(text).decision == "ALLOW"
+
+
+def test_the_printable_bytes_of_a_binary_part_are_no_passwords() -> None:
+    """Compressed data contains `pw` by chance, and the bytes beside it are random. Pictures were redacted for that."""
+    noise = "]-q=_PW\n=UAS01[gmVWv\nr#eEqs^}.:a#\n"
+    assert review_document(noise).decision == "REDACT"
+    assert review_document(f"{summarize(b'', UNKNOWN_MEDIA_TYPE)}\n{noise}").decision == "ALLOW"
