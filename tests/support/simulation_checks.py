@@ -141,6 +141,10 @@ class Checks:
 
     def _check_gate_event(self, event: ev.Journal) -> None:
         withdrawal = self._withdrawals.get((event.cause.topic, event.cause.partition, event.cause.offset))
+        # Release 0.3.0 refused the withdrawal of a workflow that had been down for a day, and its logic cannot change.
+        is_refused_by_old_logic = event.logic_version == 1 and isinstance(event, ev.Refused) and event.code == "stale"
+        if is_refused_by_old_logic:
+            return
         if withdrawal is not None and (key := self._latest.get((withdrawal.agent_id, withdrawal.job_id))):
             self.submissions[key].is_cancelled = True
         if not isinstance(event, ev.SubmissionEvent):

@@ -277,3 +277,17 @@ def test_a_workflow_says_which_agents_may_begin_it() -> None:
     flow.begin("r2", "chain.begun", agent="deployer")
     assert [event.run_id for event in flow.events("workflow.runs", RunStarted)] == ["r2"]
     assert flow.verify().clean
+
+
+def test_a_step_is_withdrawn_although_its_engine_was_away_for_days() -> None:
+    """The withdrawal has the time of its cause, so the gate refused it as stale and granted the job again."""
+    flow = WorkflowWorld()
+    flow.begin("r1")
+    engine = flow.engines.pop()
+    flow.send_run_command("r1", "cancel")
+    flow.log.advance(49 * 3600 * 1000)
+    flow.engines.append(engine)
+    flow.run()
+    flow.lapse(flow.grants("r1/analyze/1")[0])
+    assert len(flow.grants("r1/analyze/1")) == 1
+    assert flow.verify().clean
