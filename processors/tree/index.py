@@ -60,9 +60,7 @@ class Indexer:
         except Undecodable:
             return []
         if record.topic in _FROM_STEPS:
-            # An audit that nobody answers escalates again at each deadline, for ever.
-            is_minor = isinstance(event, _MINOR) or (isinstance(event, ev.RequestEscalated) and event.kind == "audit")
-            return [IndexEntry(name, is_minor) for name in _name_step_event(record, event)]
+            return [IndexEntry(name, _is_minor(event)) for name in _name_step_event(record, event)]
         if isinstance(event, ev.KeysRenewed):
             return self._name_renewal(record, event)
         if self._is_operator_signed(record):
@@ -87,6 +85,14 @@ class Indexer:
             check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
             for keys in self._keys
         )
+
+
+def _is_minor(event: ev.Event) -> bool:
+    if isinstance(event, ev.RequestEscalated):  # an audit that nobody answers escalates at each deadline, for ever
+        return event.kind == "audit"
+    if isinstance(event, ev.Held):  # a job that waits for room in the queue is held again each minute
+        return event.cause.topic.startswith("timer.fired")
+    return isinstance(event, _MINOR)
 
 
 def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
