@@ -23,7 +23,7 @@ from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
 from sluicegate.policies.output.pair_costs import PAIR_COSTS
-from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span
+from sluicegate.policies.output.secret_validators import CONSONANT_CLUSTER, GENERATED_CHARS_MIN, Span
 
 ANY_CHARACTER_BITS: Final = 6.0
 """A generator chooses each character among about 2 ** 6."""
@@ -61,7 +61,6 @@ _CLEAR_END: Final = re.compile(rb"\\?[\"'`](?=[,;:)\]}\"]*\Z|\)\.|[,;])|</[A-Za-
 _UNCLEAR_END: Final = re.compile(rb"[,;)}|@&\"'`\\]")
 _CLOSED_STRING: Final = re.compile(rb"[\"'`][,;:)\]}]*(?:\"[,\]}]+)?\Z")
 """The end of a string, which may itself be at the end of a string of JSON."""
-_CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
 _LETTERS: Final = re.compile(rb"[A-Za-z][a-z]{3,}")
 _WITHOUT_CAPITALS: Final = re.compile(rb"[a-z0-9!@#$%^&*()_=+-]+")
 _CHARACTER_KINDS: Final = tuple(map(re.compile, (rb"[a-z]", rb"[A-Z]", rb"[0-9]", rb"[\W_]")))
@@ -111,7 +110,7 @@ def _compute_evidence_bits(value: bytes) -> float:
     pairs = list(pairwise(value))
     cost_as_text = _sum_costs(set(pairs))  # a repeated pair is free, because code repeats itself
     has_every_kind = all(kind.search(value) for kind in _CHARACTER_KINDS)
-    if has_every_kind and not _CONSONANT_CLUSTER.search(value):
+    if has_every_kind and not CONSONANT_CLUSTER.search(value):
         return cost_as_text - PRONOUNCEABLE_BITS * len(pairs)
     letters_in_words = sum(len(letters) for letters in _LETTERS.findall(value) if _is_real_word(letters))
     character_bits = SMALL_LETTERS_BITS if _WITHOUT_CAPITALS.fullmatch(value) else ANY_CHARACTER_BITS

@@ -103,7 +103,7 @@ _IRREGULAR_TOKEN: Final = re.compile(rb"(?=.*[A-Z])(?=.*[a-z])(?=.*[\W_])(?=.*[0
 _MIXED_CHARS: Final = re.compile(rb"[0-9][a-z]|[!#$%&*+=?@^|~;].*[A-Za-z0-9]|[A-Z].*[./].*[0-9]")
 _LOWERCASE_NAME: Final = re.compile(rb"[\\\"']*[a-z_./:-]+(?:=[a-z_.]*)?[0-9.]*")
 """A name, or a setting with a plain value: `ssl-mode`, `host=10.0.0.1`."""
-_CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
+CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
 _BETWEEN_WORDS: Final = re.compile(rb"(?:[\W_]|(?<![A-Za-z0-9])[0-9]++(?![A-Za-z]))+")
 GENERATED_DISTINCT_MIN: Final = 7
 GENERATED_CHARS_MIN: Final = 10
@@ -175,7 +175,7 @@ def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
         return True
     if _TOKEN.fullmatch(value) and not _IRREGULAR_TOKEN.match(value):
         return False
-    if _count_char_classes(value) == 3 and not _CONSONANT_CLUSTER.search(value):
+    if _count_char_classes(value) == 3 and not CONSONANT_CLUSTER.search(value):
         return True  # pronounceable, as `pwgen` makes it
     return value.lower() != value.upper() and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
 
