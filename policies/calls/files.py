@@ -175,6 +175,8 @@ class FileRules:
                 return self._classify_one("read", path, place)
             kinds = self._classify_one(access, path, place)
             reached = [] if "unknown_value" in kinds else self._classify_reach(access, path, place, search)
+            if access.startswith("write") and self._is_misleading(path, place):
+                reached.append("unknown_value")
             return [*dict.fromkeys(reached + kinds if kinds != ["read"] else reached or kinds)]
         if path.count(",") > _ALTERNATIVES_MAX or path.count("{") > 2 or ".." in braces[1]:
             return ["unknown_value"]
@@ -205,10 +207,7 @@ class FileRules:
             return ["send"]
         if _is_unclear(path):
             return ["unknown_value"]
-        folded = name = fold_path(path)
-        if place.contains(path) and place.workspace != place.home:
-            # The folders above the workspace say nothing about a file in it: a worktree may be under `.claude`.
-            name = fold_path("." + path[len(place.workspace or "") :])
+        folded, name = fold_path(path), _fold_name(path, place)
         kinds = ["secrets"] if self._is_secret(access, name, folded) else []
         if access in ("read", "search"):
             return kinds or ["read"]
@@ -216,8 +215,6 @@ class FileRules:
             return [*kinds, "run_code" if self.is_own(path, place) else "run_outside"]
         if access.startswith("write") and "/-" in (name if place.contains(path) else _CLAUDE_FOLDER.sub("", folded)):
             kinds.append("option_name")
-        if access.startswith("write") and self._is_misleading(name, place):
-            return ["unknown_value"]
         if self._gate_settings.covers(folded):
             kinds.append("gate_settings")
         deletes = access.startswith("delete")
@@ -234,11 +231,12 @@ class FileRules:
             return [*kinds, "delete"]
         return [*kinds, "clean_up" if deletes else "write"]
 
-    def _is_misleading(self, folded: str, place: Place) -> bool:
+    def _is_misleading(self, path: str, place: Place) -> bool:
         """Return whether `xargs` or `$(...)` would later turn a new path into other paths or into options.
 
         For example, `find . -name '*.py' | xargs grep -r x` searches the parent folder if a file is named `a .. b.py`.
         """
+        folded = _fold_name(path, place)
         if '"' in folded or "\\" in folded or folded.count("'") > 1:  # `xargs` removes quotes
             return True
         run_names = {name for folder in self.list_run_folders(place) for name in fold_path(folder.path).split("/")}
@@ -285,6 +283,14 @@ class FileRules:
             return self._scratch.match(folded)
         has_workspace = is_under(workspace, folded) if fixed == folded else f"{workspace}/".startswith(fixed)
         return self._scratch.match(fixed.rstrip("/").rpartition("/")[0]) and not has_workspace
+
+
+def _fold_name(path: str, place: Place) -> str:
+    """Return a folded path, relative to the workspace if it is inside."""
+    if place.contains(path) and place.workspace != place.home:
+        # The folders above the workspace say nothing about a file in it: a worktree may be under `.claude`.
+        return fold_path("." + path[len(place.workspace or "") :])
+    return fold_path(path)
 
 
 def _is_unclear(path: str) -> bool:

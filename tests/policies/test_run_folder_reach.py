@@ -15,6 +15,8 @@ import pytest
 
 from sluicegate.adapters.guessing import list_claude_code_tools
 from sluicegate.admin.draft_folder import write_draft
+from sluicegate.policies.calls.files import FileRules, make_place
+from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
@@ -357,3 +359,10 @@ def test_writing_a_file_that_claude_code_imports_from_waits(profile: str) -> Non
         "mv *.md docs/", {"file_path": f"{WORKSPACE}/docs/guide.md"},
     ]  # fmt: skip
     assert list_running(calls + harmless, draft(profile, "secret: []")) == harmless
+
+
+def test_a_misleading_name_hides_no_other_effect() -> None:
+    """A rule that denies changes of the gate's settings must not become a question because a name has a quote."""
+    files = FileRules([], [FilePatterns(run_folder=[f"{WORKSPACE}/data"])])
+    kinds = files.classify("write", f'{WORKSPACE}/data/a"b', make_place(WORKSPACE))
+    assert {"unknown_value", "secrets", "gate_settings"} <= {*kinds}
