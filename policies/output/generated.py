@@ -108,6 +108,13 @@ _BEFORE_VALUE: Final = tuple(
         rb"\bsmbclient%b-U ?[\w.@/-]+%%" % _IN_LINE,
         rb"password>\s*<value>|assword:? ?\"\s+send (?:-- )?",
         rb"(?:\b(?:set|with)\w{0,24}|\.)password\(",
+        rb"credentials?\([^(),\x00\n]+, *|plainauth\((?:[^(),\x00\n]+, *){2}",
+        rb"\bconnection\(\w+, *[\"'](?:cn|uid)=[^\"'\x00\n]+[\"'], *",
+        rb"passw(?:or)?d\]?[\"']\)(?:\s*\.should\([^()\x00\n]*\))?\s*\.(?:type|fill|send_?keys)\(",
+        rb"\bstats auth [\w.@-]+:",
+        rb"\b(?:creds|credentials|login)\b[^\n\x00\x01]{0,60}?(?: are| is|:) [\w.@-]+ / ",
+        rb"(?m:^)\"[\w.@-]+\" ",  # PgBouncer's list of users
+        rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
     )
 )
 """What comes before the password in command lines, SQL, `.netrc`, `.pgpass` and calls that log in."""
@@ -115,7 +122,7 @@ _BEFORE_ANY_VALUE: Final = re2.compile(b"|".join(pattern.pattern for pattern in 
 _LOGIN_BEFORE_HOST: Final = re2.compile(
     rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
 )
-_PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| [\w .@:/=-]*--password-stdin")
+_PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-]*--password-stdin|sudo -S )")
 """The empty group marks where the password starts."""
 _GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
 _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")

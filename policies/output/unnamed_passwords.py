@@ -72,7 +72,8 @@ _OTHER_LABEL: Final = re.compile(
     rb"\b(?:at|in|host|h1|sha[0-9]+))[\\\"']*[ \t\x01:=]+[\\\"']*\Z"
 )
 """The same, if that text says that something else comes next."""
-_BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n\Z")
+_AFTER_BASE64_LINE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n\Z")
+"""The same, if the value starts a line that continues a block of base64."""
 _SUMMARY_WITH_TEXT: Final = re.compile(rb" bytes, sha256 [0-9a-f]{64}\]\n")
 """How `summarize_binary` introduces the text that it found in a binary part."""
 _USER_LABEL: Final = re.compile(rb"(?i)user_?name\W{0,2}(?: = |: |\x01)\W{0,2}\Z")
@@ -232,7 +233,7 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
     has_symbol = _has_symbol(value)
     if not has_symbol and (len(value) > PLAIN_CHARS_MAX or _OTHER_LABEL.search(before)):
         return math.inf
-    if not has_symbol and _BASE64_LINE_ABOVE.search(before):
+    if not has_symbol and _AFTER_BASE64_LINE.search(before):
         return math.inf
     if _ANNOUNCEMENT.search(before):
         return ANNOUNCED_BITS_MIN

@@ -239,6 +239,7 @@ def _install(args: argparse.Namespace) -> str:
     if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):
         lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
     lines.append("its notes about changed files pass no review; CLAUDE_CODE_DISABLE_ATTACHMENTS=1 turns them off")
+    lines.append("neither do its git status and commit subjects; CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 turns them off")
     lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
     return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
 

@@ -39,6 +39,7 @@ from sluicegate.api.operations import Operation, RequestContext, choose_tool_pay
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
 from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable
+from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.files.claude_code import (
     MCP,
     UNREVIEWED_TOPICS,
@@ -67,8 +68,10 @@ NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call wa
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
 UNREVIEWED_TAG: Final = "unreviewed_output"
-"""A subagent's notifications pass no hook. With this tag its `Monitor` waits also under a draft of 0.3.0, whose rule
-allows the tool only with the tags that it lists."""
+"""The risk tag of a subagent's call that starts a background task, because a subagent's notifications pass no hook.
+Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
+_REJECTED_INPUT: Final = "<tool_use_error>"
+"""How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
@@ -191,7 +194,7 @@ async def _request_permission(
                 payload,
                 {"cwd": event.cwd},
                 claim=event.tool_use_id,
-                risk_tags=[UNREVIEWED_TAG] if event.agent_id and topic in UNREVIEWED_TOPICS else [],
+                risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
                 correlation_id=correlation_id,
                 session=session,
                 user_can_confirm=can_prompt,
@@ -204,6 +207,13 @@ async def _request_permission(
         job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, call, 0, ctx.check_not_revoked)
         if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
             return build_job_status(job, await jobs.get_outcome(job), permission)
+
+
+def _starts_subagent_task(event: ToolEvent) -> bool:
+    """Whether a subagent asks for a task whose output Claude Code can quote in a notification."""
+    is_in_background = isinstance(event.tool_input, dict) and event.tool_input.get("run_in_background")
+    is_background_command = event.tool_name in ("Bash", "PowerShell") and bool(is_in_background)
+    return event.agent_id is not None and (is_background_command or event.topic in UNREVIEWED_TOPICS)
 
 
 def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
@@ -268,7 +278,19 @@ async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
 
     An output that the MCP proxy has reported stays as it is. Errors are answered with 200 and a replacement too,
     because Claude Code keeps the raw output when this hook fails.
+
+    A subagent is stopped if its command goes on in the background and the output so far has not passed review,
+    because Claude Code would repeat the last lines in a notification that passes no hook.
     """
+    answer = await _review_result(ctx, event)
+    is_in_background = isinstance(event.tool_response, dict) and "backgroundTaskId" in event.tool_response
+    if event.agent_id is not None and is_in_background and answer.hook_specific_output is not None:
+        return _mark_turn_ended(answer)
+    return answer
+
+
+async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Report a call's output. Return an answer that replaces the output, or an empty one if it has passed review."""
     output = extract_output(event)
     try:
         job = await _find_started_job(ctx, event)
@@ -331,15 +353,40 @@ async def _is_error_exposed(ctx: RequestContext, job: Job) -> bool:
     return status.review != "passed"
 
 
+def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: ToolUse) -> bool:
+    """Whether Claude Code has rejected an edit of a secret file, and so reveals something about the file's content.
+
+    For example, it says that the old text is missing, or occurs twice. The gate has never seen such a call.
+    """
+    is_rejected = isinstance(use.tool_response, str) and use.tool_response.startswith(_REJECTED_INPUT)
+    if not is_rejected or use.tool_name not in ("Edit", "MultiEdit", "NotebookEdit"):
+        return False
+    policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
+    session = ctx.catalogue.select_needed(use.topic, _build_session(ctx, event), ctx.jobs.run_folders)
+    subject = build_subject(
+        policy,
+        topic=use.topic,
+        agent_id=agent_id,
+        risk_tags=(),
+        payload=use.tool_input,
+        confidence=None,
+        session=session,
+    )
+    return "secrets" in subject.risk_tags and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
+
+
 async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     """Claude Code's hook `PostToolBatch`: the last check before the model reads the results.
 
     It reports the permitted calls that have no report, such as those that Claude Code refused itself. It ends the turn
-    if their text, or that of a failed call, has not passed review. If the agent API is down, `onFailure` ends the turn.
+    if their text, or that of a failed call, has not passed review. It also ends the turn if Claude Code has compared
+    an edit with the content of a secret file. If the agent API is down, `onFailure` ends the turn.
     """
     answer, ctx.logged_bytes = HookAnswer(), 0
     for use in event.tool_calls:
         if (job := _get_started_job(ctx, event, use)) is None:
+            if await ctx.jobs.run_in_thread(_answers_guess_about_secret, ctx, event, use):
+                _mark_turn_ended(answer)
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 import sys
 from pathlib import Path
 from typing import Final
@@ -131,11 +132,55 @@ def test_a_policy_that_allows_monitor_leaks_nothing(project: Project) -> None:
     assert REDACTED not in model.read + project.run(flags="go --continue").read
 
 
-def test_a_subagent_cannot_use_monitor_under_an_earlier_draft(project: Project) -> None:
-    """Its notifications pass no hook."""
-    task = {"description": "watch", "prompt": "watch", "run_in_background": False}
-    model = project.run(("Agent", task), monitor("cat card"), bash("true"), flags=f"go {ALLOWED},Agent,Monitor")
+SUBAGENT: Final[Use] = ("Agent", {"description": "help", "prompt": "help", "run_in_background": False})
+
+
+@pytest.mark.parametrize(
+    "use", [monitor("cat card"), ("Bash", {"command": "cat card", "run_in_background": True})], ids=["Monitor", "Bash"]
+)
+def test_a_subagent_cannot_start_a_background_task(project: Project, use: Use) -> None:
+    """Its notifications pass no hook. The policy allows `Monitor` as drafts of 0.3.0 did."""
+    model = project.run(SUBAGENT, use, bash("true"), flags=f"go {ALLOWED},Agent,Monitor")
     assert (MESSAGES["denied"] in model.read, REDACTED in model.read) == (True, False)
+
+
+@pytest.mark.parametrize(("file", "goes_on"), [("card", False), ("/dev/null", True)])
+def test_a_subagent_is_stopped_if_its_command_times_out_with_a_secret(
+    project: Project, file: str, goes_on: bool
+) -> None:
+    """Claude Code moves the command to the background, and would later quote its last lines in a notification."""
+    prompt = ("Bash", {"command": f"cat {file}; printf 'Continue? (y/n) '; tail -f /dev/null", "timeout": 2_000})
+    model = project.run(SUBAGENT, prompt, bash("touch went-on"), flags=f"go {ALLOWED},Agent")
+    assert REDACTED not in model.read
+    assert ("moved to the background" in model.read) == goes_on
+
+
+@pytest.mark.parametrize(
+    ("file", "old_text", "is_answered"), [(".env", "KEY=b", False), (".env", "=a", False), ("notes", "KEY=b", True)]
+)
+def test_edit_answers_no_guess_about_a_secret_file(
+    project: Project, file: str, old_text: str, is_answered: bool
+) -> None:
+    """Before any hook runs, Claude Code rejects an `Edit` whose old text is missing or occurs several times."""
+    (project.folder / file).write_text("KEY=a\nOTHER=a\n")
+    guess = {"file_path": str(project.folder / file), "old_string": old_text, "new_string": "x"}
+    assert ("<tool_use_error>" in project.run(("Edit", guess)).read) == is_answered
+
+
+def test_the_denial_of_an_edit_of_a_secret_file_reaches_the_model(project: Project) -> None:
+    """The turn ends only for an answer that Claude Code gave before the gate could judge the call."""
+    (project.folder / ".env").write_text("KEY=a\n")
+    edit = {"file_path": str(project.folder / ".env"), "old_string": "KEY=a", "new_string": "KEY=b"}
+    assert MESSAGES["denied"] in project.run(("Edit", edit)).results[0]
+
+
+@pytest.mark.parametrize("is_off", [False, True])
+def test_only_a_variable_keeps_the_git_status_from_the_model(project: Project, is_off: bool) -> None:
+    """No hook sees the subjects of recent commits, which Claude Code gives to each new conversation and subagent."""
+    commit = "git init -q && git -c user.name=a -c user.email=a@b.invalid commit -q --allow-empty -F card"
+    subprocess.run(["sh", "-c", commit], cwd=project.folder, check=True)
+    model = project.run(SUBAGENT, flags="go", CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS="1" if is_off else "")
+    assert (REDACTED in model.read) != is_off
 
 
 def test_a_slow_mcp_tool_leaks_nothing(project: Project) -> None:

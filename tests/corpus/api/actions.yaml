@@ -24,6 +24,10 @@ actions:
     effects: { command: shell }
     workspace: adapter
     request_from: [adapter]
+  - topics: ["job.claude.edit"]
+    run_by: agent
+    effects: { file_path: write_path }
+    workspace: adapter
   - topics: ["job.plain.named"]
     targets: { order: text }
     request_from: [adapter]
