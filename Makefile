@@ -175,7 +175,7 @@ $(TOOLS)/kubernetes.json: | $(STAMP)
 check: $(DEV_STAMP) ## lint, format, layers and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	cd tests/typings && $(abspath $(BIN))/lint-imports --no-cache --no-logo ../../.importlinter
+	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/mypy
 
 docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/site; a warning is an error
@@ -247,7 +247,6 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	rm -rf $(BUILT) && mkdir -p $(BUILT)/source $(DIST)
 	git archive HEAD | tar -x -C $(BUILT)/source
 	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(BIN)/python -m build --quiet --no-isolation -o $(BUILT)/out $(BUILT)/source
-	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) $(BIN)/python -m build --quiet --no-isolation --wheel -o $(BUILT)/out $(BUILT)/source/light
 	$(BIN)/uv venv --quiet --python $(BIN)/python $(BUILT)/venv
 	$(BIN)/uv pip install --quiet --python $(BUILT)/venv --no-deps --no-index --no-cache --find-links $(BUILT)/out sluicegate
 	cd $(BUILT)/source && $(abspath $(BIN))/uv pip install --quiet --python ../venv -r pyproject.toml --extra all -c requirements.lock

@@ -61,7 +61,7 @@ plugins:
   - mkdocstrings:
       handlers:
         python:
-          paths: [tests/typings]  # its links give the tree as it is imported
+          paths: [.]
           options:
             docstring_style: google
             heading_level: 3

@@ -70,8 +70,7 @@ def main(folder: Path) -> None:
     """Replace ``folder`` with a module for each example."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    paths = [ROOT / "tests" / "typings"]
-    package = griffe.load("sluicegate", search_paths=paths, allow_inspection=False, try_relative_path=False)
+    package = griffe.load("sluicegate", search_paths=[ROOT], allow_inspection=False, try_relative_path=False)
     for path in re.findall(r"^::: (\S+)", (ROOT / "docs" / "api.md").read_text("utf-8"), re.MULTILINE):
         module, _, name = path.rpartition(".")
         given = [GIVEN_BY_PATH[part] for part in path.split(".") if part in GIVEN_BY_PATH]

@@ -53,7 +53,7 @@ def test_policies_and_steps_call_nothing_impure() -> None:
 def test_the_contracts_find_what_they_are_for(tmp_path: Path) -> None:
     """An HTTP client in a step, our Kafka client behind another module, and an import from a higher layer."""
     ignored = shutil.ignore_patterns("__pycache__", "released", "static")
-    shutil.copytree(ROOT / "tests/typings/sluicegate", tmp_path / "sluicegate", ignore=ignored)
+    shutil.copytree(ROOT / "sluicegate", tmp_path / "sluicegate", ignore=ignored)
     wrong = {
         "processors/gate/wrong.py": "def late() -> None:\n    import httpx2",
         "processors/desk/wrong.py": "from sluicegate.streams.log import reading",

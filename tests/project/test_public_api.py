@@ -31,8 +31,7 @@ WITHOUT_ARGS: Final = ("Pending", "AsyncPending", "Budget", "Job", "Run", "Setti
 
 @cache
 def load_package() -> Any:
-    paths = [ROOT / "tests" / "typings"]
-    return griffe.load("sluicegate", search_paths=paths, allow_inspection=False, try_relative_path=False)
+    return griffe.load("sluicegate", search_paths=[ROOT], allow_inspection=False, try_relative_path=False)
 
 
 def read_section(documented: Any, kind: str) -> Any:

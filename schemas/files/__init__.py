@@ -1,1 +1,0 @@
-"""Read the files that people write, strictly, and say at which line and column something is wrong."""

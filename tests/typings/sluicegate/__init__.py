@@ -1,1 +1,0 @@
-../../../sluicegate/__init__.py

@@ -1,1 +1,0 @@
-../../../sluicegate/__main__.py
